@@ -6,7 +6,10 @@ use types::{
 };
 use values::{Kind, codec::CodecError};
 
-use crate::requests::{Reply, Request, RequestError};
+use crate::{
+    placement::Placement,
+    requests::{Reply, Request, RequestError},
+};
 
 /// Bounds of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +42,7 @@ impl Default for Limits {
 /// Configuration of a replica; it does not change while the replica runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The nodes of the other replicas.
+    /// The nodes of the other replicas, until an [`Input::Placement`] replaces them.
     pub peers: Vec<NodeId>,
     /// Kind of the values.
     pub kind: Kind,
@@ -77,6 +80,8 @@ pub enum Input<'a> {
         /// Deadline for the reply, on the monotonic clock.
         deadline_ms: u64,
     },
+    /// The group's replicas have changed.
+    Placement(Placement),
     /// More log records are durable. Records become durable in the order in which the replica emitted them.
     Written {
         /// Number of records.

@@ -93,7 +93,7 @@ impl Lag {
         State { after, seen, .. }: &State,
         outbox: &Outbox,
     ) -> Option<VersionVector> {
-        let everyone = outbox.peers.values().all(|peer| peer.is_there(now_ms));
+        let everyone = outbox.peers.values().all(|peer| peer.is_there_in(now_ms, outbox.generation()));
         let has_more = |peer: &Peer, actor| peer.holds(actor) > seen.get(actor);
         let mut nowhere = VersionVector::default();
         for dot in after.dots().filter(|dot| !outbox.peers.values().any(|peer| has_more(peer, dot.actor))) {

@@ -56,6 +56,7 @@ mod long;
 mod message;
 mod outbox;
 mod parts;
+mod placement;
 #[cfg(feature = "planted")]
 mod planted;
 mod record;
@@ -74,6 +75,7 @@ pub use conditions::{Conditions, DiskAllowance};
 pub use convergence::{Convergence, PeerStatus};
 pub use listing::Span;
 pub use long::LongValue;
+pub use placement::{CopyCounts, Placement};
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use record::Change;

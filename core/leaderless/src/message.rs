@@ -31,8 +31,8 @@ pub(crate) enum Message {
     List(superseded::ListSummary),
     /// Response to `List`.
     Listed(Vec<SupersededRecord>),
-    /// Request for the value of a key.
-    Read { question: u64, key: Vec<u8> },
+    /// Request for the value of a key, for a read in this generation of the holders.
+    Read { question: u64, key: Vec<u8>, generation: u64 },
     /// Response to `Read`.
     Copy { question: u64, known: KnownChanges, value: Option<Value> },
     /// Bytes of an encoded `Leaves` that is too long for a message. Sent from cluster version 7 on.
@@ -60,6 +60,8 @@ pub(crate) struct ProgressReport {
     pub answers: u64,
     /// Whether the sender wants a report immediately.
     pub is_urgent: bool,
+    /// The generation of the holders that the sender knows.
+    pub generation: u64,
 }
 
 /// Changes that a replica had seen when it answered.
@@ -101,6 +103,20 @@ fn read_known(from: &mut Reader<'_>) -> Result<KnownChanges, CodecError> {
     Ok(KnownChanges { seen: read_vector(from)?, after: read_vector(from)? })
 }
 
+/// Ends a message with a generation. Generation 0 is left out, so that all releases read the message.
+fn write_generation(to: &mut Writer, generation: u64) {
+    if generation > 0 {
+        to.number(generation);
+    }
+}
+
+fn read_generation(from: &mut Reader<'_>) -> Result<u64, CodecError> {
+    if from.0.is_empty() {
+        return Ok(0);
+    }
+    Some(from.number()?).filter(|generation| *generation > 0).ok_or(malformed("a generation"))
+}
+
 fn read_leaf(from: &mut Reader<'_>, kind: Kind) -> Result<Leaf, CodecError> {
     Ok(Leaf {
         values: from.list(|from| Ok((read_key(from)?, read_value(from, kind)?)))?,
@@ -126,6 +142,7 @@ impl Message {
                 question,
                 answers,
                 is_urgent,
+                generation,
             }) => {
                 to.byte(2);
                 to.number(*actor);
@@ -139,6 +156,7 @@ impl Message {
                 to.fixed(*question);
                 to.fixed(*answers);
                 to.flag(*is_urgent);
+                write_generation(&mut to, *generation);
             }
             Message::Compare { question, nodes } => {
                 to.byte(3);
@@ -181,10 +199,11 @@ impl Message {
                 to.byte(8);
                 to.list(writes.iter(), |to, write| to.bytes(&write.encode()));
             }
-            Message::Read { question, key } => {
+            Message::Read { question, key, generation } => {
                 to.byte(9);
                 to.fixed(*question);
                 to.bytes(key);
+                write_generation(&mut to, *generation);
             }
             Message::Copy { question, known, value } => {
                 to.byte(10);
@@ -222,6 +241,7 @@ impl Message {
                 question: from.fixed()?,
                 answers: from.fixed()?,
                 is_urgent: from.flag()?,
+                generation: read_generation(&mut from)?,
             }),
             3 => Message::Compare {
                 question: from.fixed()?,
@@ -256,7 +276,11 @@ impl Message {
                 prints: from.list(Reader::fixed)?,
             }),
             8 => Message::Listed(from.list(|from| SupersededRecord::decode(from.bytes()?))?),
-            9 => Message::Read { question: from.fixed()?, key: read_key(&mut from)? },
+            9 => Message::Read {
+                question: from.fixed()?,
+                key: read_key(&mut from)?,
+                generation: read_generation(&mut from)?,
+            },
             10 => Message::Copy {
                 question: from.fixed()?,
                 known: read_known(&mut from)?,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use types::{NodeId, clock::VersionVector};
 
-use crate::{message::ProgressReport, message::encode_writes};
+use crate::{message::ProgressReport, message::encode_writes, placement::Placement};
 
 /// Time without progress after which a peer is sent its missing changes again, in milliseconds.
 const RESEND_MS: u64 = 1_000;
@@ -45,6 +45,8 @@ pub(crate) struct Peer {
 /// This replica's own changes, until all peers have them.
 #[derive(Clone, Debug)]
 pub(crate) struct Outbox {
+    pub placement: Placement,
+    /// The state of each peer in `placement`.
     pub peers: BTreeMap<NodeId, Peer>,
     /// Encoded changes, oldest first, each with the running total of bytes since the replica started.
     writes: VecDeque<(u64, Vec<u8>)>,
@@ -57,6 +59,8 @@ pub(crate) struct Outbox {
 }
 
 impl Peer {
+    const UNHEARD: Peer = Peer { have: None, heard_ms: None, sent: 0, moved_ms: 0, link: Link::Up };
+
     /// Whether the peer counts as reachable, because a message from it arrived recently.
     pub fn is_there(&self, now_ms: u64) -> bool {
         self.heard_ms.is_some_and(|heard_ms| now_ms - heard_ms < SILENT_MS)
@@ -76,6 +80,11 @@ impl Peer {
         has_changed
     }
 
+    /// Whether the peer is reachable, and knows this generation of the holders and no later one.
+    pub fn is_there_in(&self, now_ms: u64, generation: u64) -> bool {
+        self.is_there(now_ms) && self.have.as_ref().is_some_and(|have| have.generation == generation)
+    }
+
     /// Number of an actor's changes that are on the peer's disk.
     pub fn holds(&self, actor: u64) -> u64 {
         self.have.as_ref().map_or(0, |have| have.seen.get(actor))
@@ -83,10 +92,10 @@ impl Peer {
 }
 
 impl Outbox {
-    pub fn new(peers: impl Iterator<Item = NodeId>, bytes_max: usize, window_bytes: usize) -> Outbox {
-        let peer = Peer { have: None, heard_ms: None, sent: 0, moved_ms: 0, link: Link::Up };
+    pub fn new(peers: &[NodeId], bytes_max: usize, window_bytes: usize) -> Outbox {
         Outbox {
-            peers: peers.map(|node| (node, peer.clone())).collect(),
+            placement: Placement::fixed(peers),
+            peers: peers.iter().map(|node| (*node, Peer::UNHEARD)).collect(),
             writes: VecDeque::new(),
             bytes: 0,
             bytes_max,
@@ -94,6 +103,21 @@ impl Outbox {
             actor: 0,
             last: 0,
         }
+    }
+
+    /// Follows a new placement. The reports of a node's earlier disk say nothing about its new disk.
+    pub fn place(&mut self, placement: Placement) {
+        let mut before = std::mem::take(&mut self.peers);
+        for replica in &placement.peers {
+            let known = before.remove(&replica.node).filter(|_| self.placement.peers.contains(replica));
+            self.peers.insert(replica.node, known.unwrap_or(Peer::UNHEARD));
+        }
+        self.placement = placement;
+    }
+
+    /// The generation of the holders.
+    pub fn generation(&self) -> u64 {
+        self.placement.holders.generation
     }
 
     /// Sets this replica's actor ID and the counter of its last change. The outbox has no changes up to that counter.
@@ -125,9 +149,31 @@ impl Outbox {
         self.last + 1 - self.writes.len() as u64
     }
 
-    /// Number of replicas, including this one, that have this replica's change `counter` on disk.
+    /// A peer's report, if it counts towards a request. A peer in a later generation may have handed over before it got
+    /// the changes in its report.
+    fn confirmation(&self, node: NodeId) -> Option<&VersionVector> {
+        let have = self.peers.get(&node)?.have.as_ref()?;
+        (have.generation <= self.generation()).then_some(&have.seen)
+    }
+
+    fn confirms(&self, node: NodeId, counter: u64) -> bool {
+        self.confirmation(node).is_some_and(|seen| seen.get(self.actor) >= counter)
+    }
+
+    /// Number of holders that have this replica's change `counter` on disk.
     pub fn copies(&self, counter: u64) -> u32 {
-        1 + self.peers.values().filter(|peer| peer.holds(self.actor) >= counter).count() as u32
+        self.placement.copies(|node| self.confirms(node, counter))
+    }
+
+    /// Whether the copies of that change meet a request for `asked` copies.
+    pub fn has_copies(&self, counter: u64, asked: u32) -> bool {
+        self.placement.suffices(asked, |node| self.confirms(node, counter))
+    }
+
+    /// Whether a node has all changes in `seen` on disk. This replica is assumed to have them.
+    pub fn has_on_disk(&self, node: NodeId, seen: &VersionVector) -> bool {
+        let have = self.peers.get(&node).and_then(|peer| peer.have.as_ref());
+        node == self.placement.own || have.is_some_and(|have| seen.dots().all(|dot| have.seen.contains(dot)))
     }
 
     /// The peer with this actor ID.
@@ -136,11 +182,9 @@ impl Outbox {
         self.peers.iter().find(|(_, peer)| is_of(peer)).map(|(node, _)| *node)
     }
 
-    /// Number of replicas, including this one, that have all changes in `seen` on disk. This replica is assumed to have
-    /// them.
+    /// Number of holders that have all changes in `seen` on disk. This replica is assumed to have them.
     pub fn copies_of(&self, seen: &VersionVector) -> u32 {
-        let has_all = |have: &ProgressReport| seen.dots().all(|dot| have.seen.contains(dot));
-        1 + self.peers.values().filter(|peer| peer.have.as_ref().is_some_and(has_all)).count() as u32
+        self.placement.copies(|node| self.has_on_disk(node, seen))
     }
 
     /// Whether a peer was unreachable since its last report.

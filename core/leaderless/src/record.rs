@@ -80,6 +80,8 @@ pub(crate) enum Record {
     Piece { is_first: bool, bytes: Vec<u8> },
     /// The record that the preceding pieces make up. Written from cluster version 7 on.
     Joined,
+    /// The replica joined the group later, and has copied its data. Written from cluster version 7 on.
+    Filled,
 }
 
 pub(crate) fn write_vector(to: &mut Writer, vector: &VersionVector) {
@@ -204,6 +206,7 @@ impl Record {
                 to.bytes(bytes);
             }
             Record::Joined => to.byte(12),
+            Record::Filled => to.byte(13),
             Record::Listed { writes } => {
                 to.byte(6);
                 to.list(writes.iter(), |to, write| to.bytes(&write.encode()));
@@ -247,6 +250,7 @@ impl Record {
             }
             11 => Record::Piece { is_first: from.flag()?, bytes: from.bytes()?.to_vec() },
             12 => Record::Joined,
+            13 => Record::Filled,
             _ => return Err(malformed("the kind of record")),
         };
         from.end()?;

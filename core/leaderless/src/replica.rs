@@ -5,6 +5,7 @@ mod counting;
 mod expiring;
 mod freshness;
 mod meeting;
+mod moving;
 mod parting;
 pub(crate) mod reading;
 mod repair;
@@ -76,6 +77,10 @@ pub struct Replica {
     fresh: freshness::Freshness,
     /// Row at which the deletion of expired keys continues; `None`: the first row.
     ended_to: Option<Vec<u8>>,
+    /// The changes that a majority of the new holders must have before a move ends.
+    handover: Option<VersionVector>,
+    /// The changes that all holders must have before this replica is removed.
+    drain: Option<VersionVector>,
     outputs: Vec<Output>,
     /// Planted bug: number of records that were applied before they were on disk.
     #[cfg(feature = "planted")]
@@ -101,7 +106,7 @@ impl Replica {
             unwritten: VecDeque::new(),
             ended_to: None,
             waiting: CausalBuffer::new(limits.waiting_bytes_max),
-            outbox: Outbox::new(config.peers.iter().copied(), limits.outbox_bytes_max, limits.window_bytes),
+            outbox: Outbox::new(&config.peers, limits.outbox_bytes_max, limits.window_bytes),
             requests: Requests::default(),
             question: config.new_actor.rotate_left(32),
             exchange: None,
@@ -114,6 +119,8 @@ impl Replica {
             have_ms: None,
             asked_list_ms: None,
             fresh: freshness::Freshness::default(),
+            handover: None,
+            drain: None,
             outputs: Vec::new(),
             #[cfg(feature = "planted")]
             early: 0,
@@ -221,6 +228,9 @@ impl Replica {
                 self.follow_links(now, away);
                 self.tick(now, rows)?
             }
+            Input::Placement(placement) => self.place(now, placement, rows)?,
+            // The sender is lost, or newer than the placement.
+            Input::Message { from, .. } if !self.outbox.peers.contains_key(&from) => {}
             Input::Message { from, bytes } => {
                 let result = match Message::decode(bytes, self.kind) {
                     Ok(message) => self.message(now, from, message, bytes.len(), rows)?,
@@ -244,6 +254,7 @@ impl Replica {
             self.early += records;
             self.written(now, records, rows)?;
         });
+        self.note_filled();
         let sends = self.outbox.messages(now.mono_ms, &self.conditions.short_peers);
         self.outputs.extend(sends.into_iter().map(|(to, bytes)| Output::Send { to, bytes }));
         if self.unwritten.is_empty() {
@@ -319,8 +330,8 @@ impl Replica {
                 let (value, context) = (self.state.value(rows, &key)?, self.state.context());
                 self.reply(id, Ok(Reply::Value { value, copies: 1, age_ms, context }));
             }
-            Request::Read { key, copies, .. } => {
-                self.read_copies(now, (id, key, copies), deadline_ms, rows)?
+            Request::Read { key, copies, age_ms_max, .. } => {
+                self.read_copies(now, (id, key, copies, age_ms_max), deadline_ms, rows)?
             }
             Request::ReadPart { key, name, .. } => {
                 let value = self.state.part(rows, &key, &BTreeSet::from([name]))?;
@@ -453,7 +464,7 @@ impl Replica {
                 types::planted!(if self.state.planted == Some(crate::Planted::AgeByArrival) {
                     self.fresh.was_asked(now.mono_ms, have.answers);
                 });
-                self.fresh.heard(from, have.question, have.answers, &have.seen);
+                self.fresh.heard(from, &have, self.outbox.generation());
                 self.fresh.seen(&self.state.seen);
                 self.outbox.heard(now.mono_ms, from, have);
                 self.copies_came();
@@ -479,7 +490,8 @@ impl Replica {
             Message::More { question, position } => {
                 self.send_chunk(now, (from, question), position);
             }
-            Message::Read { question, key } => {
+            Message::Read { generation, .. } if generation < self.outbox.generation() => {}
+            Message::Read { question, key, .. } => {
                 let (known, value) = (self.state.known(), self.state.copy(rows, &key)?);
                 self.send(from, &Message::Copy { question, known, value });
             }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use types::clock::VersionVector;
 use values::{Answer, Value};
 
-use crate::{listing::Span, record::Change, replica::reading::PendingRead};
+use crate::{
+    listing::Span, outbox::Outbox, placement::CopyCounts, record::Change, replica::reading::PendingRead,
+};
 
 /// Request of a client to a replica. The caller has checked its keys and operations against the limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +75,13 @@ pub enum Request {
 }
 
 impl Request {
+    /// Gives a change or a read the number of copies that has the same level by other counts.
+    pub fn convert_copies(&mut self, from: CopyCounts, to: CopyCounts) {
+        if let Request::Change { copies, .. } | Request::Read { copies, .. } = self {
+            *copies = from.convert(*copies, to);
+        }
+    }
+
     /// Changes that the client has seen.
     pub(crate) fn after(&self) -> &VersionVector {
         match self {
@@ -271,13 +280,14 @@ impl Requests {
 
     /// Removes and returns the changes that have enough copies. An earlier change never has fewer copies than a later
     /// one.
-    pub fn copied(&mut self, copies: impl Fn(u64) -> u32) -> Vec<(u32, ReplicatingChange)> {
+    pub fn copied(&mut self, outbox: &Outbox) -> Vec<(u32, ReplicatingChange)> {
+        let least = outbox.placement.holders.count().min(2);
         let spread = self
             .copying
             .iter()
-            .map(|(counter, copying)| (*counter, copies(*counter), copying.pending.copies));
-        let spread =
-            spread.take_while(|(_, copies, _)| *copies > 1).filter(|(_, copies, asked)| copies >= asked);
+            .map(|(counter, copying)| (*counter, outbox.copies(*counter), copying.pending.copies));
+        let spread = spread.take_while(|(_, copies, _)| *copies >= least);
+        let spread = spread.filter(|(counter, _, asked)| outbox.has_copies(*counter, *asked));
         let done: Vec<(u64, u32)> = spread.map(|(counter, copies, _)| (counter, copies)).collect();
         let take = |(counter, copies)| Some((copies, self.copying.remove(&counter)?));
         done.into_iter().filter_map(take).collect()

@@ -62,6 +62,8 @@ pub enum ReplicaFailure<E> {
 pub(crate) const OWN: &[u8] = b"m";
 /// The empty row that exists once operations follow [`values::Rules::Concurrent`].
 pub(crate) const CONCURRENT_RULES: &[u8] = b"r";
+/// Key of the empty row of a replica that joined the group later, and has copied its data.
+pub(crate) const FILLED: &[u8] = b"mf";
 const VALUE: u8 = b'v';
 const KEY: u8 = b'k';
 

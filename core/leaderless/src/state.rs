@@ -27,7 +27,9 @@ use crate::{
     message::KnownChanges,
     parts::{Head, Parts, WHOLE_NAMES_MAX, fingerprint_in_parts, is_head, read_value},
     record::{Change, Record, Write, encode_write, read_vector, write_vector},
-    rows::{CONCURRENT_RULES, OWN, ReplicaFailure, Rows, key_of_row, key_row, value_row, values_prefix},
+    rows::{
+        CONCURRENT_RULES, FILLED, OWN, ReplicaFailure, Rows, key_of_row, key_row, value_row, values_prefix,
+    },
     superseded::List,
     tree::Tree,
 };
@@ -59,6 +61,8 @@ pub(crate) struct State {
     parts: bool,
     /// Rules for clients' operations.
     pub rules: Rules,
+    /// Whether the replica joined the group later, and has copied its data.
+    pub is_filled: bool,
     #[cfg(feature = "planted")]
     pub planted: Option<crate::Planted>,
 }
@@ -126,6 +130,7 @@ impl State {
             bare: 0,
             parts: false,
             rules: Rules::Plain,
+            is_filled: rows.get(FILLED).map_err(ReplicaFailure::Rows)?.is_some(),
             #[cfg(feature = "planted")]
             planted: None,
         };
@@ -338,6 +343,11 @@ impl State {
             Record::ConcurrentRules => {
                 self.rules = Rules::Concurrent;
                 rows.put(CONCURRENT_RULES, Vec::new());
+                Effect::Silent
+            }
+            Record::Filled => {
+                self.is_filled = true;
+                rows.put(FILLED, Vec::new());
                 Effect::Silent
             }
             Record::Listed { writes } => {

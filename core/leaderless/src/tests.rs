@@ -60,6 +60,7 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
             question: at.0 / 3,
             answers: at.0 / 5,
             is_urgent: at.0 % 2 == 0,
+            generation: at.0 % 3,
         }),
         Message::Compare { question, nodes: vec![Node::ROOT, Node::ROOT.child(3).child(15)] },
         Message::Digests { question, known: known.clone(), digests: vec![[at.0; 16], [1; 16]] },
@@ -67,7 +68,7 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
         Message::Leaves { question, known: known.clone(), leaves: vec![leaf] },
         Message::List(ListSummary { after: members[0].clone(), prints: numbers.to_vec() }),
         Message::Listed(vec![superseded.clone()]),
-        Message::Read { question, key: key.clone() },
+        Message::Read { question, key: key.clone(), generation: at.0 % 3 },
         Message::Copy { question, known: known.clone(), value: Some(value.clone()) },
         Message::Chunk { question, position: at.0 / 7, is_last: at.0 % 2 == 0, bytes: members[0].clone() },
         Message::More { question, position: at.0 / 7 },
@@ -89,6 +90,7 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
         Record::Listed { writes: vec![superseded] },
         Record::Piece { is_first: at.0 % 2 == 0, bytes: members[0].clone() },
         Record::Joined,
+        Record::Filled,
     ];
     (messages, records)
 }

@@ -8,7 +8,8 @@
 //! revision is above the floor's, so no condition on an old revision ever holds.
 //!
 //! An acceptor whose disk was replaced has lost its floor. A proposer therefore uses the highest floor of a majority,
-//! and a majority receives each floor again before a disk is replaced ([`Floor::to_request`]).
+//! and a majority receives each floor again before a disk is replaced, or new acceptors take over
+//! ([`Floor::to_request`]).
 
 use bytes::Bytes;
 

@@ -2,7 +2,7 @@
 //! 2018), as pure state machines. Time and randomness are arguments; messages to send and records to store are
 //! returned as values.
 //!
-//! An [`Acceptor`] keeps a key's [`Register`] on every node. The node that receives a change is its [`Proposer`].
+//! An [`Acceptor`] keeps a key's [`Register`] on each holder. The node that receives a change is its [`Proposer`].
 //! It asks a majority to promise a [`Ballot`], takes the register with the highest ballot that any of them had
 //! accepted, applies the change, and asks a majority to accept the result. There is no log and no election.
 //!
@@ -19,19 +19,18 @@
 compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
 
 mod acceptor;
+mod api;
 mod ballot;
 mod floor;
 mod proposer;
 mod register;
 
 pub use acceptor::{Acceptor, BallotRejection};
+pub use api::{AcceptorRequest, AcceptorState, Answer, Operation, Output, Reply, Response};
 pub use ballot::{Ballot, Ballots, COUNTER_MAX};
 pub use floor::Floor;
-pub use proposer::{
-    AcceptorRequest, AcceptorState, Answer, BACKOFF_MS_MAX, Operation, Output, Proposer, ProposerContext,
-    REPEAT_MS, Reply, Response,
-};
+pub use proposer::{BACKOFF_MS_MAX, Proposer, ProposerContext, REPEAT_MS};
 pub use register::{
-    Change, ChangeOutcome, IdempotencyTerms, KEY_BYTES_MAX, REMEMBERED_MAX, Register, RegisterError,
-    VALUE_BYTES_MAX, restored,
+    Change, ChangeOutcome, IdempotencyTerms, KEY_BYTES_MAX, RECOVERY_JUMP, REMEMBERED_MAX, Register,
+    RegisterError, VALUE_BYTES_MAX, restored,
 };

@@ -9,18 +9,21 @@
 //! A rejected proposer does not know whether another proposer will still adopt its register. Every register names,
 //! for each node, the ballot of that node's last change. So the next attempt finds out, and no change is applied
 //! twice.
+//!
+//! A turn collects the quorum of one [generation](Holders::generation). In a new generation it begins again, like a
+//! rejected turn but without a wait. The proposer's node need not be an acceptor.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand_core::RngCore;
-use storage::Row;
-use types::NodeId;
+use types::{NodeId, topology::Holders};
 
 use crate::{
     Ballot, Ballots,
+    api::{AcceptorRequest, AcceptorState, Answer, Operation, Output, Reply, Response},
     ballot::COUNTER_MAX,
-    register::{Change, ChangeOutcome, Register, RegisterError},
+    register::{ChangeOutcome, Register, RegisterError},
 };
 
 /// Longest wait after a rejection, in milliseconds. Each wait is random, with a bound that doubles from 20 ms to
@@ -37,140 +40,16 @@ const LOOKS_MAX: u32 = 2;
 /// their changes is unknown.
 const TRIES_MAX: usize = 64;
 
-/// A client's operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// Reads the key.
-    Read,
-    /// Changes the key.
-    Change(Change),
-    /// Has a majority accept the current register under a new ballot.
-    Anew,
-}
-
-/// State of this node's own acceptor for the key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AcceptorState {
-    /// The highest promised ballot.
-    pub promised: Ballot,
-    /// The accepted ballot.
-    pub accepted: Ballot,
-    /// That ballot's register.
-    pub register: Bytes,
-}
-
-/// Request to every acceptor of the key, including this node's.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AcceptorRequest {
-    /// Asks for the accepted ballot.
-    Look,
-    /// Phase 1: asks for a promise.
-    Prepare {
-        /// The ballot.
-        ballot: Ballot,
-        /// The ballot whose register the proposer already has, so that it need not be sent.
-        known: Ballot,
-    },
-    /// Phase 2: asks to accept a register.
-    Accept {
-        /// The ballot.
-        ballot: Ballot,
-        /// The proposer's next ballot, which is promised at the same time.
-        next: Ballot,
-        /// The ballot's register.
-        register: Bytes,
-    },
-    /// Prepares the removal of a key that was deleted with this ballot: the acceptor accepts the register if it is
-    /// newer than its own, and raises its floor.
-    Settle {
-        /// The ballot.
-        ballot: Ballot,
-        /// The register without a value.
-        register: Bytes,
-    },
-    /// Removes the register if it still has this ballot, after every acceptor has settled.
-    Forget {
-        /// The ballot.
-        ballot: Ballot,
-    },
-}
-
-/// An acceptor's response.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
-    /// Response to [`AcceptorRequest::Look`], and promise in response to [`AcceptorRequest::Prepare`].
-    Holds {
-        /// The accepted ballot.
-        accepted: Ballot,
-        /// Its register, in response to a prepare, unless the proposer has it.
-        register: Option<Bytes>,
-    },
-    /// Response to [`AcceptorRequest::Accept`] and [`AcceptorRequest::Settle`].
-    Accepted,
-    /// Rejection because of a higher promised ballot.
-    Refused {
-        /// The promised ballot.
-        promised: Ballot,
-    },
-}
-
-/// Result for a client.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Response {
-    /// Result of a read, and of [`Operation::Anew`].
-    Found {
-        /// The key's revision, which continues after a deletion.
-        revision: u64,
-        /// The key's row, if it exists.
-        row: Option<Row>,
-    },
-    /// Result of a change.
-    Changed(ChangeOutcome),
-}
-
-/// A result, with the state that it is based on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// The number that came with the operation.
-    pub id: u64,
-    /// The result.
-    pub response: Response,
-    /// Number of acceptors that are known to have the register.
-    pub acks: u32,
-    /// Number of turns that it took.
-    pub turns: u32,
-}
-
-/// An action for the caller.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
-    /// Sends a request to these acceptors. Every response must be passed to [`Proposer::on_reply`] with the number
-    /// of the round.
-    Ask {
-        /// Number of the round.
-        round: u64,
-        /// The acceptors.
-        to: Vec<NodeId>,
-        /// The request.
-        question: AcceptorRequest,
-    },
-    /// Responds to a client.
-    Answer(Answer),
-    /// Tells a client that the outcome of its change is unknown, since it was rejected too often.
-    GiveUp {
-        /// Number of the operation.
-        id: u64,
-    },
-}
-
 /// The node's state at a call of a proposer.
 pub struct ProposerContext<'a> {
     /// Time of the monotonic clock.
     pub now_ms: u64,
     /// Time of the wall clock, used only for forgetting idempotency keys.
     pub wall_ms: u64,
-    /// All members, including this node.
-    pub members: &'a [NodeId],
+    /// The acceptors.
+    pub holders: &'a Holders,
+    /// Changes get revisions above this number ([`crate::RECOVERY_JUMP`]).
+    pub revisions_above: u64,
     /// This node.
     pub node: NodeId,
     /// Source of ballots, shared by all proposers of the node.
@@ -184,17 +63,13 @@ pub struct ProposerContext<'a> {
     pub reads_unfinished: bool,
 }
 
-impl ProposerContext<'_> {
-    fn quorum(&self) -> usize {
-        self.members.len() / 2 + 1
-    }
-}
-
 /// The proposer of one key.
 #[derive(Debug, Default)]
 pub struct Proposer {
     waiting: Vec<QueuedOperation>,
     turn: Option<Turn>,
+    /// The generation of `turn` and `lead`.
+    generation: u64,
     /// The ballot that a majority promised in advance, and the ballot that it accepted.
     lead: Option<(Ballot, Ballot)>,
     /// Highest known counter.
@@ -229,6 +104,8 @@ struct Turn {
     question: AcceptorRequest,
     /// Acceptors that have not responded yet.
     silent: Vec<NodeId>,
+    /// Acceptors that have rejected the request.
+    refusing: Vec<NodeId>,
     repeat_at_ms: u64,
     repeat_after_ms: u64,
     /// Time at which another turn begins, unless late responses complete this one before.
@@ -238,10 +115,10 @@ struct Turn {
 #[derive(Debug)]
 enum Phase {
     /// Accepted ballots so far.
-    Looking { own: AcceptorState, accepted: Vec<Ballot> },
+    Looking { own: AcceptorState, accepted: Vec<(NodeId, Ballot)> },
     /// This node's accepted ballot, the promises so far, and the register of the highest accepted ballot among them.
     /// If no ballot was accepted, the register is that of the highest [`crate::Floor`].
-    Preparing { own: Ballot, accepted: Vec<Ballot>, highest: Ballot, register: Bytes },
+    Preparing { own: Ballot, accepted: Vec<(NodeId, Ballot)>, highest: Ballot, register: Bytes },
     /// The register, and the results of its changes.
     Accepting { register: Register, outcomes: BTreeMap<u64, ChangeOutcome>, acks: u32 },
 }
@@ -286,7 +163,7 @@ impl Proposer {
     }
 
     /// Begins the next turn if it is time, and repeats requests without a response. Call it after [`Proposer::ask`]
-    /// and [`Proposer::on_reply`], and at [`Proposer::wakes_at_ms`].
+    /// and [`Proposer::on_reply`], at [`Proposer::wakes_at_ms`], and when the generation changes.
     ///
     /// # Errors
     /// If `own`, which reads this node's acceptor, fails, or returns a register of another version.
@@ -296,6 +173,7 @@ impl Proposer {
         own: impl FnOnce() -> Result<AcceptorState, E>,
         out: &mut Vec<Output>,
     ) -> Result<(), E> {
+        self.follow_generation(at);
         match &mut self.turn {
             Some(turn) if turn.give_up_at_ms.is_some_and(|give_up_at_ms| at.now_ms >= give_up_at_ms) => {
                 self.failures += 1;
@@ -316,6 +194,13 @@ impl Proposer {
         Ok(self.begin(at, own()?, out)?)
     }
 
+    /// Drops the promises and responses of an earlier generation. The attempts stay, since they may still be adopted.
+    fn follow_generation(&mut self, at: &ProposerContext<'_>) {
+        if self.generation != at.holders.generation {
+            (self.generation, self.turn, self.lead) = (at.holders.generation, None, None);
+        }
+    }
+
     fn begin(
         &mut self,
         at: &mut ProposerContext<'_>,
@@ -325,7 +210,14 @@ impl Proposer {
         self.waiting.iter_mut().for_each(|waiting| waiting.turns += 1);
         self.unanswered_since_ms.get_or_insert(at.now_ms);
         let reads_only = self.waiting.iter().all(|waiting| waiting.operation == Operation::Read);
-        if reads_only && self.failures < LOOKS_MAX {
+        // The register of a former acceptor may be older than a deletion that all acceptors have forgotten.
+        let is_acceptor = at.holders.contains(at.node);
+        let own = if is_acceptor {
+            own
+        } else {
+            AcceptorState { promised: own.promised, ..AcceptorState::default() }
+        };
+        if reads_only && is_acceptor && self.failures < LOOKS_MAX {
             let phase = Phase::Looking { own, accepted: Vec::new() };
             self.start(at, phase, AcceptorRequest::Look, out);
             return Ok(());
@@ -365,7 +257,7 @@ impl Proposer {
         let mut changed = false;
         for QueuedOperation { id, operation, .. } in &self.waiting {
             if let (Operation::Change(change), false) = (operation, outcomes.contains_key(id)) {
-                let (answer, changes) = register.apply(change, at.wall_ms);
+                let (answer, changes) = register.apply(change, at.wall_ms, at.revisions_above);
                 outcomes.insert(*id, answer);
                 changed |= changes;
             }
@@ -387,13 +279,14 @@ impl Proposer {
     ) {
         *at.rounds += 1;
         let round = *at.rounds;
-        out.push(Output::Ask { round, to: at.members.to_vec(), question: question.clone() });
+        out.push(Output::Ask { round, to: at.holders.all().collect(), question: question.clone() });
         self.turn = Some(Turn {
             round,
             ids: self.waiting.iter().map(|waiting| waiting.id).collect(),
             phase,
             question,
-            silent: at.members.to_vec(),
+            silent: at.holders.all().collect(),
+            refusing: Vec::new(),
             repeat_at_ms: at.now_ms + REPEAT_MS,
             repeat_after_ms: REPEAT_MS,
             give_up_at_ms: None,
@@ -412,6 +305,7 @@ impl Proposer {
         reply: Reply,
         out: &mut Vec<Output>,
     ) -> Result<(), RegisterError> {
+        self.follow_generation(at);
         let Some(turn) = self.turn.as_mut().filter(|turn| turn.round == round) else { return Ok(()) };
         if !turn.silent.contains(&from) {
             return Ok(());
@@ -421,10 +315,13 @@ impl Proposer {
                 if promised.counter > COUNTER_MAX {
                     return Err(RegisterError::new("a ballot beyond the highest"));
                 }
+                turn.refusing.push(from);
                 self.counter = self.counter.max(promised.counter);
                 self.back_off(at);
             }
-            (Phase::Looking { accepted, .. }, Reply::Holds { accepted: ballot, .. }) => accepted.push(ballot),
+            (Phase::Looking { accepted, .. }, Reply::Holds { accepted: ballot, .. }) => {
+                accepted.push((from, ballot))
+            }
             (
                 Phase::Preparing { accepted, highest, register, .. },
                 Reply::Holds { accepted: ballot, register: sent },
@@ -438,14 +335,14 @@ impl Proposer {
                 {
                     *register = floor;
                 }
-                accepted.push(ballot);
+                accepted.push((from, ballot));
             }
             (Phase::Accepting { acks, .. }, Reply::Accepted) => *acks += 1,
             _ => return Err(RegisterError::new("an answer to another question")),
         }
         let turn = self.turn.as_mut().expect("it was just there");
         turn.silent.retain(|silent| *silent != from);
-        if at.members.len() - turn.silent.len() >= at.quorum() {
+        if at.holders.is_quorum(|node| !turn.silent.contains(&node)) {
             self.unanswered_since_ms = None;
         }
         self.decide(at, out)
@@ -473,40 +370,47 @@ impl Proposer {
         }
     }
 
-    /// Ends the phase if a majority has responded.
+    /// Ends the phase if a quorum has responded.
     fn decide(&mut self, at: &mut ProposerContext<'_>, out: &mut Vec<Output>) -> Result<(), RegisterError> {
-        let quorum = at.quorum();
+        let acceptors = at.holders;
         let turn = self.turn.as_mut().expect("an answer belongs to a turn");
-        let agree = |accepted: &[Ballot], ballot| accepted.iter().filter(|own| **own == ballot).count();
+        let has_quorum =
+            acceptors.is_quorum(|node| !turn.silent.contains(&node) && !turn.refusing.contains(&node));
+        // The number of acceptors that have a ballot's register, and whether they are a quorum.
+        let agree = |accepted: &[(NodeId, Ballot)], ballot: Ballot| {
+            let count = accepted.iter().filter(|(_, own)| *own == ballot).count();
+            (count, acceptors.is_quorum(|node| accepted.contains(&(node, ballot))))
+        };
         match &mut turn.phase {
             Phase::Looking { own, accepted } => {
-                let holders = agree(accepted, own.accepted);
-                if holders >= quorum {
+                let (holders, is_decided) = agree(accepted, own.accepted);
+                if is_decided {
                     let register = Register::decode(own.register.clone())?;
                     self.finish(&register, &BTreeMap::new(), holders as u32, out);
-                } else if accepted.len() >= quorum {
+                } else if has_quorum {
                     self.back_off(at);
                 }
             }
-            Phase::Preparing { own, accepted, highest, register } if accepted.len() >= quorum => {
-                let (highest, holders) = (*highest, agree(accepted, *highest));
+            Phase::Preparing { own, accepted, highest, register } if has_quorum => {
+                let (highest, (holders, is_decided)) = (*highest, agree(accepted, *highest));
                 let register = Register::decode(std::mem::take(register))?;
                 let AcceptorRequest::Prepare { ballot, .. } = turn.question else {
                     unreachable!("promises answer a prepare")
                 };
                 let reads_only = self.waiting.iter().all(|waiting| waiting.operation == Operation::Read);
-                let decided = holders >= quorum && *own == highest;
+                let decided = is_decided && (*own == highest || !acceptors.contains(at.node));
                 types::planted!(let decided = decided || at.reads_unfinished);
                 if reads_only && decided {
-                    // The register is already decided, and this node has it. No other change is pending that must
-                    // be completed. The next change of a key without a register must ask for the floors again.
+                    // The register is already decided, and this node's acceptor does not lack it. No other change is
+                    // pending that must be completed. The next change of a key without a register must ask for the
+                    // floors again.
                     self.lead = (highest != Ballot::NONE).then_some((ballot, highest));
                     self.finish(&register, &BTreeMap::new(), holders as u32, out);
                 } else {
                     self.propose(at, ballot, register, out);
                 }
             }
-            Phase::Accepting { register, outcomes, acks } if *acks as usize >= quorum => {
+            Phase::Accepting { register, outcomes, acks } if has_quorum => {
                 let (register, outcomes, acks) = (std::mem::take(register), std::mem::take(outcomes), *acks);
                 let AcceptorRequest::Accept { ballot, next, .. } = turn.question else {
                     unreachable!("acceptances answer an accept")

@@ -15,6 +15,9 @@ pub const KEY_BYTES_MAX: usize = 4_000;
 pub const VALUE_BYTES_MAX: usize = types::limits::VALUE_BYTES_MAX - 64 * 1024;
 /// Most idempotency keys in one register. Beyond it the oldest are dropped, whatever their age.
 pub const REMEMBERED_MAX: usize = 100;
+/// Distance by which each recovery from a lost majority raises the revisions of later changes. Lost acceptors may have
+/// decided revisions that no survivor knows, but no key changes this often.
+pub const RECOVERY_JUMP: u64 = 1_000_000_000_000;
 
 const FORMAT: u32 = 1;
 
@@ -103,15 +106,15 @@ impl Register {
         })
     }
 
-    /// Applies a change at this time of the proposer's wall clock. Returns the outcome, and whether the register
-    /// changed.
+    /// Applies a change at this time of the proposer's wall clock. A new revision is greater than `above`. Returns the
+    /// outcome, and whether the register changed.
     ///
     /// # Panics
     ///
     /// For any command but a put, a delete or a restore of one key.
-    pub(crate) fn apply(&mut self, change: &Change, wall_ms: u64) -> (ChangeOutcome, bool) {
+    pub(crate) fn apply(&mut self, change: &Change, wall_ms: u64, above: u64) -> (ChangeOutcome, bool) {
         let Some(once) = &change.once else {
-            let (outcome, changed) = self.run(&change.command);
+            let (outcome, changed) = self.run(&change.command, above);
             return (ChangeOutcome::Done { outcome, deduplicated: false }, changed);
         };
         let fingerprint = xxh3_128(&codec::encode_command(&change.command));
@@ -122,7 +125,7 @@ impl Register {
                 None => (ChangeOutcome::KeyReused, false),
             };
         }
-        let (outcome, _) = self.run(&change.command);
+        let (outcome, _) = self.run(&change.command, above);
         self.remembered.retain(|known| wall_ms.saturating_sub(known.at_ms) <= once.ttl_ms);
         let surplus = (self.remembered.len() + 1).saturating_sub(REMEMBERED_MAX);
         self.remembered.drain(..surplus);
@@ -136,19 +139,19 @@ impl Register {
     }
 
     /// Restores a key, unless it exists. Its revisions continue above that of its row.
-    fn restore(&mut self, RestoredRow { row, .. }: &RestoredRow) -> (Outcome, bool) {
+    fn restore(&mut self, RestoredRow { row, .. }: &RestoredRow, above: u64) -> (Outcome, bool) {
         let is_new = self.value.is_none();
         if is_new {
-            self.revision = self.revision.max(row.mod_revision) + 1;
+            self.revision = self.revision.max(row.mod_revision).max(above) + 1;
             (self.create_revision, self.version) = (self.revision, 1);
             self.value = Some(Bytes::copy_from_slice(&row.value));
         }
         (Outcome::Restored { revision: self.revision }, is_new)
     }
 
-    fn run(&mut self, command: &Command) -> (Outcome, bool) {
+    fn run(&mut self, command: &Command, above: u64) -> (Outcome, bool) {
         if let Some(row) = restored(command) {
-            return self.restore(row);
+            return self.restore(row, above);
         }
         let expect = match command {
             Command::Put { expect, .. } | Command::Delete { expect, .. } => *expect,
@@ -167,7 +170,7 @@ impl Register {
         }
         match command {
             Command::Put { value, .. } => {
-                self.revision += 1;
+                self.revision = self.revision.max(above) + 1;
                 self.create_revision = if exists { self.create_revision } else { self.revision };
                 self.version += 1;
                 self.value = Some(Bytes::copy_from_slice(value));
@@ -175,7 +178,7 @@ impl Register {
                 (Outcome::Put { revision, create_revision, version }, true)
             }
             _ if exists => {
-                self.revision += 1;
+                self.revision = self.revision.max(above) + 1;
                 (self.create_revision, self.version, self.value) = (0, 0, None);
                 (Outcome::Deleted { revision: self.revision, existed: true }, true)
             }

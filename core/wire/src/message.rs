@@ -114,6 +114,10 @@ pub struct SegmentBlock {
     /// Absent in a request. Empty if the sender does not have the block intact.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub data: Option<bytes::Bytes>,
+    /// In a request, the receiver only verifies its copy. In a response, that copy is intact and durable, and `data` is
+    /// empty. The field needs cluster version 7.
+    #[prost(bool, tag = "6")]
+    pub is_check: bool,
 }
 
 /// State of the sender's provisional log, with writes that the receiver lacks. Vectors are in the encoding of
@@ -182,6 +186,20 @@ pub struct LeaderlessRequest {
     /// The request (`leaderless`).
     #[prost(bytes = "bytes", tag = "5")]
     pub request: bytes::Bytes,
+    /// The counts from which the sender chose the request's number of copies.
+    #[prost(message, optional, tag = "6")]
+    pub counts: Option<WireCopyCounts>,
+}
+
+/// Size of a leaderless group. While the cluster's nodes have never changed, messages leave it out.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct WireCopyCounts {
+    /// Number of holders.
+    #[prost(uint32, tag = "1")]
+    pub all: u32,
+    /// Number of copies that stands for a quorum.
+    #[prost(uint32, tag = "2")]
+    pub quorum: u32,
 }
 
 /// Response to a [`LeaderlessRequest`].
@@ -193,13 +211,16 @@ pub struct LeaderlessResponse {
     /// Boot number of the sender of the request.
     #[prost(fixed64, tag = "2")]
     pub boot: u64,
-    /// The replica's response (`leaderless`). If it is missing, nothing was done, since the replica has not
-    /// started, or its disk is full.
+    /// The replica's response (`leaderless`). If it is missing, nothing was done, since the replica does
+    /// not serve clients, or its disk is full.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub told: Option<bytes::Bytes>,
     /// Whether the change was rejected because the disk is full.
     #[prost(bool, tag = "4")]
     pub no_space: bool,
+    /// The counts by which the replica answered.
+    #[prost(message, optional, tag = "5")]
+    pub counts: Option<WireCopyCounts>,
 }
 
 /// Heartbeat with the state of the sender.
@@ -514,6 +535,12 @@ pub struct PaxosAsk {
     /// The register of an accept or settle (`paxos::Register`).
     #[prost(bytes = "bytes", tag = "7")]
     pub register: bytes::Bytes,
+    /// The [generation](types::Topology::generation) whose quorum the sender collects.
+    #[prost(uint64, tag = "8")]
+    pub generation: u64,
+    /// Revision of the sender's topology.
+    #[prost(uint64, tag = "9")]
+    pub topology_revision: u64,
 }
 
 /// An acceptor's response to a [`PaxosAsk`].

@@ -26,10 +26,7 @@ impl Replica {
     /// Answers changes that are on enough disks.
     pub(super) fn copies_came(&mut self) {
         self.count(None);
-        let outbox = &self.outbox;
-        for (copies, ReplicatingChange { pending, answers, context }) in
-            self.requests.copied(|counter| outbox.copies(counter))
-        {
+        for (copies, ReplicatingChange { pending, answers, context }) in self.requests.copied(&self.outbox) {
             self.reply(pending.id, Ok(Reply::Changed { answers, changed: true, copies, context }));
         }
     }

@@ -34,6 +34,7 @@ impl Replica {
         };
         // Values that are ahead of the seen changes cannot be changed yet.
         if !has_floors
+            || !self.serves()
             || self.conditions.room < DiskAllowance::Removals
             || !self.state.after.is_empty()
             || self.unwritten.iter().any(drops)
@@ -52,11 +53,14 @@ impl Replica {
     }
 
     /// Whether no increment of an actor can arrive any more. That holds for this replica's own actor. It also holds for
-    /// the actor of a lost disk, once every peer has another actor and the same changes of the lost one.
+    /// the actor of a lost disk, once every peer has another actor and the same changes of the lost one. A peer in
+    /// another generation shows that the actor may belong to a replica that this one does not know.
     fn has_all_increments(&self, now_ms: u64, actor: u64) -> bool {
         let agrees = |peer: &Peer| {
             let is_other = peer.have.as_ref().is_some_and(|have| have.actor != actor);
-            peer.is_there(now_ms) && is_other && peer.holds(actor) == self.state.seen.get(actor)
+            peer.is_there_in(now_ms, self.outbox.generation())
+                && is_other
+                && peer.holds(actor) == self.state.seen.get(actor)
         };
         types::has_bug!(self.state.planted == Some(crate::Planted::FloorDroppedEarly))
             || self.state.actor == Some(actor)

@@ -62,7 +62,7 @@ impl Replica {
     pub(super) fn end_keys<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         let ends = |(record, _): &(Record, _)| matches!(record, Record::Own { change: Change::End, .. });
         let may_end = self.conditions.trusts_clock && self.conditions.room >= DiskAllowance::Removals;
-        if may_end && !self.unwritten.iter().any(ends) {
+        if may_end && self.serves() && !self.unwritten.iter().any(ends) {
             let ExpiredKeys { keys, next } = self.state.over(rows, now.wall_ms, self.ended_to.as_deref())?;
             self.ended_to = next;
             for key in keys {

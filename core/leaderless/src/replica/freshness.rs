@@ -4,13 +4,19 @@
 //! sends the others numbered questions. A report that a peer sends after it received a question is at least as new as
 //! the moment of the question. Once all changes in the report are here, this replica is as new, as far as that peer is
 //! concerned. Times of other clocks, or from before a restart, are never used.
+//!
+//! Only reports of this replica's generation count. A new holder accepts changes only after a quorum has reached its
+//! generation, so a replica that does not know the new holder proves no age that covers such a change.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use types::{NodeId, Now, clock::VersionVector};
 
 use super::Replica;
-use crate::rows::{ReplicaFailure, Rows};
+use crate::{
+    message::ProgressReport,
+    rows::{ReplicaFailure, Rows},
+};
 
 /// Number of recent questions whose answers are still accepted. They cover about half a minute.
 const QUESTIONS_MAX: usize = 64;
@@ -62,14 +68,30 @@ impl Freshness {
         self.peers.get(&peer).map_or(0, |peer| peer.question)
     }
 
-    /// Records a peer's report: its own question, the last question that it received (`answers`), and the changes that
-    /// it has seen.
-    pub fn heard(&mut self, from: NodeId, question: u64, answers: u64, seen: &VersionVector) {
+    /// Forgets all times, and the peers that do not stay.
+    pub fn begin_again(&mut self, stays: impl Fn(NodeId) -> bool) {
+        self.asked.clear();
+        self.peers.retain(|node, _| stays(*node));
+        self.peers.values_mut().for_each(|peer| (peer.as_of_ms, peer.next) = (None, None));
+    }
+
+    /// Whether this replica has all changes that a peer had at some time.
+    pub fn is_up_to_date_with(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.as_of_ms.is_some())
+    }
+
+    /// Records a peer's report. `generation` is this replica's generation.
+    pub fn heard(&mut self, from: NodeId, report: &ProgressReport, generation: u64) {
         let peer = self.peers.entry(from).or_default();
-        peer.question = question;
-        let Some((_, asked_ms)) = self.asked.iter().find(|(asked, _)| *asked == answers) else { return };
+        peer.question = report.question;
+        if report.generation != generation {
+            return;
+        }
+        let Some((_, asked_ms)) = self.asked.iter().find(|(asked, _)| *asked == report.answers) else {
+            return;
+        };
         if peer.next.is_none() && peer.as_of_ms.is_none_or(|as_of_ms| as_of_ms < *asked_ms) {
-            peer.next = Some((*asked_ms, seen.clone()));
+            peer.next = Some((*asked_ms, report.seen.clone()));
         }
     }
 
@@ -84,18 +106,17 @@ impl Freshness {
         }
     }
 
-    /// Greatest age of this replica's values, given `others` other replicas; `None` while the age is unknown.
-    pub fn age_ms(&self, now_ms: u64, others: usize) -> Option<u64> {
-        let as_of: Option<Vec<u64>> = self.peers.values().map(|peer| peer.as_of_ms).collect();
-        let as_of = as_of.filter(|as_of| as_of.len() == others)?;
-        Some(now_ms - as_of.into_iter().min().unwrap_or(now_ms))
+    /// Greatest age of this replica's values, given the peers that make changes; `None` while the age is unknown.
+    pub fn age_ms(&self, now_ms: u64, writers: &[NodeId]) -> Option<u64> {
+        let age_ms = |node: &NodeId| Some(now_ms - self.peers.get(node)?.as_of_ms?);
+        writers.iter().try_fold(0, |greatest_ms: u64, node| Some(greatest_ms.max(age_ms(node)?)))
     }
 }
 
 impl Replica {
     /// See [`Freshness::age_ms`].
     pub(super) fn age_ms(&self, now_ms: u64) -> Option<u64> {
-        self.fresh.age_ms(now_ms, self.outbox.peers.len())
+        self.fresh.age_ms(now_ms, &self.outbox.placement.writers)
     }
 
     /// Sends this replica's progress to all peers, and requests theirs.

@@ -15,7 +15,8 @@ use values::Value;
 use super::Replica;
 use crate::{
     message::{KnownChanges, Message},
-    requests::{Reply, RequestError},
+    placement::Placement,
+    requests::{Reply, Request, RequestError},
     rows::{ReplicaFailure, Rows},
 };
 
@@ -32,6 +33,7 @@ pub(crate) struct PendingRead {
     pub key: Vec<u8>,
     /// Number of copies to merge, this replica's included.
     pub asked: u32,
+    age_ms_max: Option<u64>,
     pub deadline_ms: u64,
     begun_ms: u64,
     /// Time at which the others were last asked.
@@ -46,18 +48,40 @@ pub(crate) struct PendingRead {
 impl PendingRead {
     /// Begins with this replica's copy.
     pub fn new(
-        (id, key, asked): (u64, Vec<u8>, u32),
+        (id, key, asked, age_ms_max): (u64, Vec<u8>, u32, Option<u64>),
         (begun_ms, deadline_ms): (u64, u64),
         KnownChanges { seen, after }: KnownChanges,
         value: Value,
     ) -> PendingRead {
         let heard = BTreeSet::new();
-        PendingRead { id, key, asked, deadline_ms, begun_ms, asked_ms: None, value, seen, after, heard }
+        PendingRead {
+            id,
+            key,
+            asked,
+            age_ms_max,
+            deadline_ms,
+            begun_ms,
+            asked_ms: None,
+            value,
+            seen,
+            after,
+            heard,
+        }
     }
 
-    /// Number of copies that were merged.
-    pub fn copies(&self) -> u32 {
-        1 + self.heard.len() as u32
+    /// The request that begins this read again. The replica has the session's changes already.
+    pub fn into_request(self) -> Request {
+        Request::Read {
+            key: self.key,
+            copies: self.asked,
+            age_ms_max: self.age_ms_max,
+            after: VersionVector::default(),
+        }
+    }
+
+    /// Number of holders whose copies were merged.
+    pub fn copies(&self, placement: &Placement) -> u32 {
+        placement.copies(|node| self.heard.contains(&node))
     }
 
     /// Peers to ask now.
@@ -81,13 +105,13 @@ impl PendingRead {
     }
 
     /// Whether the read is abandoned: its deadline has passed, or too few replicas can respond.
-    pub fn is_over(&self, now_ms: u64, can_answer: u32) -> bool {
-        now_ms >= self.deadline_ms || (can_answer < self.asked && now_ms - self.begun_ms >= REFUSE_AFTER_MS)
+    pub fn is_over(&self, now_ms: u64, can_complete: bool) -> bool {
+        now_ms >= self.deadline_ms || (!can_complete && now_ms - self.begun_ms >= REFUSE_AFTER_MS)
     }
 
     /// Builds the reply. `age_ms` is the maximum age of this replica's copy.
-    pub fn answer(self, age_ms: Option<u64>) -> Reply {
-        let copies = self.copies();
+    pub fn answer(self, age_ms: Option<u64>, placement: &Placement) -> Reply {
+        let copies = self.copies(placement);
         let mut context = self.seen;
         context.join(&self.after).expect("this replica has met all of it");
         Reply::Value { value: Some(self.value).filter(|value| !value.is_empty()), copies, age_ms, context }
@@ -99,13 +123,13 @@ impl Replica {
     pub(super) fn read_copies<R: Rows>(
         &mut self,
         now: Now,
-        (id, key, copies): (u64, Vec<u8>, u32),
+        (id, key, copies, age_ms_max): (u64, Vec<u8>, u32, Option<u64>),
         deadline_ms: u64,
         rows: &R,
     ) -> Result<(), ReplicaFailure<R::Error>> {
         let value = self.state.copy(rows, &key)?.unwrap_or_else(|| Value::new(self.kind));
         let times = (now.mono_ms, deadline_ms);
-        let reading = PendingRead::new((id, key, copies), times, self.state.known(), value);
+        let reading = PendingRead::new((id, key, copies, age_ms_max), times, self.state.known(), value);
         let question = self.next_question();
         self.requests.reading.insert(question, reading);
         self.ask_for_copies(now.mono_ms);
@@ -114,10 +138,12 @@ impl Replica {
 
     /// Requests from the other replicas the copies that reads must merge.
     pub(super) fn ask_for_copies(&mut self, now_ms: u64) {
-        let mut questions = Vec::new();
+        let (mut questions, holders) = (Vec::new(), &self.outbox.placement.holders);
         for (question, reading) in &mut self.requests.reading {
-            for to in reading.whom_to_ask(now_ms, self.outbox.peers.keys().copied()) {
-                questions.push((to, Message::Read { question: *question, key: reading.key.clone() }));
+            let peers = self.outbox.peers.keys().copied().filter(|peer| holders.contains(*peer));
+            for to in reading.whom_to_ask(now_ms, peers) {
+                let (key, generation) = (reading.key.clone(), holders.generation);
+                questions.push((to, Message::Read { question: *question, key, generation }));
             }
         }
         questions.into_iter().for_each(|(to, message)| self.send(to, &message));
@@ -152,20 +178,27 @@ impl Replica {
         });
         reading.get_mut().merge(known, value)?;
         reading.get_mut().heard.insert(from);
-        if reading.get().copies() >= reading.get().asked {
+        if self.outbox.placement.suffices(reading.get().asked, |node| reading.get().heard.contains(&node)) {
             let mut reading = reading.remove();
             reading.merge(&own_known, own)?;
-            self.reply(reading.id, Ok(reading.answer(age_ms)));
+            let (id, reply) = (reading.id, reading.answer(age_ms, &self.outbox.placement));
+            self.reply(id, Ok(reply));
         }
         Ok(())
     }
 
     /// Refuses reads that cannot get enough copies.
     pub(super) fn end_reads(&mut self, now_ms: u64) {
-        let there = self.outbox.peers.values().filter(|peer| peer.is_there(now_ms)).count() as u32;
-        let over = self.requests.reading.extract_if(.., |_, reading| reading.is_over(now_ms, 1 + there));
+        let outbox = &self.outbox;
+        let is_there = |node: NodeId| outbox.peers.get(&node).is_some_and(|peer| peer.is_there(now_ms));
+        let over = self.requests.reading.extract_if(.., |_, reading| {
+            reading.is_over(now_ms, outbox.placement.suffices(reading.asked, is_there))
+        });
         for (_, reading) in over.collect::<Vec<_>>() {
-            let refused = RequestError::FewAnswers { copies: reading.copies(), asked: reading.asked };
+            let refused = RequestError::FewAnswers {
+                copies: reading.copies(&self.outbox.placement),
+                asked: reading.asked,
+            };
             self.reply(reading.id, Err(refused));
         }
     }

@@ -84,7 +84,7 @@ impl Replica {
     }
 
     /// Ends the exchange without a claim.
-    fn end_exchange(&mut self, now: Now) {
+    pub(super) fn end_exchange(&mut self, now: Now) {
         if let Some(exchange) =
             self.exchange.take().filter(|exchange| exchange.room == DiskAllowance::Removals)
         {

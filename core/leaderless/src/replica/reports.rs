@@ -21,6 +21,7 @@ impl Replica {
             question: self.fresh.question(),
             answers: self.fresh.question_of(to),
             is_urgent,
+            generation: self.outbox.generation(),
         };
         self.send(to, &Message::Have(have));
     }

@@ -7,6 +7,7 @@ mod expiry;
 mod increments;
 mod lists;
 mod long_values;
+mod moves;
 mod properties;
 mod registers;
 mod scripts;

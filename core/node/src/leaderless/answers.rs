@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use keyspace::{Command, Item, Outcome, Query, QueryAnswer, ValueRow};
-use leaderless::{Reply, RequestError};
+use leaderless::{CopyCounts, Reply, RequestError};
 use storage::Row;
 use types::{
     Acks, Applied, ErrorCode, GroupId, Guarantee, NodeId, Problem, SessionToken, clock::VersionVector,
 };
 use values::{Answer, Body, Value, codec::encode_value};
 
-use super::{LeaderlessGroups, copies::CopyRequirement};
+use super::{LeaderlessGroups, copies::CopyRequirement, topology};
 use crate::{
     api::{Op, ReplyBody, Request},
     engine::{Host, ReceiptFacts},
@@ -120,20 +120,27 @@ pub(super) fn response_to(op: &Op, result: Result<Reply, AnswerError>) -> Result
 }
 
 impl LeaderlessGroups {
-    /// Answers a request, or a part of a batch, with the response of a replica: that of node `by`, or the one here.
+    /// Answers a request, or a part of a batch, with the response of a replica: that of the node in `by`, with the
+    /// counts by which it answered, or the replica here.
     pub(super) fn answer(
         &mut self,
         host: &mut Host<'_>,
         group: GroupId,
         id: u64,
-        by: Option<NodeId>,
+        by: Option<(NodeId, CopyCounts)>,
         result: Result<Reply, AnswerError>,
     ) {
-        let Some(request) = self.requests.remove(&id) else { return self.part_came(host, group, id, result) };
+        let counts = by.map_or_else(|| topology::counts(host, group), |(_, counts)| counts);
+        let Some(request) = self.requests.remove(&id) else {
+            return self.part_came(host, group, id, counts, result);
+        };
         match response_to(&request.op, result) {
             Ok(Response { body, acks, context }) => {
                 let seen = BTreeMap::from([(group, context)]);
-                let facts = ReceiptFacts { served_by: by, ..receipt_facts(host, &request, &seen, acks) };
+                let facts = ReceiptFacts {
+                    served_by: by.map(|(node, _)| node),
+                    ..receipt_facts(host, &request, &seen, acks, counts)
+                };
                 host.answer(id, body, facts);
             }
             Err(problem) => host.refuse(id, problem),
@@ -147,8 +154,9 @@ pub(super) fn receipt_facts(
     request: &Request,
     seen: &BTreeMap<GroupId, VersionVector>,
     acks: AckSummary,
+    counts: CopyCounts,
 ) -> ReceiptFacts {
-    let copies = CopyRequirement::new(host, request);
+    let copies = CopyRequirement::new(host, request, counts);
     let requested = request.options.read.unwrap_or(host.directory.contract_of(request).read).guarantee();
     let delivered = if requested == Guarantee::Linearizable { Guarantee::Eventual } else { requested };
     let (required, got) = match acks {
@@ -162,7 +170,7 @@ pub(super) fn receipt_facts(
         staleness_ms: acks.read.and_then(|(_, age_ms)| age_ms),
         siblings: acks.siblings,
         seen: session,
-        ..ReceiptFacts::new(requested, delivered, Acks { required, got, of: copies.of, durable: got })
+        ..ReceiptFacts::new(requested, delivered, Acks { required, got, of: counts.all, durable: got })
     }
 }
 

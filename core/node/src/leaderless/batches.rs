@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use keyspace::{Command, Query, QueryAnswer};
-use leaderless::Reply as ReplicaReply;
+use leaderless::{CopyCounts, Reply as ReplicaReply};
 use types::{
     ErrorCode, GroupId, Problem,
     clock::VersionVector,
@@ -16,6 +16,7 @@ use super::{
     LeaderlessGroups,
     answers::{AckSummary, AnswerError, receipt_facts, response_to},
     requests::cannot,
+    topology,
 };
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
@@ -37,6 +38,8 @@ struct Batch {
     /// Bytes of the values that were read.
     bytes: u64,
     acks: AckSummary,
+    /// The lowest counts by which a part was answered, or those at the batch's arrival.
+    counts: CopyCounts,
     seen: BTreeMap<GroupId, VersionVector>,
 }
 
@@ -79,14 +82,14 @@ impl LeaderlessGroups {
             left: asks.len(),
             bytes: 0,
             acks: AckSummary::default(),
+            counts: topology::counts(host, first_shard),
             seen: BTreeMap::new(),
         };
         self.batches.0.insert(first, batch);
         for (part, ask) in (first..).zip(asks) {
             match ask {
                 Ok((group, ask)) => {
-                    let replicas = (group, contract.values, contract.replicas);
-                    self.ask_replica(host, replicas, part, ask, deadline_ms)?;
+                    self.ask_replica(host, (group, contract.values), part, ask, deadline_ms)?
                 }
                 Err(problem) => self.part_answered(host, part, Err(problem)),
             }
@@ -100,14 +103,18 @@ impl LeaderlessGroups {
         host: &mut Host<'_>,
         group: GroupId,
         part: u64,
+        counts: CopyCounts,
         result: Result<ReplicaReply, AnswerError>,
     ) {
         let Some((_, batch, place)) = self.batches.find(part) else { return };
         let Op::Each(ops) = &batch.request.op else { unreachable!("only batches have parts") };
         let answer = response_to(&ops[place], result).map(|response| {
+            let is_first = batch.seen.is_empty();
             let seen = batch.seen.entry(group).or_default();
             seen.join(&response.context).expect("a replica has no more actors");
             batch.acks = batch.acks.and(response.acks);
+            let CopyCounts { all, quorum } = if is_first { counts } else { batch.counts };
+            batch.counts = CopyCounts { all: all.min(counts.all), quorum: quorum.min(counts.quorum) };
             batch.bytes += read_bytes(&response.body);
             response.body
         });
@@ -123,9 +130,9 @@ impl LeaderlessGroups {
         if batch.left > 0 {
             return;
         }
-        let Batch { id, request, answers, acks, seen, .. } =
+        let Batch { id, request, answers, acks, counts, seen, .. } =
             self.batches.0.remove(&first).expect("it was just found");
-        let facts = receipt_facts(host, &request, &seen, acks);
+        let facts = receipt_facts(host, &request, &seen, acks, counts);
         host.answer(id, ReplyBody::Each(answers.into_iter().flatten().collect()), facts);
     }
 }

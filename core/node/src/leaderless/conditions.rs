@@ -9,17 +9,18 @@ use crate::{api::space_level::SpaceLevel, engine::Host};
 /// The conditions of all replicas now.
 pub(super) fn conditions(host: &Host<'_>, trusts_clock: bool) -> Conditions {
     let is_short = |peer: &NodeId| host.peer_room(*peer) < SpaceLevel::Everything;
+    let peers = host.directory.topology().peers_of(host.config.node);
     let room = match host.room() {
         SpaceLevel::Everything => DiskAllowance::Everything,
         // No node accepts puts any more. Deletes wait behind the last puts, so these are stored in the reserve.
-        SpaceLevel::Following if host.config.peers().all(|peer| is_short(&peer)) => DiskAllowance::Everything,
+        SpaceLevel::Following if peers.clone().all(|peer| is_short(&peer)) => DiskAllowance::Everything,
         // The node keeps the room to follow its Raft groups, and to shorten its state file.
         SpaceLevel::Following | SpaceLevel::Freeing => DiskAllowance::Removals,
         SpaceLevel::Nothing => DiskAllowance::Nothing,
     };
     Conditions {
         room,
-        short_peers: host.config.peers().filter(is_short).collect(),
+        short_peers: peers.filter(is_short).collect(),
         bytes_max: LongMessages::bytes_max(&host.config.limits, host.cluster_version),
         splits: host.cluster_version >= versions::SEVENTH,
         trusts_clock,

@@ -7,6 +7,7 @@
 //! A request is not begun if too few replicas can be reached.
 
 use keyspace::Query;
+use leaderless::CopyCounts;
 use types::{
     Contract, ErrorCode, GroupId, Problem,
     contract::{Ack, Copies, OnPartition, Read},
@@ -21,28 +22,21 @@ use crate::{
 pub(super) struct CopyRequirement<'a> {
     contract: Contract,
     options: &'a Options,
-    /// Number of nodes that have a copy.
-    pub of: u32,
+    counts: CopyCounts,
 }
 
 impl CopyRequirement<'_> {
-    pub fn new<'a>(host: &Host<'_>, request: &'a Request) -> CopyRequirement<'a> {
-        let contract = host.directory.contract_of(request);
-        let of = contract.replicas.unwrap_or(host.config.nodes());
-        CopyRequirement { contract, options: &request.options, of }
-    }
-
-    fn majority(&self) -> u32 {
-        self.of / 2 + 1
+    pub fn new<'a>(host: &Host<'_>, request: &'a Request, counts: CopyCounts) -> CopyRequirement<'a> {
+        CopyRequirement { contract: host.directory.contract_of(request), options: &request.options, counts }
     }
 
     /// Disks that must have a change before it is answered.
     pub fn written(&self) -> u32 {
-        let least = if self.contract.on_partition == OnPartition::Reject { self.majority() } else { 1 };
+        let least = if self.contract.on_partition == OnPartition::Reject { self.counts.quorum } else { 1 };
         match self.options.ack.unwrap_or(self.contract.ack) {
             Ack::None | Ack::Leader => least,
-            Ack::Quorum => self.majority(),
-            Ack::All => self.of,
+            Ack::Quorum => self.counts.quorum,
+            Ack::All => self.counts.all,
         }
     }
 
@@ -51,8 +45,8 @@ impl CopyRequirement<'_> {
         let by_contract = (self.contract.on_partition == OnPartition::Reject).then_some(Copies::Quorum);
         self.options.copies.or(by_contract).map(|copies| match copies {
             Copies::One => 1,
-            Copies::Quorum => self.majority(),
-            Copies::All => self.of,
+            Copies::Quorum => self.counts.quorum,
+            Copies::All => self.counts.all,
         })
     }
 }
@@ -61,23 +55,25 @@ impl CopyRequirement<'_> {
 /// request. A replica that has only just fallen silent counts as reachable: a request that needs it ends at its
 /// deadline, and the answer states the outcome. A replica that was never heard does not count.
 pub(super) fn refuse_side(host: &Host<'_>, group: GroupId, request: &Request, op: &Op) -> Option<Problem> {
-    let copies = CopyRequirement::new(host, request);
+    let holders = host.directory.holders(group);
+    let copies = CopyRequirement::new(host, request, CopyCounts::of(holders));
     let contract = copies.contract;
     let read = request.options.read.unwrap_or(contract.read);
     let needed = match op {
         Op::Command(_) => copies.written(),
         Op::Query(Query::Range { .. } | Query::Count { .. }) if read == Read::Eventual => 1,
-        Op::Query(Query::Range { .. } | Query::Count { .. }) => copies.majority(),
+        Op::Query(Query::Range { .. } | Query::Count { .. }) => copies.counts.quorum,
         _ => copies.read().unwrap_or(1),
     };
     let is_heard = |node| host.peers.has_heard(node) && host.peers.seems_there(host.now, node);
     let is_there = |node| node == host.config.node || is_heard(node);
-    let holders = host.config.holders(group, contract.replicas);
-    let there = holders.into_iter().filter(|node| is_there(*node)).count();
-    (contract.on_partition == OnPartition::Reject && there < needed as usize).then(|| {
+    let there = holders.all().filter(|node| is_there(*node)).count();
+    let lacks_majority = needed > 1 && holders.is_joint() && !holders.is_quorum(is_there);
+    (contract.on_partition == OnPartition::Reject && (there < needed as usize || lacks_majority)).then(|| {
+        let of_each = if lacks_majority { ", with majorities of both the old and the new replicas" } else { "" };
         let message = format!(
-            "this node reaches {there} of the {} replicas of keyspace {:?}, and the request needs {needed}",
-            copies.of, request.keyspace
+            "this node reaches {there} of the {} replicas of keyspace {:?}, and the request needs {needed}{of_each}",
+            copies.counts.all, request.keyspace
         );
         let next_step =
             "use a node on the other side, or start the missing nodes (quorate status shows them)";

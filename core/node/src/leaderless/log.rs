@@ -148,6 +148,11 @@ impl Replicas {
         self.groups.get(&group).map(|logged| &logged.replica)
     }
 
+    /// Every replica with its group, for calls that have no outputs.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (GroupId, &mut Replica)> {
+        self.groups.iter_mut().map(|(group, logged)| (*group, &mut logged.replica))
+    }
+
     /// Handles any input except [`Input::Written`]. Does nothing for a group that does not run here.
     ///
     /// # Errors

@@ -58,6 +58,11 @@ impl LongMessages {
         })
     }
 
+    /// Drops the incomplete messages of all other nodes.
+    pub(super) fn keep_senders(&mut self, stays: impl Fn(NodeId) -> bool) {
+        self.incomplete.retain(|node, _| stays(*node));
+    }
+
     /// Takes a part, and returns the message that it completes.
     pub(super) fn join(&mut self, from: NodeId, part: &LeaderlessPart) -> Option<Vec<u8>> {
         let incomplete = self.incomplete.remove(&from).filter(|(id, _)| *id == part.id);

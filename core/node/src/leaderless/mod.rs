@@ -6,8 +6,8 @@
 //! sees no effect without its cause.
 //!
 //! A write becomes durable in [`log`]: the replica logs it, and its client and the other replicas hear of it once the
-//! entry is on disk. Where a keyspace has fewer copies than there are nodes, requests go to a replica elsewhere
-//! (`remote`).
+//! entry is on disk. A node that is no holder of a group, or still copies its data, sends requests to a replica
+//! elsewhere (`remote`).
 
 mod answers;
 mod batches;
@@ -19,6 +19,7 @@ mod remote;
 mod requests;
 mod rows;
 mod superseded;
+mod topology;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -87,9 +88,9 @@ impl LeaderlessGroups {
         contract: &Contract,
     ) -> Result<(), Fatal> {
         let mut random = ChaCha8Rng::seed_from_u64(host.boot ^ group.0);
-        let holders = host.config.holders(group, contract.replicas);
+        let holders = host.directory.holders(group).all();
         let config = Config {
-            peers: holders.into_iter().filter(|node| *node != host.config.node).collect(),
+            peers: holders.filter(|node| *node != host.config.node).collect(),
             kind: contract.values,
             limits: Limits {
                 outbox_bytes_max: host.config.limits.handoff_bytes_max,
@@ -106,6 +107,10 @@ impl LeaderlessGroups {
         let started = self.replicas.start(host.store, group, &config, log);
         self.carry_out(host, group, started.map_err(fatal(group))?);
         self.follow_cluster_version(host);
+        if host.directory.topology().revision > 0 {
+            let placement = topology::placement(host, group);
+            self.give(host, group, Input::Placement(placement))?;
+        }
         Ok(())
     }
 
@@ -149,9 +154,9 @@ impl LeaderlessGroups {
         }
         match self.to_replica(host, group, &request, &request.op) {
             Ok(ask) => {
-                let Contract { values, replicas, .. } = host.directory.contract_of(&request);
+                let values = host.directory.contract_of(&request).values;
                 self.requests.insert(id, request);
-                self.ask_replica(host, (group, values, replicas), id, ask, deadline_ms)
+                self.ask_replica(host, (group, values), id, ask, deadline_ms)
             }
             Err(problem) => {
                 host.refuse(id, problem);
@@ -209,12 +214,12 @@ impl LeaderlessGroups {
         self.replicas.follow(conditions::conditions(host, trusts_clock));
         self.follow_cluster_version(host);
         let is_away = |peer: &NodeId| !host.peers.is_in_touch(host.now, *peer);
-        let away: Vec<NodeId> = host.config.peers().filter(is_away).collect();
+        let away: Vec<NodeId> =
+            host.directory.topology().peers_of(host.config.node).filter(is_away).collect();
         for group in self.replicas.groups() {
             self.give(host, group, Input::Tick { away: &away })?;
         }
-        self.tick_remote(host);
-        Ok(())
+        self.tick_remote(host)
     }
 
     /// Forgets a request that was answered: its replica's response no longer matters.

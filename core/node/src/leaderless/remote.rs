@@ -1,5 +1,5 @@
-//! Replicas on other nodes, for keyspaces that not every node has a copy of. The node that receives a request forwards
-//! it to a node with a copy, and relays the answer.
+//! Replicas on other nodes, for groups that this node does not serve. The node that receives a request forwards it to a
+//! holder, and relays the answer.
 //!
 //! Every request gets exactly one answer: a replica's, or an error by its deadline. A change is carried out at most
 //! once, since it is sent to only one node. That node accepts each request number once, and ignores requests that were
@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use leaderless::{Input, Request as Ask, decode_reply, encode_reply};
+use leaderless::{CopyCounts, Input, Request as Ask, decode_reply, encode_reply};
 use types::{FORWARD_SILENCE_MS, GroupId, NodeId, Problem, contract::Values};
 use wire::{
     PeerBody,
@@ -18,6 +18,7 @@ use super::{
     LeaderlessGroups,
     answers::{AnswerError, ReplicaResult},
     requests::refuse_for_space,
+    topology,
 };
 use crate::{
     api::Fatal,
@@ -44,8 +45,9 @@ struct ForwardedRequest {
     id: u64,
     group: GroupId,
     values: Values,
-    holders: Vec<NodeId>,
     request: Ask,
+    /// The counts from which the request's number of copies was chosen.
+    counts: CopyCounts,
     came_ms: u64,
     deadline_ms: u64,
     tries: usize,
@@ -82,26 +84,26 @@ struct PeerRequest {
 }
 
 impl LeaderlessGroups {
-    /// Sends a request to a replica of a group: the local replica if there is one, otherwise a remote replica.
+    /// Sends a request to a replica of a group: the local replica if it serves clients, otherwise a remote replica.
     pub(super) fn ask_replica(
         &mut self,
         host: &mut Host<'_>,
-        (group, values, replicas): (GroupId, Values, Option<u32>),
+        (group, values): (GroupId, Values),
         id: u64,
         request: Ask,
         deadline_ms: u64,
     ) -> Result<(), Fatal> {
-        if self.replicas.get(group).is_some() {
+        if self.serves(group) {
             return self.give(host, group, Input::Request { id, request, deadline_ms });
         }
-        let holders = host.config.holders(group, replicas);
+        let counts = topology::counts(host, group);
         let came_ms = host.now.mono_ms;
         let forwarded = ForwardedRequest {
             id,
             group,
             values,
-            holders,
             request,
+            counts,
             came_ms,
             deadline_ms,
             tries: 0,
@@ -112,10 +114,10 @@ impl LeaderlessGroups {
     }
 
     /// The holders that seem reachable and whose boot number is known, except those that are stopping.
-    fn askable(&self, host: &Host<'_>, holders: &[NodeId]) -> Vec<NodeId> {
+    fn askable(&self, host: &Host<'_>, group: GroupId) -> Vec<NodeId> {
         let is_there =
             |node: &NodeId| self.remote.boots.contains_key(node) && host.peers.keeps_running(host.now, *node);
-        holders.iter().copied().filter(is_there).collect()
+        host.directory.holders(group).all().filter(is_there).collect()
     }
 
     /// Whether a peer owes the response to a change.
@@ -126,7 +128,7 @@ impl LeaderlessGroups {
 
     /// Sends a request to a reachable replica. Retries rotate through the replicas.
     fn forward(&mut self, host: &mut Host<'_>, mut forwarded: ForwardedRequest) {
-        let there = self.askable(host, &forwarded.holders);
+        let there = self.askable(host, forwarded.group);
         let number = host.ids.take(1);
         // The node's id offsets the choice, so that nodes start with different replicas.
         let chosen = (host.config.node.0 as usize).wrapping_add(forwarded.tries).checked_rem(there.len());
@@ -139,6 +141,7 @@ impl LeaderlessGroups {
                 to_boot: self.remote.boots[&to],
                 timeout_ms: forward_timeout_ms(host.now.mono_ms, forwarded.deadline_ms),
                 request: forwarded.request.encode().into(),
+                counts: topology::write_counts(host, forwarded.counts),
             };
             host.send(forwarded.group, to, PeerBody::LeaderlessRequest(ask));
         }
@@ -147,7 +150,7 @@ impl LeaderlessGroups {
 
     /// Retries unsent requests and unanswered reads. Fails requests that are past their deadline, or that have had no
     /// reachable replica for too long.
-    pub(super) fn tick_remote(&mut self, host: &mut Host<'_>) {
+    pub(super) fn tick_remote(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
         let now = host.now;
         let remote = &mut self.remote;
         remote.taken.retain(|_, taken| now.mono_ms < taken.deadline_ms + FORWARD_SILENCE_MS);
@@ -162,17 +165,26 @@ impl LeaderlessGroups {
         for (_, forwarded) in due {
             let problem = if now.mono_ms >= forwarded.deadline_ms {
                 forwarded.unheard()
+            } else if self.serves(forwarded.group) {
+                let ForwardedRequest { id, group, mut request, counts, deadline_ms, .. } = forwarded;
+                request.convert_copies(counts, topology::counts(host, group));
+                self.give(host, group, Input::Request { id, request, deadline_ms })?;
+                continue;
             } else if forwarded.sent.is_none()
                 && now.mono_ms >= forwarded.came_ms + no_quorum_after_ms
-                && self.askable(host, &forwarded.holders).is_empty()
+                && self.askable(host, forwarded.group).is_empty()
             {
-                problems::no_copy_in_reach(&forwarded.holders)
+                let holders = host.directory.holders(forwarded.group).all();
+                problems::no_copy_in_reach(
+                    &holders.filter(|node| *node != host.config.node).collect::<Vec<_>>(),
+                )
             } else {
                 self.forward(host, forwarded);
                 continue;
             };
             self.answer(host, forwarded.group, forwarded.id, None, Err(AnswerError::Problem(problem)));
         }
+        Ok(())
     }
 
     /// Records a peer's boot number. A new number means that the peer restarted, so requests to it may be lost.
@@ -218,18 +230,20 @@ impl LeaderlessGroups {
         if !is_new {
             return Ok(());
         }
-        let response = LeaderlessResponse { id: ask.id, boot: ask.boot, told: None, no_space: false };
-        if self.replicas.get(group).is_none() {
+        let response =
+            LeaderlessResponse { id: ask.id, boot: ask.boot, told: None, no_space: false, counts: None };
+        if !self.serves(group) {
             host.send(group, from, PeerBody::LeaderlessResponse(response));
             return Ok(());
         }
-        let request = match Ask::decode(&ask.request) {
+        let mut request = match Ask::decode(&ask.request) {
             Ok(request) => request,
             Err(error) => {
                 host.disconnect(from, format!("a request to a replica cannot be decoded: {error}"));
                 return Ok(());
             }
         };
+        request.convert_copies(topology::read_counts(host, group, ask.counts), topology::counts(host, group));
         if refuse_for_space(host, &request).is_some() {
             host.send(
                 group,
@@ -254,13 +268,14 @@ impl LeaderlessGroups {
         result: &ReplicaResult,
     ) -> bool {
         let Some(PeerRequest { from, boot, id, .. }) = self.remote.taken.remove(&id) else { return false };
+        let counts = topology::write_counts(host, topology::counts(host, group));
         let response =
-            LeaderlessResponse { id, boot, told: Some(encode_reply(result).into()), no_space: false };
+            LeaderlessResponse { id, boot, told: Some(encode_reply(result).into()), no_space: false, counts };
         host.send(group, from, PeerBody::LeaderlessResponse(response));
         true
     }
 
-    /// Handles a peer's response: its replica's result, or a notice that the replica has no space or has not started.
+    /// Handles a peer's response: its replica's result, or a notice that the replica has no space or does not serve.
     pub(super) fn on_reply(&mut self, host: &mut Host<'_>, from: NodeId, answer: &LeaderlessResponse) {
         let asked = |forwarded: &ForwardedRequest| forwarded.sent.is_some_and(|(to, _)| to == from);
         let waits = self.remote.forwarded.get(&answer.id).is_some_and(asked);
@@ -284,6 +299,7 @@ impl LeaderlessGroups {
                 return;
             }
         };
-        self.answer(host, forwarded.group, forwarded.id, Some(from), result);
+        let counts = topology::read_counts(host, forwarded.group, answer.counts);
+        self.answer(host, forwarded.group, forwarded.id, Some((from, counts)), result);
     }
 }

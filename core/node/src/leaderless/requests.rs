@@ -14,6 +14,7 @@ use values::{Context, Operation, Part};
 use super::{
     LeaderlessGroups,
     copies::{CopyRequirement, refuse_side},
+    topology,
 };
 use crate::{
     api::{Op, Request, space_level::SpaceLevel},
@@ -61,7 +62,7 @@ impl LeaderlessGroups {
             ));
         }
         let after = with_what_was_read(after, op)?;
-        let copies = CopyRequirement::new(host, request);
+        let copies = CopyRequirement::new(host, request, topology::counts(host, group));
         let change = |key: &Vec<u8>, change| Ask::Change {
             key: key.clone(),
             change,
@@ -107,12 +108,12 @@ impl LeaderlessGroups {
         if let Some(problem) = refuse_side(host, group, request, op) {
             return Err(problem);
         }
-        let is_here = self.replicas.get(group).is_some();
-        if is_here && let Some(problem) = refuse_for_space(host, &ask) {
+        if self.serves(group)
+            && let Some(problem) = refuse_for_space(host, &ask)
+        {
             return Err(problem);
         }
-        if let Some(problem) = refuse_for_copies(host, &ask, || host.config.holders(group, contract.replicas))
-        {
+        if let Some(problem) = refuse_for_copies(host, group, &ask) {
             return Err(problem);
         }
         if let Ask::Change { key, .. } | Ask::Read { key, .. } | Ask::ReadPart { key, .. } = &ask
@@ -139,11 +140,11 @@ pub(super) fn refuse_for_space(host: &Host<'_>, ask: &Ask) -> Option<Problem> {
 
 /// The refusal of a write that needs more copies than there are replicas with room. It would be applied here, and then
 /// fail at its deadline.
-fn refuse_for_copies(host: &Host<'_>, ask: &Ask, holders: impl FnOnce() -> Vec<NodeId>) -> Option<Problem> {
+fn refuse_for_copies(host: &Host<'_>, group: GroupId, ask: &Ask) -> Option<Problem> {
     let Ask::Change { change: Change::Operate(_), copies: copies @ 2.., .. } = ask else { return None };
     let is_short = |node: &NodeId| host.peer_room(*node) < SpaceLevel::Everything;
-    host.config.peers().find(is_short)?;
-    let (short, others): (Vec<NodeId>, Vec<NodeId>) = holders().into_iter().partition(is_short);
+    host.directory.topology().peers_of(host.config.node).find(is_short)?;
+    let (short, others): (Vec<NodeId>, Vec<NodeId>) = host.directory.holders(group).all().partition(is_short);
     (others.len() < *copies as usize).then(|| problems::no_space(&short))
 }
 

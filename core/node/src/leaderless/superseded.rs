@@ -10,7 +10,7 @@ use crate::{
         Fatal, NodeConfig,
         superseded::{SupersededPage, SupersededWrite},
     },
-    directory::Keyspace,
+    directory::{Directory, Keyspace},
     problems,
 };
 
@@ -28,6 +28,7 @@ impl LeaderlessGroups {
         &self,
         store: &Store,
         config: &NodeConfig,
+        directory: &Directory,
         keyspace: &Keyspace,
         after: &[u8],
     ) -> Result<Result<SupersededPage, Problem>, Fatal> {
@@ -37,9 +38,10 @@ impl LeaderlessGroups {
         let (first, place) = after.split_at_checked(SHARD_BYTES).unwrap_or((&[0; SHARD_BYTES], &[]));
         let first = u32::from_be_bytes(first.try_into().expect("it was split there"));
         let groups: Vec<_> = keyspace.groups().collect();
-        let lacks = (0_u32..).zip(&groups).find(|(_, group)| self.replicas.get(**group).is_none());
+        let lacks = (0_u32..).zip(&groups).find(|(_, group)| !self.serves(**group));
         if let Some((shard, group)) = lacks {
-            let holders = config.holders(*group, keyspace.contract.replicas);
+            let holders: Vec<_> =
+                directory.holders(*group).all().filter(|node| *node != config.node).collect();
             return Ok(Err(problems::no_copy_here(shard, &holders)));
         }
         let mut page = SupersededPage::default();

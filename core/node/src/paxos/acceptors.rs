@@ -118,6 +118,7 @@ impl PaxosGroups {
             return Ok(());
         }
         let (round, boot, key) = (ask.round, ask.boot, ask.key.clone());
+        let senders_topology = (ask.generation, ask.topology_revision);
         let question = match messages::read_ask(from, ask) {
             Ok(question) if fits(&key, &question) => question,
             Ok(_) => {
@@ -129,6 +130,9 @@ impl PaxosGroups {
                 return Ok(());
             }
         };
+        if !self.admits(host, group, senders_topology, &question).map_err(|error| error.fatal(group))? {
+            return Ok(());
+        }
         let answer = self.answer_question(host, group, &key, question).map_err(|error| error.fatal(group))?;
         let keys = self.keys(group);
         if let Some((index, reply)) = answer.filter(|_| keys.unsent.len() < UNSENT_MAX) {
@@ -287,7 +291,7 @@ impl PaxosGroups {
     }
 
     /// Changes rows. Returns the index of the entry that makes the change durable.
-    fn note(
+    pub(super) fn note(
         &mut self,
         host: &mut Host<'_>,
         group: GroupId,

@@ -31,7 +31,8 @@ impl PaxosGroups {
         };
         let Some(request) = self.keys(group).requests.get(&id) else { return };
         let requested = host.directory.requested(request);
-        let acks = Acks { required: host.config.quorum(), got: acks, of: host.config.nodes(), durable };
+        let holders = host.directory.holders(group);
+        let acks = Acks { required: holders.quorum_size(), got: acks, of: holders.count(), durable };
         let facts = ReceiptFacts {
             revision: Some(revision),
             staleness_ms: Some(0),

@@ -1,10 +1,13 @@
-//! Deciding all registers anew, before an empty disk replaces one that was lost.
+//! Deciding all registers anew, before an empty disk replaces one that was lost, or to hand them over to new acceptors.
 //!
 //! A promise or acceptance of the lost acceptor may have been part of a majority together with this node's. Every
 //! register that this node's acceptor holds is therefore accepted once more, unchanged, under a new ballot. Each other
 //! member does the same. After that no ballot that depended on the lost acceptor can be decided, and the remaining
 //! majority has everything that was decided. Each member also sends its [floor](paxos::Floor) to a majority, so the
 //! revisions of removed keys are remembered even if all disks are replaced, one after the other.
+//!
+//! An old acceptor hands over in the same way, with the joint quorums of the move. Its registers, promises and floor
+//! are then with a majority of the new acceptors. A run is kept only in memory, and begins again after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,20 +26,32 @@ const FIRST_ID: u64 = 1 << 63;
 /// Progress of deciding all registers anew.
 #[derive(Debug, Default)]
 pub(super) struct RedecisionProgress {
-    /// The last run that ended.
+    /// The last run for a replaced disk that ended.
     done: u64,
+    /// The generation of the last handover that ended.
+    handed_over: Option<u64>,
     running: Option<RedecisionRun>,
     last_id: u64,
 }
 
+/// The reason for a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    /// A disk is replaced. The driver numbers these runs.
+    Replacement { run: u64 },
+    /// The acceptors move.
+    Handover { generation: u64 },
+}
+
 #[derive(Debug)]
 struct RedecisionRun {
-    run: u64,
+    purpose: Purpose,
     /// Remaining groups, with the current group last.
     groups: Vec<GroupId>,
     /// Key at which the current group continues.
     next: Vec<u8>,
-    open: BTreeSet<u64>,
+    /// The keys of the undecided operations, by their ids.
+    open: BTreeMap<u64, (GroupId, Vec<u8>)>,
     /// Groups whose floor has not reached a majority yet.
     floors: BTreeMap<GroupId, FloorTransfer>,
 }
@@ -67,7 +82,7 @@ impl RedecisionProgress {
         if *reply == Reply::Accepted {
             transfer.holders.insert(from);
         }
-        if transfer.holders.len() > host.config.members.len() / 2 {
+        if host.directory.holders(group).is_quorum(|node| transfer.holders.contains(&node)) {
             floors.remove(&group);
         }
         true
@@ -86,6 +101,29 @@ impl RedecisionProgress {
     pub(super) fn interrupt(&mut self) {
         self.running = None;
     }
+
+    /// Abandons the handover of another generation.
+    pub(super) fn follow_generation(&mut self, now: u64) {
+        self.running.take_if(
+            |running| matches!(running.purpose, Purpose::Handover { generation } if generation != now),
+        );
+    }
+
+    /// An unused id for an operation that no client waits for.
+    pub(super) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        FIRST_ID + self.last_id
+    }
+
+    fn is_running(&self, purpose: Purpose) -> bool {
+        self.running.as_ref().is_some_and(|running| running.purpose == purpose)
+    }
+
+    fn begin(&mut self, purpose: Purpose, groups: Vec<GroupId>, with_floors: &[GroupId]) {
+        let floors = with_floors.iter().map(|group| (*group, FloorTransfer::default())).collect();
+        self.running =
+            Some(RedecisionRun { purpose, groups, next: Vec::new(), open: BTreeMap::new(), floors });
+    }
 }
 
 impl PaxosGroups {
@@ -97,14 +135,52 @@ impl PaxosGroups {
     /// Begins to decide all registers anew, under a number that [`crate::NodeStatus::decided_anew`] shows once that is
     /// done. Another run that is under way is given up.
     pub fn decide_anew(&mut self, run: u64) {
-        let anew = &self.anew;
-        if anew.done == run || anew.running.as_ref().is_some_and(|running| running.run == run) {
-            return;
+        if self.anew.done != run && !self.anew.is_running(Purpose::Replacement { run }) {
+            let groups = self.groups();
+            self.anew.begin(Purpose::Replacement { run }, groups.clone(), &groups);
         }
-        let groups = self.groups();
-        let floors = groups.iter().map(|group| (*group, FloorTransfer::default())).collect();
-        self.anew.running =
-            Some(RedecisionRun { run, groups, next: Vec::new(), open: BTreeSet::new(), floors });
+    }
+
+    /// Whether the state of this node's outgoing acceptors has reached a majority of the new acceptors. The first call
+    /// in a generation begins the handover, so the topology must be durable by then.
+    pub fn has_handed_over(&mut self, host: &mut Host<'_>) -> bool {
+        let generation = host.directory.topology().generation();
+        if self.anew.handed_over == Some(generation) {
+            return true;
+        }
+        let mut groups = self.groups();
+        groups.retain(|group| host.directory.holders(*group).outgoing.contains(&host.config.node));
+        if groups.is_empty() {
+            return true;
+        }
+        if !self.anew.is_running(Purpose::Handover { generation }) {
+            let skips_floors = types::has_bug!(host.has_bug(raft_group::Planted::FloorNotAdopted));
+            let skips_keys = types::has_bug!(host.has_bug(raft_group::Planted::KeysNotDecidedAnew));
+            let with_floors = if skips_floors { Vec::new() } else { groups.clone() };
+            let with_keys = if skips_keys { Vec::new() } else { groups };
+            self.anew.begin(Purpose::Handover { generation }, with_keys, &with_floors);
+        }
+        false
+    }
+
+    /// Lets a key's proposer decide the key anew.
+    pub(super) fn ask_anew(&mut self, group: GroupId, key: Vec<u8>, id: u64) {
+        let keys = self.keys(group);
+        keys.proposers.entry(key.clone()).or_default().ask(id, Operation::Anew);
+        keys.asked.insert(key);
+    }
+
+    /// Handles the end of proposers that no majority answered. A handover repeats their operations, so that it keeps
+    /// its progress. The run for a replaced disk fails.
+    pub(super) fn on_proposers_dropped(&mut self, group: GroupId, keys: &BTreeSet<Vec<u8>>) {
+        let Some(RedecisionRun { purpose: Purpose::Handover { .. }, open, .. }) = &self.anew.running else {
+            return self.anew.interrupt();
+        };
+        let dropped = open.iter().filter(|(_, (of, key))| *of == group && keys.contains(key));
+        let dropped: Vec<(u64, Vec<u8>)> = dropped.map(|(id, (_, key))| (*id, key.clone())).collect();
+        for (id, key) in dropped {
+            self.ask_anew(group, key, id);
+        }
     }
 
     /// Sends each floor that has not reached a majority, and repeats requests without a response.
@@ -142,7 +218,10 @@ impl PaxosGroups {
             let room = KEYS_MAX - running.open.len();
             let Some(group) = running.groups.last().copied() else {
                 if running.open.is_empty() && running.floors.is_empty() {
-                    self.anew.done = running.run;
+                    match running.purpose {
+                        Purpose::Replacement { run } => self.anew.done = run,
+                        Purpose::Handover { generation } => self.anew.handed_over = Some(generation),
+                    }
                     self.anew.running = None;
                 }
                 return Ok(());
@@ -154,13 +233,9 @@ impl PaxosGroups {
             let found = acceptors::keys_from(host.store, group, &running.next, room);
             let (keys, next) = found.map_err(Fatal::Store)?;
             for key in keys {
-                let anew = &mut self.anew;
-                anew.last_id += 1;
-                let id = FIRST_ID + anew.last_id;
-                anew.running.as_mut().expect("it was just there").open.insert(id);
-                let of_group = self.keys(group);
-                of_group.proposers.entry(key.clone()).or_default().ask(id, Operation::Anew);
-                of_group.asked.insert(key);
+                let id = self.anew.next_id();
+                self.anew.running.as_mut().expect("it was just there").open.insert(id, (group, key.clone()));
+                self.ask_anew(group, key, id);
             }
             let running = self.anew.running.as_mut().expect("it was just there");
             match next {

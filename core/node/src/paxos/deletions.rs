@@ -4,6 +4,10 @@
 //! The node whose ballot a deletion has is responsible for it. That node scans its own registers, a batch each second,
 //! so that a restart loses nothing. Nothing is removed while any node is away. A lost step is repeated when the scan
 //! next reaches its register.
+//!
+//! Nodes that are no acceptors settle too, because the register shows whether their open changes were carried out.
+//! Nothing is removed while the acceptors move. An acceptor takes over the deletion of a node that is no acceptor by
+//! deciding the key anew, which gives the deletion that acceptor's ballot.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,13 +55,21 @@ impl PaxosGroups {
         }
         deletions.looked_ms = host.now.mono_ms;
         deletions.settling.clear();
-        if host.peers.is_any_down() {
+        let holders = host.directory.holders(group);
+        if host.peers.is_any_down() || holders.is_joint() || !holders.contains(host.config.node) {
             return Ok(());
         }
         let deleted = self.deleted_here(host, group).map_err(|error| error.fatal(group))?;
         for (key, ballot, register) in deleted {
+            if ballot.node != host.config.node {
+                if !self.keys(group).busy.contains(&key) {
+                    let id = self.anew.next_id();
+                    self.ask_anew(group, key, id);
+                }
+                continue;
+            }
             self.rounds += 1;
-            let (round, silent) = (self.rounds, host.config.members.iter().copied().collect());
+            let (round, silent) = (self.rounds, host.directory.topology().node_ids().collect());
             self.keys(group)
                 .deletions
                 .settling
@@ -67,7 +79,7 @@ impl PaxosGroups {
         Ok(())
     }
 
-    /// The next registers without a value whose ballot is this node's.
+    /// The next registers without a value whose ballot is this node's, or that of a node that is no acceptor.
     fn deleted_here(
         &mut self,
         host: &mut Host<'_>,
@@ -91,7 +103,9 @@ impl PaxosGroups {
         for (key, register) in rows {
             if Register::decode(register.clone())?.is_spent(host.now.wall_ms, ttl_ms) {
                 let ballot = acceptors::acceptor(host.store, group, &key)?.0.accepted;
-                deleted.extend((ballot.node == host.config.node).then_some((key, ballot, register)));
+                let is_due =
+                    ballot.node == host.config.node || !host.directory.holders(group).contains(ballot.node);
+                deleted.extend(is_due.then_some((key, ballot, register)));
             }
         }
         Ok(deleted)
@@ -119,7 +133,7 @@ impl PaxosGroups {
         Ok(true)
     }
 
-    /// Sends a request to every acceptor of a key.
+    /// Sends a request about a key to every node.
     pub(super) fn ask_all(
         &mut self,
         host: &mut Host<'_>,
@@ -128,8 +142,8 @@ impl PaxosGroups {
         key: &[u8],
         question: &AcceptorRequest,
     ) -> Result<(), Fatal> {
-        let ask = messages::write_ask(host.boot, round, key, question);
-        for to in host.config.members.clone() {
+        let ask = messages::write_ask(host, round, key, question);
+        for to in host.directory.topology().node_ids().collect::<Vec<_>>() {
             self.ask_acceptor(host, to, group, ask.clone())?;
         }
         Ok(())

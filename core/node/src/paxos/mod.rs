@@ -1,7 +1,7 @@
 //! Keyspaces with `replication = paxos`: the node that receives a request decides the key with a majority; nothing is
 //! forwarded.
 //!
-//! Each key has an acceptor on every node (`acceptors`) and, while requests for it are under way here, a proposer
+//! Each key has an acceptor on every holder (`acceptors`) and, while requests for it are under way here, a proposer
 //! (crate `paxos`). Promises and accepted registers are entries of the group's own log ([`crate::own_log`]), and an
 //! acceptor's reply waits until they are on disk.
 //!
@@ -14,6 +14,7 @@ mod decide_anew;
 mod deletions;
 mod messages;
 mod requests;
+mod topology;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,6 +51,7 @@ const PATIENCE_MS: u64 = 2 * REPEAT_MS + 100;
 pub(crate) struct PaxosGroups {
     logs: OwnLogs,
     keys: BTreeMap<GroupId, Keys>,
+    topologies: BTreeMap<GroupId, topology::GroupTopology>,
     /// Groups that may have new operations or unsent replies. A poll without a tick visits only these groups.
     due: BTreeSet<GroupId>,
     ballots: Ballots,
@@ -117,6 +119,7 @@ impl PaxosGroups {
         PaxosGroups {
             logs: OwnLogs::default(),
             keys: BTreeMap::new(),
+            topologies: BTreeMap::new(),
             due: BTreeSet::new(),
             ballots: Ballots::new(node, boot),
             rounds: 0,
@@ -135,6 +138,7 @@ impl PaxosGroups {
         revisions_from: u64,
     ) -> Result<(), Fatal> {
         self.logs.start(host.store, group, log).map_err(|error| error.fatal(group))?;
+        self.load_topology(host, group).map_err(|error| error.fatal(group))?;
         self.begin_revisions(host, group, revisions_from)
     }
 
@@ -143,6 +147,7 @@ impl PaxosGroups {
         let ran = self.logs.stop(group);
         if ran {
             self.keys.remove(&group);
+            self.topologies.remove(&group);
             self.due.remove(&group);
             // The run that decides all registers anew may have lost this group's operations.
             self.anew.interrupt();
@@ -307,17 +312,17 @@ impl PaxosGroups {
             |request: &Request| requests::key_of(&request.op).is_some_and(|key| silent.contains(key));
         let concerned = keys.requests.iter().filter(|(_, request)| concerned(request));
         let concerned: Vec<u64> = concerned.map(|(id, _)| *id).collect();
-        self.anew.interrupt();
         for id in concerned {
             let problem = self.no_majority(group, id);
             self.refuse(host, group, id, problem);
         }
-        for key in silent {
+        for key in &silent {
             // Drop the proposer, so that the next request gets the full timeout again.
             let keys = self.keys(group);
-            keys.proposers.remove(&key);
-            keys.busy.remove(&key);
+            keys.proposers.remove(key);
+            keys.busy.remove(key);
         }
+        self.on_proposers_dropped(group, &silent);
         Ok(())
     }
 
@@ -357,13 +362,14 @@ impl PaxosGroups {
         key: &[u8],
         heard: Option<(NodeId, u64, Reply)>,
     ) -> Result<(), Fatal> {
-        let PaxosGroups { ballots, rounds, random, keys, .. } = self;
+        let PaxosGroups { ballots, rounds, random, keys, topologies, .. } = self;
         let Some(keys) = keys.get_mut(&group) else { return Ok(()) };
         let Some(proposer) = keys.proposers.get_mut(key) else { return Ok(()) };
         let mut at = ProposerContext {
             now_ms: host.now.mono_ms,
             wall_ms: host.now.wall_ms,
-            members: &host.config.members,
+            holders: host.directory.holders(group),
+            revisions_above: topologies.get(&group).map_or(0, |known| known.revisions_above),
             node: host.config.node,
             ballots,
             rounds,
@@ -397,7 +403,7 @@ impl PaxosGroups {
         for output in out {
             match output {
                 paxos::Output::Ask { round, to, question } => {
-                    let ask = messages::write_ask(host.boot, round, key, &question);
+                    let ask = messages::write_ask(host, round, key, &question);
                     for to in to {
                         self.ask_acceptor(host, to, group, ask.clone())?;
                     }

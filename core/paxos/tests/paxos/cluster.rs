@@ -8,7 +8,7 @@ use paxos::{
     ProposerContext, Register, RegisterError, Reply,
 };
 use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
-use types::NodeId;
+use types::{NodeId, topology::Holders};
 
 /// Content of a node's disk, before or after a sync.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +39,8 @@ pub struct Envelope {
     /// Boot number of the proposer, in requests and responses.
     pub boot: u64,
     pub round: u64,
+    /// The generation in which the request was sent.
+    pub generation: u64,
     pub body: Body,
 }
 
@@ -50,6 +52,8 @@ pub enum Body {
 
 pub struct Member {
     pub up: bool,
+    /// The acceptors, as this node knows them. They survive a crash.
+    pub holders: Holders,
     boot: u64,
     proposer: Proposer,
     ballots: Ballots,
@@ -77,6 +81,8 @@ pub enum Bug {
     OldBallotAccepted,
     /// A deletion is removed without raising the floor.
     ForgottenAtOnce,
+    /// An acceptor answers requests of an earlier generation.
+    GenerationNotChecked,
 }
 
 pub struct Cluster {
@@ -87,6 +93,8 @@ pub struct Cluster {
     /// Clients whose change was given up.
     pub given_up: Vec<u64>,
     pub bug: Bug,
+    /// Changes get revisions above this number.
+    pub revisions_above: u64,
     boots: u64,
     ids: Vec<NodeId>,
 }
@@ -101,6 +109,7 @@ impl Cluster {
             answers: BTreeMap::new(),
             given_up: Vec::new(),
             bug,
+            revisions_above: 0,
             boots: 0,
             ids,
         };
@@ -112,6 +121,7 @@ impl Cluster {
         self.boots += 1;
         Member {
             up: true,
+            holders: Holders::fixed(self.ids.clone()),
             boot: self.boots,
             proposer: Proposer::default(),
             ballots: Ballots::new(NodeId(node), self.boots),
@@ -129,6 +139,7 @@ impl Cluster {
         let disk = self.members[node as usize].synced.clone();
         let mut member = self.booted(node, disk);
         member.up = false;
+        member.holders = self.members[node as usize].holders.clone();
         self.members[node as usize] = member;
     }
 
@@ -172,7 +183,8 @@ impl Cluster {
         let mut situation = ProposerContext {
             now_ms: self.now_ms,
             wall_ms: self.now_ms,
-            members: &self.ids,
+            holders: &member.holders,
+            revisions_above: self.revisions_above,
             node: NodeId(node),
             ballots: &mut member.ballots,
             rounds: &mut member.rounds,
@@ -182,13 +194,13 @@ impl Cluster {
         };
         let mut out = Vec::new();
         step(&mut member.proposer, &mut situation, own, &mut out).expect("members keep to the protocol");
-        let boot = member.boot;
+        let (boot, generation) = (member.boot, member.holders.generation);
         for output in out {
             match output {
                 Output::Ask { round, to, question } => {
                     for to in to {
                         let body = Body::Question(question.clone());
-                        self.network.push(Envelope { from: node, to: to.0, boot, round, body });
+                        self.network.push(Envelope { from: node, to: to.0, boot, round, generation, body });
                     }
                 }
                 Output::Answer(answer) => {
@@ -200,15 +212,18 @@ impl Cluster {
     }
 
     pub fn deliver(&mut self, envelope: Envelope) {
-        let Envelope { from, to, boot, round, body } = envelope;
+        let Envelope { from, to, boot, round, generation, body } = envelope;
+        let is_outdated = generation < self.members[to as usize].holders.generation;
         if !self.members[to as usize].up {
             return;
         }
         match body {
+            Body::Question(_) if is_outdated && self.bug != Bug::GenerationNotChecked => {}
             Body::Question(AcceptorRequest::Forget { ballot }) => self.forget_deleted(to, ballot),
             Body::Question(question) => {
                 let reply = self.accept(to, question);
-                let answer = Envelope { from: to, to: from, boot, round, body: Body::Reply(reply) };
+                let answer =
+                    Envelope { from: to, to: from, boot, round, generation, body: Body::Reply(reply) };
                 self.members[to as usize].unsent.push(answer);
                 if self.bug == Bug::AnswersBeforeSync {
                     let unsent = std::mem::take(&mut self.members[to as usize].unsent);
@@ -236,10 +251,11 @@ impl Cluster {
         let all: Vec<u64> = (0..self.members.len() as u64).collect();
         let member = &mut self.members[node as usize];
         member.rounds += 1;
-        let (boot, round) = (member.boot, member.rounds);
+        let (boot, round, generation) = (member.boot, member.rounds, member.holders.generation);
         member.settling = Some((round, own.accepted, all.clone()));
         let question = AcceptorRequest::Settle { ballot: own.accepted, register: own.register };
-        let ask = |to| Envelope { from: node, to, boot, round, body: Body::Question(question.clone()) };
+        let ask =
+            |to| Envelope { from: node, to, boot, round, generation, body: Body::Question(question.clone()) };
         self.network.extend(all.into_iter().map(ask));
     }
 
@@ -253,11 +269,11 @@ impl Cluster {
         }
         silent.retain(|other| *other != from || *reply != Reply::Accepted);
         if silent.is_empty() {
-            let (round, ballot) = (*round, *ballot);
+            let (round, ballot, generation) = (*round, *ballot, member.holders.generation);
             member.settling = None;
             for to in 0..self.members.len() as u64 {
                 let body = Body::Question(AcceptorRequest::Forget { ballot });
-                self.network.push(Envelope { from: node, to, boot, round, body });
+                self.network.push(Envelope { from: node, to, boot, round, generation, body });
             }
         }
         true

@@ -52,7 +52,11 @@ impl Holders {
     /// Whether the nodes for which `counts` holds meet every quorum from before the move.
     pub fn is_outgoing_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let mut outgoing = self.outgoing.iter().copied();
-        if self.needs_all_outgoing || !self.is_joint() { outgoing.all(counts) } else { is_majority(outgoing, counts) }
+        if self.needs_all_outgoing || !self.is_joint() {
+            outgoing.all(counts)
+        } else {
+            is_majority(outgoing, counts)
+        }
     }
 
     /// Whether the nodes for which `counts` holds are a quorum of each set.
@@ -73,16 +77,38 @@ impl Topology {
             // The recovery may have interrupted another move, so any survivor may have writes.
             let was_held_by = |replica: &&Replica| self.has_held(group, fixed_replicas, **replica);
             outgoing = self.last_stage().iter().filter(was_held_by).copied().collect();
-        } else if outgoing == current {
+        } else if outgoing.len() == current.len() && outgoing.iter().all(|replica| current.contains(replica))
+        {
             outgoing.clear();
         }
         let nodes = |replicas: Vec<Replica>| replicas.into_iter().map(|replica| replica.node).collect();
-        Holders { generation: self.generation(), current: nodes(current), outgoing: nodes(outgoing), needs_all_outgoing }
+        Holders {
+            generation: self.generation(),
+            current: nodes(current),
+            outgoing: nodes(outgoing),
+            needs_all_outgoing,
+        }
     }
 
     /// Whether a replica holds a group, or held it in an earlier stage.
     pub fn has_held(&self, group: GroupId, fixed_replicas: Option<u32>, replica: Replica) -> bool {
         self.holders_by_stage(group, fixed_replicas).iter().any(|holders| holders.contains(&replica))
+    }
+
+    /// Whether a bound node keeps a copy of a leaderless group. Learners copy the groups that are on every active node,
+    /// so that no quorum waits for the copy after their promotion.
+    pub fn has_copy(&self, group: GroupId, fixed_replicas: Option<u32>, replica: Replica) -> bool {
+        fixed_replicas.is_none() || self.has_held(group, fixed_replicas, replica)
+    }
+
+    /// The holders with which a group began.
+    pub fn first_holders(&self, group: GroupId, fixed_replicas: Option<u32>) -> Vec<Replica> {
+        self.holders_by_stage(group, fixed_replicas).swap_remove(0)
+    }
+
+    /// Number of recoveries from a lost majority since a group's creation.
+    pub fn recoveries_of(&self, group: GroupId) -> u64 {
+        self.stages[self.first_stage_of(group) + 1..].iter().filter(|stage| stage.is_recovery).count() as u64
     }
 
     /// The holders in each stage since the group's creation. A holder keeps its place until it leaves.
@@ -91,8 +117,10 @@ impl Topology {
         for stage in &self.stages[self.first_stage_of(group)..] {
             let nodes: Vec<NodeId> = stage.replicas.iter().map(|replica| replica.node).collect();
             let by_weight = placement::holders(group, nodes.len() as u32, &nodes).into_iter();
-            let mut holders: Vec<Replica> =
-                by_weight.filter_map(|node| stage.replicas.iter().find(|replica| replica.node == node)).copied().collect();
+            let mut holders: Vec<Replica> = by_weight
+                .filter_map(|node| stage.replicas.iter().find(|replica| replica.node == node))
+                .copied()
+                .collect();
             if let Some(count) = fixed_replicas {
                 let before = by_stage.last().map_or(&[][..], Vec::as_slice);
                 holders.sort_by_key(|replica| !before.contains(replica));
@@ -101,5 +129,91 @@ impl Topology {
             by_stage.push(holders);
         }
         by_stage
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ReplicaId, topology::Stage};
+
+    fn nodes(numbers: &[u64]) -> Vec<NodeId> {
+        numbers.iter().copied().map(NodeId).collect()
+    }
+
+    fn sorted(mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+        nodes.sort_unstable();
+        nodes
+    }
+
+    /// A topology that moves to the last of these stages. Stage n begins at revision 1,000 n.
+    fn moving(stages: &[&[u64]]) -> Topology {
+        let stage = |(number, numbers): (u64, &&[u64])| Stage {
+            from_revision: Some(1_000 * number),
+            replicas: nodes(numbers).into_iter().map(Replica::founder).collect(),
+            is_recovery: false,
+        };
+        Topology { stages: (0..).zip(stages).map(stage).collect(), is_moving: true, ..Topology::default() }
+    }
+
+    #[test]
+    fn a_joint_quorum_has_a_majority_of_each_set() {
+        let holders = moving(&[&[0, 1, 2], &[2, 3, 4]]).holders(GroupId::of_keyspace(1), None);
+        let is_quorum = |numbers: &[u64]| holders.is_quorum(|node| numbers.contains(&node.0));
+        assert_eq!((holders.generation, holders.count(), holders.quorum_size()), (1, 5, 2));
+        assert!(is_quorum(&[1, 2, 3]) && is_quorum(&[0, 1, 3, 4]));
+        assert!(!is_quorum(&[0, 1, 2]) && !is_quorum(&[2, 3, 4]) && !is_quorum(&[2, 7, 8]));
+    }
+
+    #[test]
+    fn founders_hold_the_groups_that_rendezvous_hashing_gives_them() {
+        let founders = nodes(&[0, 1, 2, 3, 4]);
+        for group in (1..50).map(GroupId::of_keyspace) {
+            let expected = Holders::fixed(placement::holders(group, 2, &founders));
+            assert_eq!(Topology::founding(&founders).holders(group, Some(2)), expected);
+        }
+    }
+
+    #[test]
+    fn a_subset_moves_only_when_a_holder_leaves() {
+        for group in (1..200).map(GroupId::of_keyspace) {
+            let grown = moving(&[&[0, 1, 2], &[0, 1, 2, 3, 4]]).holders(group, Some(2));
+            assert!(!grown.is_joint());
+            let shrunk = moving(&[&[0, 1, 2], &[0, 1, 2, 3, 4], &[1, 2, 3, 4]]).holders(group, Some(2));
+            assert_eq!(shrunk.is_joint(), grown.contains(NodeId(0)));
+            assert!(grown.all().all(|node| node == NodeId(0) || shrunk.current.contains(&node)));
+            let later = moving(&[&[0, 1, 2], &[0, 1, 2, 3, 4], &[1, 2, 3, 4], &[1, 2, 3, 4, 5]]);
+            let later = later.holders(group, Some(2));
+            assert!(!later.is_joint(), "the same holders in another order do not move");
+            assert_eq!(sorted(later.current), sorted(shrunk.current));
+        }
+    }
+
+    #[test]
+    fn a_group_that_is_created_during_a_move_begins_on_the_new_nodes() {
+        let (topology, group) = (moving(&[&[0, 1, 2], &[2, 3, 4]]), GroupId::of_keyspace(1_001));
+        assert!(!topology.holders(group, None).is_joint());
+        assert!(topology.first_holders(group, None).contains(&Replica::founder(NodeId(4))));
+        assert!(!topology.has_held(group, None, Replica::founder(NodeId(0))));
+    }
+
+    #[test]
+    fn a_node_on_a_new_disk_has_held_nothing() {
+        let (topology, group) = (moving(&[&[0, 1, 2], &[0, 1]]), GroupId::of_keyspace(1));
+        let returned = Replica { node: NodeId(2), id: ReplicaId(9) };
+        assert!(topology.has_held(group, None, Replica::founder(NodeId(2))));
+        assert!(!topology.has_held(group, None, returned));
+        assert!(topology.has_copy(group, None, returned) && !topology.has_copy(group, Some(2), returned));
+    }
+
+    #[test]
+    fn a_quorum_needs_all_survivors_until_a_recovery_ends() {
+        let (mut topology, group) = (moving(&[&[0, 1, 2, 3, 4, 5, 6], &[0, 1, 2]]), GroupId::of_keyspace(1));
+        topology.stages[1].is_recovery = true;
+        let holders = topology.holders(group, None);
+        assert!(holders.is_quorum(|node| node.0 < 3) && !holders.is_quorum(|node| node.0 < 2));
+        assert_eq!([group, GroupId::of_keyspace(1_001)].map(|group| topology.recoveries_of(group)), [1, 0]);
+        topology.is_moving = false;
+        assert!(topology.holders(group, None).is_quorum(|node| node.0 < 2));
     }
 }

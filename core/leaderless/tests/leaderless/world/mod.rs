@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use leaderless::{Conditions, Config, Input, Limits, Output, Replica, Reply, Request, RequestError, Rows};
+use leaderless::{
+    Conditions, Config, Input, Limits, Output, Placement, Replica, Reply, Request, RequestError, Rows,
+};
 use types::{NodeId, Now};
 use values::Kind;
 
@@ -86,6 +88,8 @@ pub struct Machine {
     pub wall_ms: u64,
     /// Whether it knows that all replicas keep large values in parts.
     parts: bool,
+    /// The placement that it knows, once the replicas have changed.
+    placement: Option<Placement>,
 }
 
 /// Faults that the world injects.
@@ -159,6 +163,7 @@ impl World {
                 reported: 0,
                 wall_ms: 1_000_000,
                 parts: false,
+                placement: None,
             });
             world.start(at);
         }
@@ -195,6 +200,15 @@ impl World {
         (machine.rows, machine.reported) = (rows, machine.log.len());
         machine.replica = Some(replica);
         self.drain(at);
+        if let Some(placement) = self.machines[at].placement.clone() {
+            self.place(at, placement);
+        }
+    }
+
+    /// Gives a machine a placement, which it also has after a restart.
+    pub fn place(&mut self, at: usize, placement: Placement) {
+        self.machines[at].placement = Some(placement.clone());
+        self.handle(at, Input::Placement(placement));
     }
 
     /// Makes a machine keep large values in parts from now on.
