@@ -3,10 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use etcd::{error::Refused, pb::etcdserverpb::ResponseHeader, revision};
-use gateway::{Caller, Gateway, NodeHandle, NodeView, ReplicaView, WatchHandle, member::Member};
+use gateway::{Caller, Gateway, NodeHandle, NodeView, ReplicaView, WatchHandle};
 use node::{NodeStatus, Op, Reply, Request};
 use tonic::{Code, Status};
-use types::{ErrorCode, Problem, Receipt, versions};
+use types::{ErrorCode, NodeId, Problem, Receipt, topology::NodeState, versions};
 
 use super::{call::Call, health};
 use crate::{member_id::member_id, metrics::EtcdMetrics};
@@ -58,9 +58,16 @@ impl Door {
         self.view().map_or(versions::FIRST, NodeView::cluster_version)
     }
 
-    /// The configured members of the cluster.
-    pub(super) fn members(&self) -> &[Member] {
-        self.0.gateway.members()
+    /// Whether a node is a voter, as far as this node knows.
+    pub(super) fn is_voter(&self, node: NodeId) -> bool {
+        let state =
+            self.view().and_then(|view| view.topology().borrow().nodes.get(&node).map(|record| record.state));
+        state == Some(NodeState::Active)
+    }
+
+    /// Whether this node is a learner to etcd's clients: it does not vote yet, or it leaves.
+    pub(super) fn is_learner(&self) -> bool {
+        self.view().is_some() && !self.is_voter(self.0.gateway.node_id())
     }
 
     /// The gateway to the node.

@@ -76,8 +76,8 @@ async fn readyz(state: RequestState, uri: Uri) -> Response {
     let warnings = warnings(&state, status.as_ref().ok());
     let mut reasons = match (status, keyspace) {
         (Err(problem), _) => vec![problem.message],
-        (Ok(status), None) => not_ready(&status),
-        (Ok(status), Some(keyspace)) => not_serving(&status, &String::from_utf8_lossy(&keyspace)),
+        (Ok(status), None) => not_ready(&state, &status),
+        (Ok(status), Some(keyspace)) => not_serving(&state, &status, &String::from_utf8_lossy(&keyspace)),
     };
     reasons.extend(state.known_members().and_then(|members| members.refusal()));
     reasons.extend(state.stalls());

@@ -112,6 +112,10 @@ fn in_body(item: LostItem) -> api::LostItem {
             };
             (bound.keyspace, bound.group, loss)
         }
+        LostItem::Recovery(item) => {
+            let nodes = item.nodes.iter().map(|node| node.0).collect();
+            (item.keyspace, item.group, Loss::Recovery { nodes, wall_ms: item.wall_ms, risks: item.risks })
+        }
         LostItem::More(more) => (
             more.keyspace,
             more.group,

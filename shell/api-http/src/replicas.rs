@@ -152,6 +152,10 @@ pub(super) fn group(status: GroupStatus) -> api::GroupStatus {
         rebuilding,
         provisional,
         replicas,
+        voters,
+        outgoing_voters,
+        learners,
+        is_new: _,
     } = status;
     api::GroupStatus {
         group: group.0,
@@ -175,12 +179,23 @@ pub(super) fn group(status: GroupStatus) -> api::GroupStatus {
         rebuilding,
         provisional: provisional.map(provisional_writes),
         replicas: replicas.into_iter().map(replica).collect(),
+        voters: numbers(&voters),
+        outgoing_voters: numbers(&outgoing_voters),
+        learners: numbers(&learners),
     }
 }
 
 fn replica(status: ReplicaStatus) -> api::ReplicaStatus {
-    let ReplicaStatus { node, matched_index, lag_entries, lag_ms, state, recent_active } = status;
-    api::ReplicaStatus { node: node.0, matched_index, lag_entries, lag_ms, state, recent_active }
+    let ReplicaStatus { node, matched_index, lag_entries, lag_ms, state, recent_active, is_learner } = status;
+    api::ReplicaStatus {
+        node: node.0,
+        matched_index,
+        lag_entries,
+        lag_ms,
+        state,
+        recent_active,
+        learner: is_learner,
+    }
 }
 
 fn comparison(result: ComparisonResult) -> api::HashComparison {

@@ -11,7 +11,7 @@ use node::{
     suspicion::PeerStatus,
 };
 use quorate_api::status::{self as api, Status};
-use types::{NodeId, Timing, limits::VALUE_BYTES_MAX};
+use types::{NodeId, Timing, limits::VALUE_BYTES_MAX, topology::NodeState};
 
 use super::{HttpProblem, RequestState, disk_space};
 use crate::{
@@ -31,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
 /// `GET /v1/status`.
 async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
     let status = state.node()?.status().await?;
-    let (ready, warnings) = (not_ready(&status).is_empty(), warnings(&state, Some(&status)));
+    let (ready, warnings) = (not_ready(&state, &status).is_empty(), warnings(&state, Some(&status)));
     let NodeStatus {
         node,
         members,
@@ -54,7 +54,8 @@ async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
     let Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = timing;
     let LogStatus { sync_us, hand_overs, last_hand_over_ms } = log;
     let group = groups.iter().find(|group| group.keyspace == KEYSPACE_DEFAULT);
-    let own = |id: NodeId| state.members().iter().find(move |member| member.node == id.0);
+    let announced = state.members();
+    let own = |id: NodeId| announced.iter().find(move |member| member.node == id.0);
     Ok(Json(Status {
         node: node.0,
         pid: std::process::id(),
@@ -175,13 +176,31 @@ fn no_leader(group: &GroupStatus) -> Option<String> {
         .then(|| format!("no leader is known for {} (group {})", group.keyspace, group.group))
 }
 
+fn incomplete(group: &GroupStatus) -> Option<String> {
+    group.is_new.then(|| format!("this node still copies {} (group {})", group.keyspace, group.group))
+}
+
+/// Reason why clients should use another node: this node has not joined the cluster yet, or leaves it.
+fn outside(state: &RequestState) -> Option<String> {
+    if let Some(reason) = state.known_members()?.joining() {
+        return Some(reason);
+    }
+    let own = state.view().ok()?.topology().borrow().nodes.get(&state.node_id()).map(|record| record.state);
+    match own {
+        Some(NodeState::Learner | NodeState::Active) => None,
+        Some(NodeState::Leaving | NodeState::Lost) => Some("this node is leaving the cluster".to_owned()),
+        None => Some("this node has not joined the cluster yet".to_owned()),
+    }
+}
+
 /// Reasons why the node cannot serve one keyspace now, not even in a degraded way; empty if it can.
-pub(super) fn not_serving(status: &NodeStatus, keyspace: &str) -> Vec<String> {
+pub(super) fn not_serving(state: &RequestState, status: &NodeStatus, keyspace: &str) -> Vec<String> {
     let groups = || status.groups.iter().filter(|group| group.keyspace == keyspace);
     let needs_leader =
         |group: &&GroupStatus| group.provisional.as_ref().is_none_or(|of| of.degraded.is_none());
     let mut reasons: Vec<String> = groups().filter(needs_leader).filter_map(no_leader).collect();
     reasons.extend(groups().filter_map(differs));
+    reasons.extend(groups().filter_map(incomplete).chain(outside(state)));
     let is_served = groups().next().is_some()
         || status.leaderless.iter().any(|of| of.keyspace == keyspace)
         || status.paxos.iter().any(|of| of.keyspace == keyspace && of.majority);
@@ -192,9 +211,10 @@ pub(super) fn not_serving(status: &NodeStatus, keyspace: &str) -> Vec<String> {
 }
 
 /// Reasons why the node cannot serve every keyspace now; empty if it can.
-pub(super) fn not_ready(status: &NodeStatus) -> Vec<String> {
+pub(super) fn not_ready(state: &RequestState, status: &NodeStatus) -> Vec<String> {
     let mut reasons: Vec<String> = status.groups.iter().filter_map(no_leader).collect();
     reasons.extend(status.groups.iter().filter_map(differs));
+    reasons.extend(status.groups.iter().filter_map(incomplete).chain(outside(state)));
     let started = status.groups.len() - 1 + status.leaderless.len() + status.paxos.len();
     if started == 0 && reasons.is_empty() {
         reasons.push("no keyspace has started yet".to_owned());

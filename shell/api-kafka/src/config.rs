@@ -1,6 +1,11 @@
 //! The table `[kafka]` of the configuration.
 
-use gateway::{KEYSPACE_DEFAULT, tls::DoorCertificates};
+use gateway::{
+    KEYSPACE_DEFAULT,
+    member::{Member, names_host},
+    tls::DoorCertificates,
+};
+use kafka::messages::Broker;
 use serde::{Deserialize, Serialize};
 
 /// Configuration of the Kafka API.
@@ -25,6 +30,21 @@ pub struct KafkaDoor {
     pub allow_anonymous: bool,
     /// TLS of the Kafka API. Without it, connections are not encrypted.
     pub tls: Option<DoorCertificates>,
+}
+
+impl KafkaDoor {
+    /// A member as a broker, if this node listens on `port`. `None` if clients could not find the member: its address
+    /// has no host, or its number is too large for a broker ID.
+    pub fn broker(&self, member: &Member, port: u16) -> Option<Broker> {
+        let address = member.kafka.as_ref().or(member.peer.as_ref()).unwrap_or(&self.listen);
+        let (host, given_port) = address.rsplit_once(':').filter(|_| names_host(address))?;
+        Some(Broker {
+            node_id: i32::try_from(member.node).ok()?,
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port: i32::from(if member.kafka.is_some() { given_port.parse::<u16>().ok()? } else { port }),
+            rack: member.zone.clone(),
+        })
+    }
 }
 
 impl Default for KafkaDoor {

@@ -15,7 +15,7 @@ use gateway::{
 };
 use kafka::{FrameError, messages::Broker, settings::Settings};
 use tokio::{sync::Semaphore, time::timeout};
-use types::versions;
+use types::{NodeId, topology::NodeState, versions};
 
 use super::{
     Close, Leader, call::Session, connection, frames::Frames, groups::Coordinator, keyspace::Keyspace,
@@ -37,15 +37,14 @@ const COORDINATE_AFTER: Duration = Duration::from_secs(1);
 pub struct KafkaOptions {
     /// The API's table in the configuration.
     pub config: KafkaDoor,
-    /// All members.
-    pub brokers: Vec<Broker>,
     /// The registered metrics.
     pub metrics: KafkaMetrics,
 }
 
 /// Serves the Kafka API on this port. `node` is the handle for the server's own work.
 pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptions) -> Server {
-    let KafkaOptions { config, brokers, metrics } = options;
+    let KafkaOptions { config, metrics } = options;
+    let port_number = port.address().port();
     Server::start(port, |stopped| {
         let keyspace = Arc::new(Keyspace::new(&gateway, node, config.keyspace.clone(), stopped.clone()));
         let api = Arc::new(KafkaApi {
@@ -58,7 +57,7 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
             unserved_logged: LogLimit::default(),
             gateway,
             config,
-            brokers,
+            port_number,
             metrics,
         });
         let door = Door { api, keyspace };
@@ -71,7 +70,7 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
 struct KafkaApi {
     gateway: Gateway,
     config: KafkaDoor,
-    brokers: Vec<Broker>,
+    port_number: u16,
     metrics: KafkaMetrics,
     groups: Coordinator,
     verifiers: Workers,
@@ -104,9 +103,23 @@ impl Door {
         &self.api.config
     }
 
-    /// All members, whether they run or not.
-    pub(super) fn brokers(&self) -> &[Broker] {
-        &self.api.brokers
+    /// The voters, whether they run or not. A node becomes a voter once it has caught up in all groups. A leader that
+    /// leaves stays a broker until it has transferred its leadership.
+    pub(super) fn brokers(&self, leader: Option<NodeId>) -> Vec<Broker> {
+        let Ok(view) = self.gateway().view() else { return Vec::new() };
+        let topology = view.topology().borrow().clone();
+        let is_announced = |node: NodeId| {
+            Some(node) == leader
+                || topology.nodes.get(&node).is_some_and(|record| record.state == NodeState::Active)
+        };
+        let members = self.gateway().members();
+        let announced = members.iter().filter(|member| is_announced(NodeId(member.node)));
+        announced.filter_map(|member| self.config().broker(member, self.api.port_number)).collect()
+    }
+
+    /// Number of replicas of each partition. A node that waits to be admitted knows only itself.
+    pub(super) fn replicas(&self) -> usize {
+        self.gateway().view().map_or(1, |view| view.topology().borrow().size().max(1)) as usize
     }
 
     pub(super) fn keyspace(&self) -> &Arc<Keyspace> {
@@ -131,7 +144,7 @@ impl Door {
 
     pub(super) fn settings(&self) -> Settings {
         let cluster_version = self.keyspace.node().cluster_version();
-        Settings::new(self.brokers().len(), self.config().default_partitions, cluster_version)
+        Settings::new(self.replicas(), self.config().default_partitions, cluster_version)
     }
 }
 

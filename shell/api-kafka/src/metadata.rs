@@ -52,7 +52,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
         }
     };
     // librdkafka 2.16 blocks forever in a transaction if the coordinator in its cache has left the list.
-    let brokers = if call.is_librdkafka() { door.brokers().to_vec() } else { view.brokers };
+    let brokers = if call.is_librdkafka() { view.replicas } else { view.brokers };
     Ok(call.respond(&MetadataResponse {
         controller_id: view.partition.leader_id,
         brokers: brokers.into_iter().map(Into::into).collect(),
@@ -125,17 +125,27 @@ fn node_of(broker: &Broker) -> NodeId {
     NodeId(broker.node_id as u64)
 }
 
-/// The leader and its epoch, as this node knows them.
-fn known_leader(door: &Door) -> (Option<&Broker>, i32) {
-    let Some(lead) = door.keyspace().lead() else { return (None, 0) };
-    (door.brokers().iter().find(|broker| Some(node_of(broker)) == lead.leader), epoch_of(lead.term))
+/// The brokers, the leader among them and its epoch, as this node knows them.
+fn known_brokers(door: &Door) -> (Vec<Broker>, Option<Broker>, i32) {
+    let (leader, epoch) = door.keyspace().lead().map_or((None, 0), |lead| (lead.leader, epoch_of(lead.term)));
+    let brokers = door.brokers(leader);
+    let leader = brokers.iter().find(|broker| Some(node_of(broker)) == leader).cloned();
+    (brokers, leader, epoch)
+}
+
+fn known_leader(door: &Door) -> (Option<Broker>, i32) {
+    let (_, leader, epoch) = known_brokers(door);
+    (leader, epoch)
 }
 
 /// The cluster as a client gets to see it.
 struct View {
     topics: Arc<Topics>,
     leader: Option<Broker>,
+    /// The brokers that run.
     brokers: Vec<Broker>,
+    /// All brokers.
+    replicas: Vec<Broker>,
     /// The description that all partitions share.
     partition: PartitionMetadata,
 }
@@ -146,16 +156,16 @@ impl View {
             Ok(topics) => (topics, true),
             Err(_) => (door.keyspace().topics(Read::Eventual).await.unwrap_or_default(), false),
         };
-        let (leader, epoch) = known_leader(door);
+        let (replicas, leader, epoch) = known_brokers(door);
         let leader = leader.filter(|_| is_confirmed);
         // A node that is cut off lists all brokers, so that its clients can find the others.
-        let (brokers, offline): (Vec<_>, _) = door.brokers().iter().cloned().partition(|broker| {
-            leader.is_none_or(|leader| leader == broker)
+        let (brokers, offline): (Vec<_>, _) = replicas.iter().cloned().partition(|broker| {
+            leader.as_ref().is_none_or(|leader| leader == broker)
                 || node_of(broker) == door.gateway().node_id()
                 || door.gateway().known_members().is_some_and(|members| members.is_connected(node_of(broker)))
         });
         let ids = |brokers: &[Broker]| brokers.iter().map(|broker| broker.node_id).collect();
-        let (error_code, leader_id, leader_epoch) = match leader {
+        let (error_code, leader_id, leader_epoch) = match &leader {
             Some(leader) => (Code::NONE, leader.node_id, epoch),
             // The previous epoch is reported, so that a client that knows this term's leader keeps using it.
             None => (Code::LEADER_NOT_AVAILABLE, -1, epoch - 1),
@@ -165,11 +175,11 @@ impl View {
             partition_index: 0,
             leader_id,
             leader_epoch,
-            replica_nodes: ids(door.brokers()),
+            replica_nodes: ids(&replicas),
             isr_nodes: ids(&brokers),
             offline_replicas: ids(&offline),
         };
-        View { topics, leader: leader.cloned(), brokers, partition }
+        View { topics, leader, brokers, replicas, partition }
     }
 
     fn find(&self, wanted: &WantedTopic, creates: bool) -> Result<&Stream, Code> {
@@ -200,7 +210,7 @@ impl View {
 /// Names the new leader in a response to Produce or Fetch, which saves the client a Metadata request (KIP-951).
 pub(super) struct Redirect<'a> {
     door: &'a Door,
-    known: Option<(Option<&'a Broker>, i32)>,
+    known: Option<(Option<Broker>, i32)>,
 }
 
 impl Redirect<'_> {
@@ -211,15 +221,15 @@ impl Redirect<'_> {
     /// The hint for a partition with this error.
     pub(super) fn after(&mut self, error: Code) -> CurrentLeader {
         if matches!(error, Code::NOT_LEADER_OR_FOLLOWER | Code::FENCED_LEADER_EPOCH)
-            && let (Some(leader), leader_epoch) = *self.known.get_or_insert_with(|| known_leader(self.door))
+            && let (Some(leader), leader_epoch) = self.known.get_or_insert_with(|| known_leader(self.door))
         {
-            return CurrentLeader { leader_id: leader.node_id, leader_epoch };
+            return CurrentLeader { leader_id: leader.node_id, leader_epoch: *leader_epoch };
         }
         CurrentLeader::default()
     }
 
     /// The brokers that the hints name.
     pub(super) fn endpoints(self) -> Vec<Broker> {
-        self.known.and_then(|(leader, _)| leader.cloned()).into_iter().collect()
+        self.known.and_then(|(leader, _)| leader).into_iter().collect()
     }
 }

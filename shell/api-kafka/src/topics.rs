@@ -118,7 +118,7 @@ impl Admin<'_> {
         };
         let created = CreatedTopic {
             num_partitions: contract.partitions.cast_signed(),
-            replication_factor: self.door.brokers().len() as i16,
+            replication_factor: self.door.replicas() as i16,
             configs: self.door.settings().describe(&contract).into_iter().map(config).collect(),
             ..CreatedTopic::default()
         };

@@ -19,7 +19,7 @@ use gateway::PeerHandle;
 use redis::{Answer, Failure, Reply, glob};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use types::{
-    GroupId, NodeId,
+    GroupId,
     limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
 };
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
@@ -52,7 +52,7 @@ pub struct Channels {
     listeners: Mutex<Listeners>,
     /// Size of the messages in all mailboxes.
     waiting_bytes: Arc<AtomicUsize>,
-    peers: OnceLock<(PeerHandle, Vec<NodeId>)>,
+    peers: OnceLock<PeerHandle>,
 }
 
 /// Messages that other nodes publish, on their way to this node's clients. The peer connection does not wait for
@@ -107,9 +107,9 @@ impl Listeners {
 }
 
 impl Channels {
-    /// Sets the other nodes, which receive every message that is published here.
-    pub fn connect(&self, peers: PeerHandle, others: Vec<NodeId>) {
-        assert!(self.peers.set((peers, others)).is_ok(), "a server has one transport");
+    /// Sets the connections to the other nodes, which receive every message that is published here.
+    pub fn connect(&self, peers: PeerHandle) {
+        assert!(self.peers.set(peers).is_ok(), "a server has one transport");
     }
 
     /// Publishes to all nodes. Returns the number of this node's clients that receive the message.
@@ -120,11 +120,9 @@ impl Channels {
             )));
         }
         let published = ChannelMessage { channel: channel.clone(), message: message.clone() };
-        if let Some((peers, others)) = self.peers.get() {
-            for to in others {
-                let body = Some(PeerBody::Published(published.clone()));
-                peers.send_spare(*to, PeerMessage { group: GroupId::META.0, body, hlc: 0 });
-            }
+        if let Some(peers) = self.peers.get() {
+            let body = Some(PeerBody::Published(published.clone()));
+            peers.broadcast_spare(&PeerMessage { group: GroupId::META.0, body, ..PeerMessage::default() });
         }
         Ok(Reply::count(self.deliver(&published)))
     }

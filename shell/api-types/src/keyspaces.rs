@@ -33,7 +33,8 @@ pub struct Contract {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(pattern(r"^(strong|causal|eventual|bounded\([0-9]{1,9}m?s\))$"))]
     pub read: Option<String>,
-    /// Whether a leader that holds a read lease serves strong reads and keep-alives without contacting a majority.
+    /// Whether a leader that holds a read lease serves strong reads without contacting a majority. The same applies to
+    /// keep-alives, except those that have to be logged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_reads: Option<bool>,
     /// Type of the values.

@@ -37,7 +37,8 @@ pub struct LostItem {
 #[schemars(transform = merge_variants(
     "kind",
     "A `write` is one write. A `bound` is a range of the log in which writes may have been lost, while the nodes \
-     that acknowledged them are absent. `more` counts the writes that did not fit into the list.",
+     that acknowledged them are absent. `more` counts the writes that did not fit into the list. A `recovery` has \
+     the risks that a recovery from a lost majority stated for the keyspace.",
 ))]
 pub enum Loss {
     /// One write.
@@ -57,7 +58,7 @@ pub enum Loss {
         index: u64,
         /// Node that accepted the writes, for `write` and `more`.
         leader: u64,
-        /// Time of the `write`, in milliseconds since 1970.
+        /// Time of the `write`, or of the plan of a `recovery`, in milliseconds since 1970.
         wall_ms: u64,
         /// The `Quorate-Client` header of the `write`; empty if the request had no such header.
         client: String,
@@ -77,7 +78,7 @@ pub enum Loss {
         before_term: u64,
         /// The writes of a `bound` have log indexes above this index.
         after_index: u64,
-        /// Nodes that may have accepted the writes of a `bound`.
+        /// Nodes that may have accepted the writes of a `bound`, or the lost nodes of a `recovery`.
         nodes: Vec<u64>,
         /// The writes of a `bound` were accepted after this time, in milliseconds since 1970; 0 if it is unknown.
         since_wall_ms: u64,
@@ -92,6 +93,15 @@ pub enum Loss {
         leader: u64,
         /// Maximum number of writes that `more` stands for.
         writes: u64,
+    },
+    /// The risks of a recovery from a lost majority.
+    Recovery {
+        /// Nodes that were lost.
+        nodes: Vec<u64>,
+        /// Time of the recovery's plan, in milliseconds since 1970.
+        wall_ms: u64,
+        /// The sentences in which the plan of a `recovery` stated the keyspace's risks.
+        risks: Vec<String>,
     },
     /// A kind that this release does not know.
     #[serde(other)]

@@ -62,6 +62,16 @@ pub struct GroupStatus {
     pub provisional: Option<ProvisionalStatus>,
     /// Replication progress of each replica; empty unless this node is the leader.
     pub replicas: Vec<ReplicaStatus>,
+    /// The nodes that vote in the group. While the voters change, these are the voters after the change.
+    #[serde(default)]
+    pub voters: Vec<u64>,
+    /// While the voters change, all voters from before the change; otherwise empty. A quorum then needs a majority of
+    /// each list.
+    #[serde(default)]
+    pub outgoing_voters: Vec<u64>,
+    /// The nodes that get the group's log, but count for no quorum.
+    #[serde(default)]
+    pub learners: Vec<u64>,
 }
 
 /// A replica as its leader sees it.
@@ -82,6 +92,9 @@ pub struct ReplicaStatus {
     pub state: String,
     /// Whether the replica answered within the last election timeout.
     pub recent_active: bool,
+    /// Whether the replica counts for no quorum.
+    #[serde(default)]
+    pub learner: bool,
 }
 
 /// The last comparison of the state hashes of a group's replicas.

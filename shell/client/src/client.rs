@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -18,6 +17,7 @@ use tokio::{sync::Notify, time::Instant};
 use crate::{
     Applied, Code, Created, Error, Keyspace, Leaderless, Receipt, Session, TraceContext, WriteCall, answers,
     coalesced::SharedReads,
+    endpoints::Endpoints,
     gathered::BatchedWrite,
     outgoing::{Class, Outgoing},
     policy::{Attempt, BreakerState, Call, Counters, Gather, Policies, Repeat, Settings, Step, nodes::Event},
@@ -40,18 +40,18 @@ const KEYSPACE_QUEUES_MAX: usize = 256;
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<ClientState>,
-    trace: Option<TraceContext>,
+    pub(crate) trace: Option<TraceContext>,
     /// Whether calls carry only what their caller sets.
     pub(crate) explicit: bool,
-    name: Option<HeaderValue>,
+    pub(crate) name: Option<HeaderValue>,
 }
 
 pub(crate) struct ClientState {
     pub(crate) transport: Transport,
-    pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) endpoints: Endpoints,
     /// Start of the time scale that the policies use.
     began: Instant,
-    policies: Mutex<Policies>,
+    pub(crate) policies: Mutex<Policies>,
     queues: Mutex<BTreeMap<String, Arc<KeyspaceQueues>>>,
     session: Arc<Mutex<Session>>,
     /// The zone of this process.
@@ -59,6 +59,8 @@ pub(crate) struct ClientState {
     pub(crate) reads: Mutex<SharedReads>,
     /// Whether a degraded response has recently started a search for a node with a leader.
     pub(crate) searching: AtomicBool,
+    /// Whether a task follows the cluster's nodes.
+    pub(crate) is_following: AtomicBool,
     /// Random prefix of idempotency keys, so that no two clients use the same key.
     keys: String,
     keys_used: AtomicU64,
@@ -88,31 +90,6 @@ pub(crate) enum Answer {
     Absent(Option<Receipt>),
 }
 
-pub(crate) fn endpoints_from_env() -> Vec<String> {
-    let named = std::env::var("QUORATE_ENDPOINTS").unwrap_or_default();
-    let named: Vec<String> =
-        named.split(',').map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned).collect();
-    if named.is_empty() {
-        (7400..7403).map(|port| format!("http://127.0.0.1:{port}")).collect()
-    } else {
-        named
-    }
-}
-
-fn transport_from_env() -> Result<Transport, Error> {
-    let file = |name| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
-    let [authority, certificate, key, token] =
-        ["QUORATE_TLS_CA", "QUORATE_TLS_CERT", "QUORATE_TLS_KEY", "QUORATE_TOKEN_FILE"].map(file);
-    let transport = Transport::from_files(
-        authority.as_deref(),
-        certificate.as_deref().zip(key.as_deref()),
-        token.as_deref(),
-    );
-    transport.map_err(|error| {
-        Error::invalid(error.to_string(), "correct the variables QUORATE_TLS_… and QUORATE_TOKEN_FILE")
-    })
-}
-
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -125,22 +102,6 @@ impl Client {
     /// If there is no address, or one is invalid.
     pub fn new<E: AsRef<str>>(endpoints: impl IntoIterator<Item = E>) -> Result<Client, Error> {
         Client::with(endpoints, Settings::default())
-    }
-
-    /// A client that is configured by environment variables, like the command line. `QUORATE_ENDPOINTS` has the
-    /// nodes' addresses, separated by commas; the default is the nodes of `quorate dev`. `QUORATE_TLS_CA` is the
-    /// file with the certificate of the nodes' authority. `QUORATE_TLS_CERT` and `QUORATE_TLS_KEY` are the client's
-    /// certificate and key, `QUORATE_TOKEN_FILE` is the file with the token, and `QUORATE_ZONE` is this process's
-    /// [zone](Client::in_zone).
-    ///
-    /// # Errors
-    /// If an address is invalid, or a file cannot be used.
-    pub fn from_env() -> Result<Client, Error> {
-        let client = Client::over(transport_from_env()?, endpoints_from_env(), Settings::default())?;
-        Ok(match std::env::var("QUORATE_ZONE") {
-            Ok(zone) if !zone.is_empty() => client.in_zone(&zone),
-            _ => client,
-        })
     }
 
     /// Like [`Client::new`], with these settings.
@@ -185,12 +146,13 @@ impl Client {
             transport,
             began: Instant::now(),
             policies: Mutex::new(Policies::new(settings, endpoints.len(), 0)),
-            endpoints,
+            endpoints: Endpoints::new(endpoints),
             queues: Mutex::default(),
             session: Arc::default(),
             zone: OnceLock::new(),
             reads: Mutex::default(),
             searching: AtomicBool::new(false),
+            is_following: AtomicBool::new(false),
             keys: format!("{:032x}", u128::from_be_bytes(random)),
             keys_used: AtomicU64::new(0),
         };
@@ -235,8 +197,8 @@ impl Client {
         outgoing.repeatable = repeat == Repeat::Keyed;
         outgoing.headers.clone_from(&request.headers);
         let send = |attempt: Attempt, _: Headers| async move {
-            let endpoint = &self.shared.endpoints[attempt.node];
-            let sent = self.shared.transport.send(endpoint, request, attempt.wait).await;
+            let endpoint = self.shared.endpoints.get(attempt.node);
+            let sent = self.shared.transport.send(&endpoint, request, attempt.wait).await;
             sent.map(|reply| (reply, attempt.number))
         };
         self.drive(&outgoing, send).await
@@ -283,9 +245,9 @@ impl Client {
         Ok(Client { name: Some(HeaderValue::from_str(name).map_err(invalid)?), ..self.clone() })
     }
 
-    /// The nodes, in the order in which they were named.
+    /// The nodes that were named, in their order. [`Client::current_endpoints`] has those in use.
     pub fn endpoints(&self) -> &[Endpoint] {
-        &self.shared.endpoints
+        self.shared.endpoints.named()
     }
 
     /// The connections, which [another client](Client::over) can share.
@@ -300,9 +262,9 @@ impl Client {
 
     /// The nodes, with the state of each one's circuit breaker.
     pub fn breakers(&self) -> Vec<(Endpoint, BreakerState)> {
+        let nodes = self.nodes_in_use();
         let policies = lock(&self.shared.policies);
-        let nodes = self.shared.endpoints.iter().cloned().enumerate();
-        nodes.map(|(node, endpoint)| (endpoint, policies.nodes().breaker(node))).collect()
+        nodes.into_iter().map(|(node, endpoint)| (endpoint, policies.nodes().breaker(node))).collect()
     }
 
     /// Returns a client that uses only one node, and shares this client's connections, session and trace.
@@ -364,8 +326,8 @@ impl Client {
     /// Begins an endless response, and returns the node that sends it.
     pub(crate) async fn open(&self, outgoing: &Outgoing) -> Result<(usize, Incoming), Error> {
         let open = |attempt: Attempt, headers: Headers| async move {
-            let (endpoint, address) = (&self.shared.endpoints[attempt.node], outgoing.address());
-            let opened = self.shared.transport.open(endpoint, &address, &headers, attempt.wait);
+            let (endpoint, address) = (self.shared.endpoints.get(attempt.node), outgoing.address());
+            let opened = self.shared.transport.open(&endpoint, &address, &headers, attempt.wait);
             opened.await.map(|body| (attempt.node, body))
         };
         self.drive(outgoing, open).await
@@ -373,7 +335,7 @@ impl Client {
 
     /// Error for a failure that a node reported after its response began.
     pub(crate) fn error_of(&self, node: usize, error: AttemptError) -> Error {
-        Error::of_attempt(&self.shared.endpoints[node], error)
+        Error::of_attempt(&self.shared.endpoints.get(node), error)
     }
 
     /// Avoids this node for some time, unless there is no other.
@@ -481,8 +443,8 @@ impl Client {
     ) -> Result<Reply, AttemptError> {
         let token = headers.iter().find(|(name, _)| *name == SESSION_HEADER).map(|(_, token)| token.clone());
         let request = outgoing.request_with(headers);
-        let endpoint = &self.shared.endpoints[attempt.node];
-        let result = self.shared.transport.send(endpoint, &request, attempt.wait).await;
+        let endpoint = self.shared.endpoints.get(attempt.node);
+        let result = self.shared.transport.send(&endpoint, &request, attempt.wait).await;
         if let (Ok(reply), Some(zone)) = (&result, self.shared.zone.get()) {
             let far = reply.headers.get(ZONE_HEADER).is_some_and(|of_node| of_node != zone.as_str());
             lock(&self.shared.policies).nodes_mut().set_far(attempt.node, far);
@@ -509,7 +471,7 @@ impl Client {
 
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Client").field("endpoints", &self.shared.endpoints).finish_non_exhaustive()
+        f.debug_struct("Client").field("endpoints", &self.endpoints()).finish_non_exhaustive()
     }
 }
 
@@ -536,11 +498,13 @@ impl ClientState {
         for event in events {
             match event {
                 Event::Breaker { node, state } => {
-                    tracing::info!(target: "quorate", node = %self.endpoints[node], ?state, "a circuit breaker changed its state");
+                    let node = self.endpoints.get(node);
+                    tracing::info!(target: "quorate", %node, ?state, "a circuit breaker changed its state");
                 }
-                Event::Ejected { node } => tracing::info!(
-                    target: "quorate", node = %self.endpoints[node], "a node is much slower than the others, and is avoided"
-                ),
+                Event::Ejected { node } => {
+                    let node = self.endpoints.get(node);
+                    tracing::info!(target: "quorate", %node, "a node is much slower than the others, and is avoided");
+                }
             }
         }
     }
@@ -583,7 +547,7 @@ impl<'a> RunningCall<'a> {
 
     fn on_failure(&mut self, attempt: Attempt, error: AttemptError) {
         let failure = error.failure();
-        let error = Error::of_attempt(&self.shared.endpoints[attempt.node], error);
+        let error = Error::of_attempt(&self.shared.endpoints.get(attempt.node), error);
         tracing::debug!(target: "quorate", attempt = attempt.number, %error, "an attempt failed");
         self.with(|call, policies, now| {
             call.on_failure(policies, now, attempt.number, failure, error, fastrand::f64());

@@ -1,7 +1,7 @@
 //! Calls about the whole cluster: its nodes, upgrades, lost writes and Kafka users.
 
 use http::Method;
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     Client, ReadCall, WriteCall, answers,
@@ -10,7 +10,7 @@ use crate::{
         keyspaces::Keyspaces,
         ledger::Ledger,
         lost_writes::{LostAcknowledged, LostWrites},
-        nodes::{Nodes, ReplacedDisk, Replacement},
+        nodes::{NewNode, NodeChange, NodeUpdate, Nodes, Promotion, Removal, Replacement},
         status::{Defragmented, Status},
         upgrade::{UpgradeChanged, UpgradeStatus},
     },
@@ -34,16 +34,53 @@ impl Client {
         self.administer(change(Method::POST, "/v1/defragment"))
     }
 
-    /// Reads the members of the cluster.
+    /// Reads the members and the invited nodes, as the responding node knows them. This needs no majority. Use
+    /// [`Read::Strong`](crate::Read::Strong) to see all earlier changes, for example to wait for the end of a change.
     pub fn nodes(&self) -> ReadCall<Nodes> {
         self.query("/v1/nodes")
     }
 
+    /// Invites a node. The result has the token with which the node joins.
+    pub fn add_node(&self, node: u64, new: &NewNode) -> WriteCall<NodeChange> {
+        self.change_node(Method::PUT, node, "", new).repeatable()
+    }
+
+    /// Changes the addresses of a node.
+    pub fn update_node(&self, node: u64, update: &NodeUpdate) -> WriteCall<NodeChange> {
+        self.change_node(Method::PATCH, node, "", update).repeatable()
+    }
+
+    /// Makes a learner a voter. The call fails with [`Code::Unavailable`](crate::Code::Unavailable) if the learner has
+    /// not caught up.
+    pub fn promote_node(&self, node: u64, promotion: &Promotion) -> WriteCall<NodeChange> {
+        self.change_node(Method::POST, node, "/promote", promotion).repeatable()
+    }
+
+    /// Lets a node leave the cluster, or withdraws its invitation.
+    pub fn remove_node(&self, node: u64, removal: &Removal) -> WriteCall<NodeChange> {
+        self.change_node(Method::POST, node, "/remove", removal).repeatable()
+    }
+
+    /// Lets another node or a new disk take a node's place.
+    pub fn replace_node(&self, node: u64, replacement: &Replacement) -> WriteCall<NodeChange> {
+        let call = self.change_node(Method::POST, node, "/replace", replacement);
+        // A node rejects the replacement of a disk that was already replaced.
+        if replacement.new_disk { call } else { call.repeatable() }
+    }
+
     /// Lets a node that has lost its disk vote with its new, empty disk.
-    pub fn replace_disk(&self, node: u64) -> WriteCall<ReplacedDisk> {
-        self.administer(
-            change(Method::POST, &format!("/v1/nodes/{node}/replace")).json(&Replacement { new_disk: true }),
-        )
+    pub fn replace_disk(&self, node: u64) -> WriteCall<NodeChange> {
+        self.replace_node(node, &Replacement { new_disk: true, ..Replacement::default() })
+    }
+
+    fn change_node(
+        &self,
+        method: Method,
+        node: u64,
+        action: &str,
+        body: &impl Serialize,
+    ) -> WriteCall<NodeChange> {
+        self.administer(change(method, &format!("/v1/nodes/{node}{action}")).json(body))
     }
 
     /// Reads all keyspaces with their contracts.

@@ -35,7 +35,7 @@ impl Client {
 
     /// Starts a search in the background, unless one has just run.
     pub(crate) fn start_search(&self, keyspace: &str) {
-        if self.shared.endpoints.len() > 1 && !self.shared.searching.swap(true, Ordering::Relaxed) {
+        if self.has_several_nodes() && !self.shared.searching.swap(true, Ordering::Relaxed) {
             let (client, keyspace) = (self.clone(), keyspace.to_owned());
             tokio::spawn(async move {
                 client.search(&keyspace).await;
@@ -47,9 +47,7 @@ impl Client {
 
     /// Completes once a node other than `degraded` knows the leaders of a keyspace.
     pub(crate) async fn leader_elsewhere(&self, degraded: usize, keyspace: &str) {
-        while self.shared.endpoints.len() == 1
-            || self.search(keyspace).await.iter().all(|node| *node == degraded)
-        {
+        while !self.has_several_nodes() || self.search(keyspace).await.iter().all(|node| *node == degraded) {
             tokio::time::sleep(SEARCH_INTERVAL).await;
         }
     }
@@ -57,15 +55,15 @@ impl Client {
     /// Returns the nodes that know the leaders of a keyspace, and avoids all others. Without such a node, only silent
     /// nodes are avoided: a client on the minority side must not wait for the other side in every call.
     async fn search(&self, keyspace: &str) -> Vec<usize> {
+        let nodes = self.nodes_in_use();
         let ask = |endpoint| self.explicit().status().response_of(endpoint, SEARCH_INTERVAL);
-        let statuses = join_all(self.shared.endpoints.iter().map(ask)).await;
-        let is_led =
-            |node: &usize| statuses[*node].as_ref().is_ok_and(|status| knows_leaders(status, keyspace));
+        let statuses = join_all(nodes.iter().map(|(_, endpoint)| endpoint).map(ask)).await;
+        let is_led = |at: &usize| statuses[*at].as_ref().is_ok_and(|status| knows_leaders(status, keyspace));
         let (led, others): (Vec<usize>, Vec<usize>) = (0..statuses.len()).partition(is_led);
-        for node in others.into_iter().filter(|node| !led.is_empty() || statuses[*node].is_err()) {
-            self.rest(node, AVOIDED);
+        for at in others.into_iter().filter(|at| !led.is_empty() || statuses[*at].is_err()) {
+            self.rest(nodes[at].0, AVOIDED);
         }
-        led
+        led.into_iter().map(|at| nodes[at].0).collect()
     }
 }
 

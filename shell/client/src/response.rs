@@ -100,7 +100,11 @@ impl Client {
                 _ => Applied::Unknown,
             };
             let error = Error::misread(applied, detail);
-            if is_json { error } else { error.of_node(&self.endpoints()[attempt.node], foreign(&reply)) }
+            if is_json {
+                error
+            } else {
+                error.of_node(&self.shared.endpoints.get(attempt.node), foreign(&reply))
+            }
         })
     }
 

@@ -11,6 +11,7 @@ from ._async.client import AsyncClient
 from ._async.groups import AsyncConsumer, AsyncGroup
 from ._async.keyspace import AsyncKeyspace
 from ._async.leases import AsyncLease, AsyncLock
+from ._async.nodes import AsyncClusterNodes
 from ._async.provisional import AsyncDifferences, AsyncProvisionalWrites, AsyncReservation
 from ._async.streams import AsyncStream
 from ._async.watch import AsyncOutcomeWatch, AsyncWatch
@@ -35,6 +36,7 @@ from ._errors import (
     UnauthenticatedError,
     UnavailableError,
 )
+from ._nodes import LostReservation, NodeChange, NodeInfo, NodeList
 from ._policy import RetryPolicy
 from ._provisional import (
     Absent,
@@ -80,6 +82,7 @@ from ._sync.client import Client
 from ._sync.groups import Consumer, Group
 from ._sync.keyspace import Keyspace
 from ._sync.leases import Lease, Lock
+from ._sync.nodes import ClusterNodes
 from ._sync.provisional import Differences, ProvisionalWrites, Reservation
 from ._sync.streams import Stream
 from ._sync.watch import OutcomeWatch, Watch
@@ -91,6 +94,7 @@ __all__ = [
     "Appended",
     "Applied",
     "AsyncClient",
+    "AsyncClusterNodes",
     "AsyncConsumer",
     "AsyncDifferences",
     "AsyncGroup",
@@ -104,6 +108,7 @@ __all__ = [
     "AsyncWatch",
     "Change",
     "Client",
+    "ClusterNodes",
     "CompactedError",
     "ConflictError",
     "Consumer",
@@ -134,8 +139,12 @@ __all__ = [
     "LeaseLostError",
     "Lock",
     "LoggedWrite",
+    "LostReservation",
     "NewRecord",
     "NoQuorumError",
+    "NodeChange",
+    "NodeInfo",
+    "NodeList",
     "NotFoundError",
     "NotLeaderError",
     "Outcome",

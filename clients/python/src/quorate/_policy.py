@@ -78,14 +78,21 @@ class Nodes:
     """
 
     def __init__(self, count: int, first: int = 0) -> None:
-        self.count, self.current = count, first % count
+        self.current = first % count
+        self.in_use = list(range(count))
+        """The numbers of the nodes that get requests, sorted."""
         self.rested_until = [float("-inf")] * count
+
+    def set_in_use(self, nodes: list[int]) -> None:
+        """Sets the nodes that get requests: at least one, sorted. Other nodes keep their numbers for running calls."""
+        self.rested_until += [float("-inf")] * (nodes[-1] + 1 - len(self.rested_until))
+        self.in_use = nodes
 
     def pick(self, now: float) -> int:
         """Returns the present node, or the next one that is not avoided. If all are avoided, it returns the one whose
         time ends first.
         """
-        order = [(self.current + step) % self.count for step in range(self.count)]
+        order = sorted(self.in_use, key=lambda node: node < self.current)
         awake = [node for node in order if self.rested_until[node] <= now]
         self.current = awake[0] if awake else min(order, key=lambda node: self.rested_until[node])
         return self.current
@@ -160,11 +167,12 @@ class Call:
         if not (self.repeatable or problem.applied == "not_applied"):
             raise self.final(problem)
         # A request that found a node gone was not applied, so sending it to another node is no repetition.
-        turns = not problem.reached and len(self.tried) < self.nodes.count
+        has_tried_all = self.tried.issuperset(self.nodes.in_use)
+        turns = not problem.reached and not has_tried_all
         pause = 0.0 if turns else self.policy.pause_s(self.attempts, self.dice)
         # With these errors, the whole cluster may be overloaded. Other errors concern one node, which the client then
         # avoids.
-        if overloaded or len(self.tried) >= self.nodes.count:
+        if overloaded or has_tried_all:
             pause += pushback_s
         if now + pause + ATTEMPT_S_MIN > self.deadline:
             raise self.final(problem)

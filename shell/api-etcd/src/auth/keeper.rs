@@ -216,6 +216,17 @@ impl Keeper {
         Ok(())
     }
 
+    /// Whether authentication is on, and the caller has the role root. Another user gets an error.
+    pub async fn is_root(&self, headers: &HeaderMap, caller: &Caller) -> Result<bool, Status> {
+        let store = self.newest(caller).await?;
+        if !store.is_enabled() {
+            return Ok(false);
+        }
+        let user = self.user(&store, headers, caller).map_err(refused)?;
+        store.admits(user.as_deref(), &Needs::Admin).map_err(refused)?;
+        Ok(true)
+    }
+
     /// Whether a user may read or change all keys that a lease has now.
     async fn admit_lease(
         &self,

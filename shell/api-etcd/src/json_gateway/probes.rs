@@ -163,6 +163,9 @@ impl Check {
             },
             Check::SerializableRead => read(gateway, true).await,
             Check::LinearizableRead => read(gateway, false).await,
+            Check::NonLearner if gateway.door.is_learner() => {
+                return Err("this member is a learner".to_owned());
+            }
             Check::NonLearner => Ok(()),
         };
         outcome.map_err(|failed| failed.message().to_owned())

@@ -91,7 +91,7 @@ impl maintenance_server::Maintenance for Maintenance {
             raft_applied_index: replica.applied_index,
             errors,
             db_size_in_use: signed(replica.bytes),
-            is_learner: false,
+            is_learner: self.door.is_learner(),
             storage_version: String::new(),
             db_size_quota: replica.quota_bytes.map_or(0, signed),
             downgrade_info: None,
@@ -182,11 +182,11 @@ impl maintenance_server::Maintenance for Maintenance {
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
         let call = Call::of(&request)?;
         let end = Instant::now() + call.time_limit;
-        let (known, replica) = self.door.known(&call.caller).await?;
+        let (_, replica) = self.door.known(&call.caller).await?;
         if replica.role != Role::Leader {
             return Err(refused(error::NOT_LEADER));
         }
-        let to = node_of(request.into_inner().target_id).filter(|node| known.members.contains(node));
+        let to = node_of(request.into_inner().target_id).filter(|node| self.door.is_voter(*node));
         let to = to.ok_or_else(|| refused(error::BAD_LEADER_TRANSFEREE))?;
         let begun =
             self.door.node(&call.caller)?.transfer_leadership(self.door.keyspace().to_owned(), to).await;

@@ -184,17 +184,18 @@ const COUNTS: [(&str, &str, &str, Count); 3] = [
 impl Collector for EtcdPeers {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let Some(peers) = self.0.get() else { return Ok(()) };
+        let links = peers.links();
         let id = |peer: &NodeId| format!("{:x}", member_id(*peer));
         for (name, help, label, count) in COUNTS {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            for (peer, link) in peers.links() {
+            for (peer, link) in &links {
                 let labels = [(label, id(peer))];
                 ConstCounter::new(count(link)).encode(family.encode_family(&labels)?)?;
             }
         }
         let (name, help) = ("etcd_network_peer_round_trip_time_seconds", "Round trip time to a member");
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
-        for (peer, link) in peers.links() {
+        for (peer, link) in &links {
             link.round_trip.seconds.encode(family.encode_family(&[("To", id(peer))])?)?;
         }
         Ok(())

@@ -308,7 +308,7 @@ impl<E> Call<E> {
     }
 
     fn plan_another(&mut self, policies: &mut Policies, now: Duration, failure: &Failure, random: f64) {
-        let all_asked = (0..policies.nodes.count()).all(|node| self.asked.contains(&node));
+        let all_asked = policies.nodes.in_use().all(|node| self.asked.contains(&node));
         if all_asked {
             self.asked.clear();
         }

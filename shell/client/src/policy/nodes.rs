@@ -40,6 +40,10 @@ pub struct Nodes {
     resting_until: Vec<Duration>,
     /// Whether each node is known to be in another zone than the client.
     far: Vec<bool>,
+    /// Whether each node has left the cluster. It keeps its number, since requests to it may still run.
+    retired: Vec<bool>,
+    /// Settings for the breakers of further nodes.
+    breaker: BreakerSettings,
     /// The node that comes first, if nodes are used in their order.
     first: Option<usize>,
     events: Vec<Event>,
@@ -54,6 +58,8 @@ impl Nodes {
             outliers: Outliers::new(outlier, count),
             resting_until: vec![Duration::ZERO; count],
             far: vec![false; count],
+            retired: vec![false; count],
+            breaker,
             first: None,
             events: Vec::new(),
         }
@@ -65,7 +71,23 @@ impl Nodes {
         Nodes { first: in_order.then_some(0), ..self }
     }
 
-    /// Number of nodes.
+    /// Sets the numbers of the nodes that get requests. New nodes take the numbers from [`Nodes::count`] on.
+    pub(crate) fn set_in_use(&mut self, nodes: &[usize]) {
+        let count = nodes.iter().map(|node| node + 1).fold(self.count(), usize::max);
+        self.breakers.resize(count, Breaker::new(self.breaker));
+        self.loads.resize(count, Load::default());
+        self.resting_until.resize(count, Duration::ZERO);
+        self.far.resize(count, false);
+        self.retired = (0..count).map(|node| !nodes.contains(&node)).collect();
+        self.outliers.set_retired(&self.retired);
+    }
+
+    /// The numbers of the nodes that get requests.
+    pub(crate) fn in_use(&self) -> impl Iterator<Item = usize> {
+        (0..self.count()).filter(|node| !self.retired[*node])
+    }
+
+    /// Number of nodes, including those that have left the cluster.
     pub fn count(&self) -> usize {
         self.breakers.len()
     }
@@ -94,9 +116,9 @@ impl Nodes {
         random: f64,
     ) -> Result<(usize, BreakerPermit), Duration> {
         let willing: Vec<usize> =
-            (0..self.count()).filter(|node| self.breakers[*node].opens_at(now).is_none()).collect();
+            self.in_use().filter(|node| self.breakers[*node].opens_at(now).is_none()).collect();
         if willing.is_empty() {
-            let times = self.breakers.iter().filter_map(|breaker| breaker.opens_at(now));
+            let times = self.in_use().filter_map(|node| self.breakers[node].opens_at(now));
             return Err(times.min().unwrap_or(now));
         }
         let fresh = |node: &usize| !asked.contains(node);
@@ -130,7 +152,7 @@ impl Nodes {
     /// Whether a node that was not tried yet would be available now.
     pub fn has_other(&self, now: Duration, asked: &[usize]) -> bool {
         let other = |node: &usize| !asked.contains(node) && self.breakers[*node].opens_at(now).is_none();
-        (0..self.count()).any(|node| other(&node))
+        self.in_use().any(|node| other(&node))
     }
 
     /// Records a valid response. `took` is its latency, if that says something about the node.

@@ -37,6 +37,7 @@ struct Node {
     count: u32,
     ejected_until: Duration,
     times_in_a_row: u32,
+    is_retired: bool,
 }
 
 /// Latencies and ejections of all nodes.
@@ -52,6 +53,16 @@ impl Outliers {
         Outliers { settings, nodes: vec![Node::default(); count] }
     }
 
+    /// Sets for each node whether it has left the cluster. Such a node is neither compared nor counted.
+    pub(super) fn set_retired(&mut self, retired: &[bool]) {
+        self.nodes.resize(retired.len(), Node::default());
+        for (node, is_retired) in self.nodes.iter_mut().zip(retired) {
+            if node.is_retired != *is_retired {
+                *node = Node { is_retired: *is_retired, ..Node::default() };
+            }
+        }
+    }
+
     /// Whether the node is ejected now.
     pub fn is_ejected(&self, node: usize, now: Duration) -> bool {
         self.nodes[node].ejected_until > now
@@ -60,6 +71,9 @@ impl Outliers {
     /// Records a latency. Returns whether the node is ejected because of it.
     pub fn on_latency(&mut self, node: usize, now: Duration, took: Duration) -> bool {
         let known = &mut self.nodes[node];
+        if known.is_retired {
+            return false;
+        }
         let took_ms = took.as_secs_f64() * 1_000.0;
         known.count += 1;
         known.latency_ms += (took_ms - known.latency_ms) / f64::from(known.count.min(8));
@@ -74,7 +88,8 @@ impl Outliers {
             return false;
         }
         let ejected = (0..self.nodes.len()).filter(|other| self.is_ejected(*other, now)).count();
-        if ejected >= (self.nodes.len() - 1) / 2 {
+        let in_use = self.nodes.iter().filter(|other| !other.is_retired).count();
+        if ejected >= (in_use - 1) / 2 {
             return false;
         }
         let known = &mut self.nodes[node];

@@ -5,7 +5,10 @@ mod authority;
 mod batches;
 mod call;
 mod cluster;
+mod discovery;
 mod explicit;
+#[path = "../../../server/tests/server/joining/mod.rs"]
+mod joining;
 mod nodes;
 mod overload;
 mod policies;

@@ -81,8 +81,8 @@ async fn a_member_tells_what_it_is() {
         assert_eq!(member.client_ur_ls, ["http://127.0.0.1:0"]);
     }
     let refused = cluster.member_add(MemberAddRequest::default()).await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unimplemented);
-    assert!(refused.message().contains("quorate migrate"), "{refused}");
+    assert_eq!(refused.code(), Code::PermissionDenied);
+    assert!(refused.message().contains("etcd_member_changes"), "{refused}");
 
     let mut client = maintenance(&server).await;
     let defragmented = client.defragment(DefragmentRequest {}).await.unwrap();
@@ -99,7 +99,9 @@ async fn a_member_tells_what_it_is() {
         assert_eq!(client.downgrade(request).await.unwrap_err().message(), message);
     }
     let (_, metrics) = page(&server, "/metrics").await;
-    for (call, code, times) in [("Put", "OK", 1), ("MemberAdd", "Unimplemented", 1), ("Downgrade", "OK", 0)] {
+    for (call, code, times) in
+        [("Put", "OK", 1), ("MemberAdd", "PermissionDenied", 1), ("Downgrade", "OK", 0)]
+    {
         let ended = format!("grpc_method=\"{call}\",grpc_code=\"{code}\"}} {times}");
         assert!(metrics.lines().any(|line| line.ends_with(&ended)), "{ended}:\n{metrics}");
     }

@@ -9,7 +9,8 @@ use kafka::{
     codec::{Reader, Topic, Wire, Writer},
     messages::*,
 };
-use serde_json::json;
+use reqwest::Method;
+use serde_json::{Value, json};
 use server::config::KafkaDoor;
 use stream::{NewRecord, Producer, batch};
 use tokio::{
@@ -18,7 +19,10 @@ use tokio::{
 };
 
 use crate::{
-    cluster, ports,
+    cluster,
+    joining::{joining, until},
+    nodes::{accepted, until_settled},
+    ports,
     support::{self, Running},
     three::start_all,
 };
@@ -220,4 +224,45 @@ async fn with_sasl_only_the_password_of_a_current_user_gives_access() {
     assert_eq!(http.delete(&user).send().await.unwrap().status(), 200);
     assert!(!has_access(Some("\0ann\0right")).await);
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn brokers_and_replicas_follow_the_voters() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut configs, listens) = (cluster::configs(directory.path()), ports::free::<4>());
+    for (config, listen) in configs.iter_mut().zip(listens) {
+        config.kafka = Some(door(listen.to_string()));
+        for (member, listen) in config.members.iter_mut().zip(listens) {
+            member.kafka = Some(listen.to_string());
+        }
+    }
+    let [zero, one, two] = start_all(&configs).await;
+    let mut client = Client::connect(&zero).await;
+    let mut are_announced = async |nodes: &[i32]| {
+        let metadata = client.metadata().await.unwrap();
+        let brokers = metadata.brokers.iter().map(|broker| (broker.node_id, broker.port));
+        let partition = metadata.topics[0].partitions.first();
+        brokers.eq(nodes.iter().map(|node| (*node, i32::from(listens[*node as usize].port()))))
+            && partition
+                .is_some_and(|partition| partition.replica_nodes == nodes && partition.isr_nodes == nodes)
+    };
+    until("the founders", async || are_announced(&[0, 1, 2]).await).await;
+
+    let [peer] = ports::free();
+    let new = json!({"peer": peer.to_string(), "kafka": listens[3].to_string(), "learner": true});
+    let invited = accepted(&zero, Method::PUT, "/v1/nodes/3", new).await;
+    let mut config = joining(directory.path(), 3, invited["token"].as_str().unwrap());
+    config.kafka = Some(door(listens[3].to_string()));
+    let three = support::start(config).await.unwrap();
+    until_settled(&zero, &[(0, "voter"), (1, "voter"), (2, "voter"), (3, "learner")]).await;
+    assert!(are_announced(&[0, 1, 2]).await, "a learner is no broker");
+
+    accepted(&zero, Method::POST, "/v1/nodes/3/promote", Value::Null).await;
+    until("the new broker", async || are_announced(&[0, 1, 2, 3]).await).await;
+    accepted(&zero, Method::POST, "/v1/nodes/1/remove", Value::Null).await;
+    until("the remaining brokers", async || are_announced(&[0, 2, 3]).await).await;
+    one.until_removed().await;
+    for node in [zero, two, three] {
+        node.stop().await;
+    }
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 import threading
 import time
@@ -14,17 +15,21 @@ from typing import Any, TypeVar
 import httpx
 
 from .._credentials import Credentials
-from .._errors import Problem, invalid
+from .._errors import Problem, QuorateError, invalid
+from .._nodes import Endpoints
 from .._policy import Attempt, Call, Nodes, RetryBudget, RetryPolicy
 from .._request import Answer, Request, Resend, as_json, quoted_key, segment, understood
 from .._results import KeyspaceInfo
-from .._runtime import pause
+from .._runtime import Repeater, pause
 from .._session import Session
 from .._transport import CONNECTION_ERRORS, Deadline, lost, unsent
 from .connections import Connections, Loan, OpenResponse
 from .keyspace import Keyspace
+from .nodes import ClusterNodes
 
 T = TypeVar("T")
+FOLLOW_S_MIN = 0.1
+"""Shortest interval at which a client reads the nodes."""
 
 
 class Client:
@@ -54,6 +59,8 @@ class Client:
         self._dice = random.Random()
         self._budget = RetryBudget()
         self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)))
+        self._endpoints = Endpoints(self.endpoints)
+        self._follower: Repeater | None = None
         self._lock = threading.Lock()
         self._connections = Connections(credentials or Credentials.from_env())
 
@@ -61,6 +68,47 @@ class Client:
     def closed(self) -> bool:
         """Whether the client was closed."""
         return self._connections.closed
+
+    @property
+    def nodes(self) -> ClusterNodes:
+        """The calls that list and change the cluster's nodes."""
+        return ClusterNodes(self)
+
+    @property
+    def current_endpoints(self) -> list[str]:
+        """The endpoints that get calls. They are the named endpoints, unless the client follows the nodes."""
+        with self._lock:
+            return [self.endpoint_of(node) for node in self._nodes.in_use]
+
+    def follow_nodes(self, every_s: float = 10.0) -> None:
+        """Calls `refresh_nodes` now, and then at this interval until the client is closed. A failed refresh keeps the
+        known nodes. Only the first call has an effect.
+        """
+
+        def refresh() -> float | None:
+            # A closed client raises RuntimeError.
+            with contextlib.suppress(QuorateError, RuntimeError):
+                self.refresh_nodes()
+            return None if self.closed else max(every_s, FOLLOW_S_MIN)
+
+        with self._lock:
+            if self._follower is not None:
+                return
+            self._follower = Repeater(refresh)
+            self._follower.start(max(every_s, FOLLOW_S_MIN))
+        refresh()
+
+    def refresh_nodes(self) -> None:
+        """Reads the cluster's nodes from a majority, and sends later calls to the voters' HTTP addresses.
+
+        These addresses get the client's credentials, and use TLS if any named endpoint does. A named endpoint stays in
+        use until the cluster has listed it and no longer does.
+        """
+        scheme = "https" if any(endpoint.lower().startswith("https:") for endpoint in self.endpoints) else "http"
+        listed = self.nodes.list(read="strong")
+        if current := listed.endpoints(scheme):
+            with self._lock:
+                self._nodes.set_in_use(self._endpoints.follow(current))
 
     def keyspace(self, name: str = "default", *, resend: Resend = "keyed") -> Keyspace:
         """Returns a handle for a keyspace. This sends no request. `resend` is for leaderless keyspaces: see there."""
@@ -130,7 +178,7 @@ class Client:
 
     def _send(self, request: Request[T], headers: Mapping[str, str], attempt: Attempt, loan: Loan) -> Answer | Problem:
         """Sends one attempt."""
-        endpoint = request.endpoint or self.endpoints[attempt.node]
+        endpoint = request.endpoint or self.endpoint_of(attempt.node)
         deadline = Deadline(attempt.timeout_s)
         http = loan.connect(endpoint)
         sent = http.build_request(
@@ -160,7 +208,11 @@ class Client:
 
     def stream(self, node: int, url: str, timeouts: dict[str, float]) -> OpenResponse:
         """Returns a response that arrives in pieces, for watches."""
-        return OpenResponse(self._connections, self.session, self.endpoints[node], url, timeouts)
+        return OpenResponse(self._connections, self.session, self.endpoint_of(node), url, timeouts)
+
+    def endpoint_of(self, node: int) -> str:
+        """Returns the endpoint of a node that `pick_node` returned."""
+        return self._endpoints.by_number[node]
 
     def pick_node(self) -> int:
         """Returns the node for the next request."""
@@ -181,6 +233,8 @@ class Client:
         outcome. Other interrupted calls and watches, and all later calls, raise `RuntimeError`. Granted leases are no
         longer renewed, and expire.
         """
+        if self._follower is not None:
+            self._follower.stop()
         self._connections.close()
 
     def __enter__(self) -> Client:

@@ -141,7 +141,7 @@ class Reservation:
 
     def __init__(self, keyspace: Keyspace, key: Bytes, endpoint: str) -> None:
         self.keyspace, self.endpoint = keyspace, endpoint.rstrip("/")
-        if self.endpoint not in keyspace.client.endpoints:
+        if self.endpoint not in keyspace.client.endpoints + keyspace.client.current_endpoints:
             raise invalid(f"{endpoint!r} is not an endpoint of this client", "name one of client.endpoints")
         self._path = f"{keyspace.path}/reservations/{segment(key)}"
 

@@ -98,7 +98,8 @@ def _events(client: Client, url: Callable[[], str], patience_s: float) -> Genera
     failures, heard_at, left = 0, time.monotonic(), set[int]()
     while True:
         node, stream, degraded = client.pick_node(), EventStream(), False
-        ended = Problem("UNAVAILABLE", "not_applied", f"{client.endpoints[node]} ended the watch", "watch again", True)
+        endpoint = client.endpoint_of(node)
+        ended = Problem("UNAVAILABLE", "not_applied", f"{endpoint} ended the watch", "watch again", True)
         try:
             with client.stream(node, url(), TIMEOUTS) as answer:
                 if answer.status_code != 200:
@@ -114,14 +115,14 @@ def _events(client: Client, url: Callable[[], str], patience_s: float) -> Genera
                             degraded = event.kind == "degraded" or (degraded and event.kind != "restored")
                             yield event
                         failures, heard_at = 0, time.monotonic()
-                        if degraded and node not in left and len(client.endpoints) > 1:
+                        if degraded and node not in left and len(client.current_endpoints) > 1:
                             left.add(node)
                             break
         except CONNECTION_ERRORS as failure:
-            ended = lost(failure, client.endpoints[node], changes=False)
+            ended = lost(failure, endpoint, changes=False)
         failures, now = failures + 1, time.monotonic()
         # One silent node can use up the patience, so every other node gets an attempt too.
-        is_hopeless = now - heard_at > patience_s and failures >= len(client.endpoints)
+        is_hopeless = now - heard_at > patience_s and failures >= len(client.current_endpoints)
         if ended.code not in TEMPORARY or is_hopeless:
             raise error(ended)
         client.rest_node(node, now + REST_S)

@@ -106,13 +106,12 @@ pub fn timeouts() -> PeerTimeouts {
     PeerTimeouts { backoff_max: Duration::from_millis(200), ..PeerTimeouts::default() }
 }
 
-/// Disk records of a node. The disk is the same in every test, and each call counts one more start. Members are not
-/// compared.
-fn disks(node: u64) -> Arc<Disks> {
+/// Disk records of a node. The disk is the same in every test, and each call counts one more start.
+pub fn disks(node: u64, founders: &[u64]) -> Arc<Disks> {
     static STARTS: AtomicU64 = AtomicU64::new(1);
     let count = STARTS.fetch_add(1, Ordering::Relaxed);
     let starts = StartHistory::new(DiskId([node as u8; 16]), count, vec![count]).unwrap();
-    let own = OwnDisk { starts, members: Vec::new() };
+    let own = OwnDisk { starts, members: founders.iter().copied().map(NodeId).collect() };
     let roster = Roster::new(NodeId(node), own, None, None, true, false);
     Arc::new(Disks::new(Arc::new(MemFiles::new()), roster, Box::new(|_| {})))
 }
@@ -122,7 +121,7 @@ pub fn options(certificates: &Certificates, node: u64, peers: &[(u64, SocketAddr
         node: NodeId(node),
         cluster: CLUSTER,
         peers: peers.iter().map(|(peer, address)| (NodeId(*peer), address.to_string())).collect(),
-        disks: disks(node),
+        disks: disks(node, &[0, 1, 2]),
         tls: certificates.tls(node),
         compress: true,
         timeouts: timeouts(),

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use server::peer::{PeerListener, PeerTimeouts, RefusalKind};
+use server::peer::{PeerListener, PeerOptions, PeerTimeouts, RefusalKind};
 use tokio::io::AsyncWriteExt;
 use types::{ClusterId, NodeId};
 
-use super::cluster::{Certificates, Node, bind, eventually, nowhere, options};
+use super::cluster::{Certificates, Node, bind, disks, eventually, nowhere, options};
 
 /// Node 0 connects to `address` for node 1, and reports this kind of rejection.
 async fn conclusion(certificates: &Certificates, address: std::net::SocketAddr, kind: RefusalKind) {
@@ -38,9 +38,11 @@ async fn a_node_of_another_authority() {
 #[tokio::test]
 async fn a_cluster_that_does_not_list_us() {
     let certificates = Certificates::new();
-    let one = Node::start(bind().await, options(&certificates, 1, &[(2, nowhere())]));
-    conclusion(&certificates, one.transport.address(), RefusalKind::Closed).await;
-    assert!(one.transport.handle().metrics().refusals(RefusalKind::NotMember) > 0);
+    let without_us = PeerOptions { disks: disks(1, &[1, 2]), ..options(&certificates, 1, &[(2, nowhere())]) };
+    let one = Node::start(bind().await, without_us);
+    conclusion(&certificates, one.transport.address(), RefusalKind::OtherMembers).await;
+    let metrics = one.transport.handle().metrics();
+    eventually("the other side's refusal", || metrics.refusals(RefusalKind::OtherMembers) > 0).await;
 }
 
 #[tokio::test]

@@ -30,7 +30,7 @@ async fn thousands_of_messages_arrive_in_order_both_ways() {
         }
     }
     let metrics = nodes[0].transport.handle().metrics();
-    assert_eq!(keys(metrics.links()), [1]);
+    assert_eq!(keys(&metrics.links()), [1]);
     let link = &metrics.links()[&NodeId(1)];
     eventually("all counted as sent", || link.messages_sent.get() == COUNT).await;
     assert_eq!(link.messages_received.get(), COUNT);

@@ -125,7 +125,9 @@ async fn a_node_of_another_cluster_under_the_same_authority() {
 async fn a_node_that_is_not_a_member() {
     let mut scene = Scene::new().await;
     let nine = scene.certificates.files(9);
-    scene.connect(Some(&nine)).await.read_to_end().await;
+    let mut raw = scene.connect(Some(&nine)).await;
+    raw.write(&hello(9).encode()).await.unwrap();
+    raw.read_to_end().await;
     scene.expect(RefusalKind::NotMember).await;
 }
 

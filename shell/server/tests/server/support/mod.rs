@@ -74,6 +74,14 @@ impl Running {
         }
     }
 
+    /// Waits until the server of a removed node has stopped by itself.
+    #[allow(dead_code, reason = "not every test binary removes a node")]
+    pub async fn until_removed(self) {
+        std::mem::forget(self.unstopped);
+        let reason = self.task.await.unwrap().expect_err("a removed node names the reason").to_string();
+        assert!(reason.contains("removed"), "{reason}");
+    }
+
     pub async fn stop(self) {
         std::mem::forget(self.unstopped);
         self.shutdown.send(()).unwrap();

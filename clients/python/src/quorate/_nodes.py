@@ -1,0 +1,144 @@
+"""The nodes of a cluster, the results of changing them, and the endpoints that a client learns from them."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+LEARNED_MAX = 256
+"""Most addresses that a client learns. Beyond it, a new node takes the number of a node that has left."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeInfo:
+    """A member of the cluster, or an invited node."""
+
+    node: int
+    membership: str
+    """`invited`, `learner`, `voter`, `leaving` or `lost`."""
+    reachable: bool
+    """Whether the responding node has recently heard from this node."""
+    replica: int | None
+    """ID of the node's replicas, which no other disk ever gets; None until the node has joined."""
+    peer: str | None
+    http: str | None
+    etcd: str | None
+    kafka: str | None
+    zone: str | None
+    changing: bool
+    """Whether a change of this node is still under way."""
+    progress: float
+    """Estimate of the completed part of that change, from 0 to 1."""
+
+    @staticmethod
+    def parse(said: Mapping[str, Any]) -> NodeInfo:
+        """Parses a node. Earlier releases list only voters, and report no changes."""
+        return NodeInfo(
+            node=said["node"],
+            membership=said.get("membership", "voter"),
+            reachable=said.get("reachable", said["state"] == "active"),
+            replica=said.get("replica"),
+            peer=said["peer"],
+            http=said["http"],
+            etcd=said.get("etcd"),
+            kafka=said.get("kafka"),
+            zone=said["zone"],
+            changing=said.get("changing", False),
+            progress=said.get("progress", 1.0),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class NodeList:
+    """The nodes of a cluster, as one node knows them."""
+
+    nodes: dict[int, NodeInfo]
+    """All members and invited nodes, by their numbers."""
+    changing: bool
+    """Whether a change is still under way. An invitation that no node has used does not count."""
+    progress: float
+    """Estimate of the completed part of the changes, from 0 to 1."""
+
+    @staticmethod
+    def parse(said: Mapping[str, Any]) -> NodeList:
+        """Parses the list."""
+        nodes = {node["node"]: NodeInfo.parse(node) for node in said["nodes"]}
+        return NodeList(nodes, said.get("changing", False), said.get("progress", 1.0))
+
+    def endpoints(self, scheme: str) -> list[str]:
+        """Returns the voters' endpoints. A node that listens on all addresses may not know its host."""
+        addresses = [node.http for node in self.nodes.values() if node.membership == "voter" and node.http]
+        return [f"{scheme}://{address}" for address in addresses if not address.startswith(("0.0.0.0:", "[::]:"))]
+
+
+@dataclass(frozen=True, slots=True)
+class LostReservation:
+    """A part of a counter that was reserved for a lost disk. It stays subtracted from the counter."""
+
+    keyspace: str
+    key: bytes
+    remaining: int
+
+    @staticmethod
+    def parse(said: Mapping[str, Any]) -> LostReservation:
+        """Parses a reservation."""
+        key = said["key"].encode() if isinstance(said["key"], str) else base64.b64decode(said["key"]["base64"])
+        return LostReservation(said["keyspace"], key, said["remaining"])
+
+
+@dataclass(frozen=True, slots=True)
+class NodeChange:
+    """A recorded change of nodes, which the cluster carries out in the background, or the result of a dry run."""
+
+    node: int
+    changed: bool
+    """Whether the call changed anything, or would have in a dry run."""
+    token: str | None = field(repr=False)
+    """The token with which an invited node joins."""
+    keyspaces_at_risk: list[str]
+    """The keyspaces that may have lost writes with the node's disk."""
+    reservations: list[LostReservation]
+    """The first 1,000 reservations of the lost disk."""
+    reservation_count: int
+    cluster: NodeList
+    """The nodes after the change."""
+
+    @staticmethod
+    def parse(said: Mapping[str, Any]) -> NodeChange:
+        """Parses a result. Earlier releases only replace disks, and name only the node."""
+        return NodeChange(
+            node=said["node"],
+            changed=said.get("changed", True),
+            token=said.get("token"),
+            keyspaces_at_risk=said.get("keyspaces_at_risk", []),
+            reservations=[LostReservation.parse(part) for part in said.get("reservations", [])],
+            reservation_count=said.get("reservation_count", 0),
+            cluster=NodeList.parse(said.get("cluster", {"nodes": []})),
+        )
+
+
+class Endpoints:
+    """The endpoints that the program named, followed by those that the cluster listed."""
+
+    def __init__(self, named: Sequence[str]) -> None:
+        self.by_number = list(named)
+        self._named = len(named)
+        self._never_listed = set(range(len(named)))
+        """Named endpoints that the cluster has never listed. They may be load balancers, and stay in use."""
+
+    def follow(self, current: Sequence[str]) -> list[int]:
+        """Takes the cluster's current list. Returns the numbers of the endpoints to use."""
+        current = current[:LEARNED_MAX]
+        for endpoint in current:
+            if endpoint in self.by_number:
+                continue
+            learned = range(self._named, len(self.by_number))
+            if len(learned) < LEARNED_MAX:
+                self.by_number.append(endpoint)
+            else:
+                self.by_number[next(node for node in learned if self.by_number[node] not in current)] = endpoint
+        listed = {node for node, endpoint in enumerate(self.by_number) if endpoint in current}
+        self._never_listed -= listed
+        return sorted(listed | self._never_listed)

@@ -1,0 +1,118 @@
+//! The list of nodes: the topology, joined with what this node knows from its configuration and its peers' hellos.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use gateway::{
+    Members, Participation,
+    member::{Member, reachable},
+};
+use node::TopologyAnswer;
+use quorate_api::nodes::{self as api, Membership, Node, Nodes};
+use types::{
+    ErrorCode, NodeId, Problem, Topology,
+    topology::{ChangeFacts, NodeReport, NodeState},
+};
+
+use super::progress::Progress;
+use crate::RequestState;
+
+/// The topology in this node's replica. A node that takes no requests answers too, but without reports.
+pub(super) async fn own_view(state: &RequestState, time_limit: Duration) -> Result<TopologyAnswer, Problem> {
+    let active = members(state)?.list().into_iter().filter(|member| member.state == Participation::Active);
+    let reachable: BTreeSet<NodeId> = active.map(|member| member.node).collect();
+    if reachable.contains(&state.node_id())
+        && let Ok((answer, _)) = state.node()?.show_nodes(true, time_limit).await
+    {
+        return Ok(answer);
+    }
+    let view = state.view()?;
+    let topology = Topology::clone(&view.topology().borrow());
+    let facts = ChangeFacts { wall_ms: view.wall_ms(), reachable, ..ChangeFacts::default() };
+    Ok(TopologyAnswer { topology, is_changed: false, facts })
+}
+
+/// The nodes of an answer. Its addresses come first, since the gateway may not have them yet.
+pub(super) fn nodes(state: &RequestState, answer: &TopologyAnswer) -> Result<Nodes, Problem> {
+    let TopologyAnswer { topology, facts, .. } = answer;
+    let (members, announced) = (members(state)?, state.members());
+    let progress = Progress::new(topology, facts);
+    let listed = |node: NodeId| {
+        let (record, invitation) = (topology.nodes.get(&node), topology.invitations.get(&node));
+        let met = members.state_of(node);
+        let recorded = invitation.map(|open| &open.addresses).or(record.map(|record| &record.addresses));
+        let recorded = recorded.cloned().unwrap_or_default();
+        let peer = recorded.peer.clone().or(met.peer);
+        let known = announced.iter().find(|member| member.node == node.0).map(Member::addresses);
+        let addresses = recorded.or(known.unwrap_or_default());
+        let peer = peer.or(addresses.peer);
+        let listener = (node == state.node_id()).then(|| state.http().to_string());
+        let http = addresses.http.or_else(|| reachable(listener.as_deref()?, peer.as_deref())).or(listener);
+        let promotion = invitation.map(|open| open.promotion).or(record.map(|record| record.promotion));
+        let promotion = promotion.unwrap_or_default();
+        let fraction = progress.of_node(node);
+        Node {
+            node: node.0,
+            state: participation(met.state),
+            reason: met.reason,
+            disk: met.disk.or_else(|| record?.disk).map(|disk| disk.to_string()),
+            starts: met.starts,
+            release: met.release,
+            cluster_version: met.cluster_version,
+            peer,
+            http,
+            zone: addresses.zone,
+            etcd: addresses.etcd,
+            kafka: addresses.kafka,
+            membership: match record.map(|record| record.state) {
+                None => Membership::Invited,
+                Some(NodeState::Learner) => Membership::Learner,
+                Some(NodeState::Active) => Membership::Voter,
+                Some(NodeState::Leaving) => Membership::Leaving,
+                Some(NodeState::Lost) => Membership::Lost,
+            },
+            replica: record.map(|record| record.replica.0),
+            reachable: facts.reachable.contains(&node),
+            manual_promotion: promotion.is_manual,
+            replaces: promotion.replaces.map(|replica| replica.node.0),
+            invitation_left_ms: invitation.map(|open| open.ends_ms.saturating_sub(facts.wall_ms)),
+            changing: fraction.is_some(),
+            progress: fraction.unwrap_or(1.0),
+            report: facts.reports.get(&node).map(report),
+        }
+    };
+    // A node that waits to be admitted is not in its own topology yet.
+    let waiting = topology.nodes.is_empty().then(|| state.node_id());
+    let numbers: BTreeSet<NodeId> =
+        topology.node_ids().chain(topology.invitations.keys().copied()).chain(waiting).collect();
+    let fraction = progress.of_cluster();
+    Ok(Nodes {
+        nodes: numbers.into_iter().map(listed).collect(),
+        revision: topology.revision,
+        changing: fraction.is_some(),
+        progress: fraction.unwrap_or(1.0),
+    })
+}
+
+fn participation(state: Participation) -> api::NodeState {
+    match state {
+        Participation::Active => api::NodeState::Active,
+        Participation::Waiting => api::NodeState::Waiting,
+        Participation::Refused => api::NodeState::Refused,
+        Participation::Down => api::NodeState::Down,
+    }
+}
+
+fn report(report: &NodeReport) -> api::NodeReport {
+    let NodeReport { groups, groups_caught_up, groups_settled, missing_bytes, is_pacing, .. } = *report;
+    api::NodeReport { groups, groups_caught_up, groups_settled, missing_bytes, pacing: is_pacing }
+}
+
+fn members(state: &RequestState) -> Result<&Members, Problem> {
+    state.known_members().ok_or_else(|| {
+        Problem::not_applied(
+            ErrorCode::Unavailable,
+            "this node is still reading its data directory",
+            "retry in a moment, or use another node",
+        )
+    })
+}
