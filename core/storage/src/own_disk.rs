@@ -3,10 +3,10 @@
 //! Peers compare both with their records: an emptied directory gets a new disk ID, and a copy of an older state
 //! lacks the starts that peers remember. Releases that know neither file leave both unchanged.
 
-use types::{DiskId, NodeId, StartHistory};
+use types::{DiskId, NodeId, ReplicaId, StartHistory};
 
 use crate::{
-    Files,
+    Files, PeerRecords,
     records::{self, RecordError, corrupt},
 };
 
@@ -20,7 +20,7 @@ pub const STARTS_FILE: &str = "STARTS";
 pub struct OwnDisk {
     /// Number of starts on this disk, including the current one.
     pub starts: StartHistory,
-    /// The members of the cluster, sorted, as configured when the disk was first used.
+    /// The founders, sorted, as configured when the disk was first used; empty if the node was configured to join.
     pub members: Vec<NodeId>,
 }
 
@@ -33,7 +33,8 @@ pub enum OwnDiskError {
     /// The configuration has other members than the disk's record.
     #[error(
         "the configuration lists the members {}, and the data directory was made for {}: {}; nothing was changed; \
-         list the recorded members (their addresses may change); members cannot be added or removed yet",
+         list the recorded members (their addresses may change), and change the members with `quorate node add` \
+         and `quorate node remove`; if they have changed while this node was stopped, set `join = []`",
         list(configured),
         list(recorded),
         difference(recorded, configured)
@@ -44,6 +45,12 @@ pub enum OwnDiskError {
         /// The members in the configuration.
         configured: Vec<NodeId>,
     },
+    /// The disk was first used to join a cluster, and has no record of an admission.
+    #[error(
+        "the data directory was made for a node that joins a cluster, and records no admission; nothing was changed; \
+         start with the join token, or with an empty directory"
+    )]
+    NotAdmitted,
     /// The disk was used before, but its log is missing.
     #[error(
         "the data directory has the file {DISK_FILE}, but no write-ahead log: part of it was deleted; nothing was changed; {}",
@@ -64,13 +71,15 @@ impl OwnDisk {
     ///
     /// # Errors
     /// See [`OwnDiskError`].
-    pub fn load(files: &dyn Files, configured: &[NodeId]) -> Result<Option<OwnDisk>, OwnDiskError> {
+    pub fn load(files: &dyn Files) -> Result<Option<OwnDisk>, OwnDiskError> {
         let Some(lines) = records::load(files, DISK_FILE)? else { return Ok(None) };
         let malformed = || corrupt(DISK_FILE, "it does not name a disk and its members");
         let [disk, members] = lines.as_slice() else { return Err(malformed().into()) };
         let disk: DiskId = disk.strip_prefix("disk ").and_then(|id| id.parse().ok()).ok_or_else(malformed)?;
-        let recorded = members.strip_prefix("members ").and_then(parse_nodes).ok_or_else(malformed)?;
-        check_members(&recorded, configured)?;
+        let recorded = match members.strip_prefix("members ").ok_or_else(malformed)? {
+            "" => Vec::new(),
+            members => parse_nodes(members).ok_or_else(malformed)?,
+        };
         if !files.list()?.iter().any(|name| crate::wal::is_segment(name)) {
             return Err(OwnDiskError::LogIsGone);
         }
@@ -109,15 +118,33 @@ impl OwnDisk {
         }
         Ok(own)
     }
+
+    /// The ID of this node's replicas.
+    pub fn replica(&self, node: NodeId, records: &PeerRecords) -> ReplicaId {
+        match &records.admission {
+            Some(admission) => admission.replica,
+            None if self.members.is_empty() => ReplicaId::UNADMITTED,
+            None => ReplicaId::of_founder(node),
+        }
+    }
+
+    /// The nodes that founded the cluster, sorted; empty while a new node waits to be admitted.
+    pub fn founders<'a>(&'a self, records: &'a PeerRecords) -> &'a [NodeId] {
+        records.admission.as_ref().map_or(&self.members, |admission| &admission.founders)
+    }
 }
 
-/// Compares the configured members with those that the disk records.
+/// Compares the configured members with those that the disk records. The lists must be equal until the cluster's nodes
+/// [have changed](PeerRecords::has_changed), unless the node is configured to join.
 ///
 /// # Errors
-/// [`OwnDiskError::OtherMembers`].
+/// [`OwnDiskError::OtherMembers`] or [`OwnDiskError::NotAdmitted`].
 pub fn check_members(recorded: &[NodeId], configured: &[NodeId]) -> Result<(), OwnDiskError> {
     if recorded == configured {
         return Ok(());
+    }
+    if recorded.is_empty() {
+        return Err(OwnDiskError::NotAdmitted);
     }
     Err(OwnDiskError::OtherMembers { recorded: recorded.to_vec(), configured: configured.to_vec() })
 }

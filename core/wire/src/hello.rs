@@ -15,9 +15,12 @@
 //! bit and needs no new number.
 
 use prost::Message;
-use types::{ClusterId, DiskId, KnownStart, NodeId, StartHistory};
+use types::{ClusterId, DiskId, KnownStart, NodeId, ReplicaId, StartHistory};
 
-use crate::Features;
+use crate::{
+    Features,
+    joining::{ExcerptBody, InvitationClaim, TopologyExcerpt},
+};
 
 /// The first bytes of every connection.
 pub const MAGIC: [u8; 4] = *b"QRTE";
@@ -68,12 +71,18 @@ pub struct Introduction {
     pub address: Option<String>,
     /// Highest supported cluster version.
     pub cluster_version: u32,
-    /// Members of the cluster in the disk's record, sorted; empty if they are too many to be sent.
+    /// The cluster's founders in the disk's record, sorted; empty if they are unknown, or too many to be sent.
     pub members: Vec<NodeId>,
     /// Whether the node is new: it has not heard from all members yet that the cluster has formed with its disk.
     pub is_new: bool,
     /// The last known start of the node that receives this hello.
     pub knows: Option<KnownStart>,
+    /// The ID under which the disk was admitted, or [`ReplicaId::UNADMITTED`]; `None` for a founder.
+    pub replica: Option<ReplicaId>,
+    /// The invitation in the token of a node that waits to be admitted.
+    pub invitation: Option<InvitationClaim>,
+    /// The sender's topology, as far as it concerns the receiver; `None` if the sender knows of no change.
+    pub topology: Option<TopologyExcerpt>,
 }
 
 /// Protocol and features that two hellos agreed on, for the connection's life.
@@ -178,6 +187,12 @@ struct Body {
     known_start_count: u64,
     #[prost(fixed64, tag = "17")]
     known_boot_id: u64,
+    #[prost(uint64, tag = "18")]
+    replica: u64,
+    #[prost(message, optional, tag = "19")]
+    invitation: Option<InvitationClaim>,
+    #[prost(message, optional, tag = "20")]
+    topology: Option<ExcerptBody>,
 }
 
 impl Body {
@@ -205,11 +220,27 @@ impl Body {
             members: self.members.iter().copied().map(NodeId).collect(),
             is_new: self.is_new,
             knows,
+            replica: (self.replica != 0).then_some(ReplicaId(self.replica)),
+            invitation: self.invitation,
+            topology: self.topology.as_ref().map(ExcerptBody::excerpt).transpose()?,
         }))
     }
 
     fn introduce(&mut self, introduction: &Introduction) {
-        let Introduction { starts, address, cluster_version, members, is_new, knows } = introduction;
+        let Introduction {
+            starts,
+            address,
+            cluster_version,
+            members,
+            is_new,
+            knows,
+            replica,
+            invitation,
+            topology,
+        } = introduction;
+        self.replica = replica.map_or(0, |replica| replica.0);
+        self.invitation = *invitation;
+        self.topology = topology.as_ref().map(ExcerptBody::of);
         self.disk_id = starts.disk().0.to_vec();
         self.start_count = starts.count();
         self.earlier_boots = starts.boots()[1..].to_vec();

@@ -11,6 +11,7 @@ pub mod decoder;
 pub mod features;
 pub mod frame;
 pub mod hello;
+pub mod joining;
 pub mod message;
 mod scan;
 

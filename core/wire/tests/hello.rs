@@ -1,10 +1,11 @@
 //! The handshake through the public API.
 
 use proptest::prelude::*;
-use types::{ClusterId, DiskId, KnownStart, NodeId, StartHistory, disk::STARTS_KEPT};
+use types::{ClusterId, DiskId, KnownStart, NodeId, ReplicaId, StartHistory, disk::STARTS_KEPT};
 use wire::{
     Features, Hello, HelloError, Session,
     hello::{HELLO_BYTES_MAX, Introduction},
+    joining::{InvitationClaim, OpenInvitation, TopologyExcerpt},
     negotiate,
 };
 
@@ -31,6 +32,16 @@ fn introduced(members: Vec<NodeId>) -> Hello {
         is_new: true,
         knows: Some(KnownStart { disk: DiskId([8; 16]), count: u64::MAX, boot: u64::MAX }),
         starts,
+        replica: Some(ReplicaId::UNADMITTED),
+        invitation: Some(InvitationClaim { id: u64::MAX, revision: u64::MAX }),
+        topology: Some(TopologyExcerpt {
+            revision: u64::MAX,
+            cluster_version: u32::MAX,
+            next_replica: ReplicaId(u64::MAX),
+            replica: Some(ReplicaId(u64::MAX)),
+            disk: Some(DiskId([9; 16])),
+            invitation: Some(OpenInvitation { id: u64::MAX, is_expired: true }),
+        }),
     };
     Hello { boot: u64::MAX, build: "b".repeat(64), introduction: Some(introduction), ..hello() }
 }
@@ -146,6 +157,31 @@ proptest! {
         let hello = Hello { features: Features(features), cluster: ClusterId(cluster), node: NodeId(node), build, boot, ..hello() };
         let bytes = hello.encode();
         prop_assert!(bytes.len() <= HELLO_BYTES_MAX);
+        prop_assert_eq!(Hello::decode(&bytes), Ok(Some((hello, bytes.len()))));
+    }
+
+    #[test]
+    fn the_parts_for_joining_round_trip(
+        replicas in any::<[Option<std::num::NonZeroU64>; 2]>(),
+        claim in any::<Option<(u64, u64)>>(),
+        open in any::<Option<(u64, bool)>>(),
+        disk in any::<Option<[u8; 16]>>(),
+        numbers in any::<Option<(u64, u32, u64)>>(),
+    ) {
+        let [own, bound] = replicas.map(|id| id.map(|id| ReplicaId(id.get())));
+        let mut hello = introduced(vec![NodeId(0)]);
+        let said = hello.introduction.as_mut().unwrap();
+        said.replica = own;
+        said.invitation = claim.map(|(id, revision)| InvitationClaim { id, revision });
+        said.topology = numbers.map(|(revision, cluster_version, next)| TopologyExcerpt {
+            revision,
+            cluster_version,
+            next_replica: ReplicaId(next),
+            replica: bound,
+            disk: disk.map(DiskId),
+            invitation: open.map(|(id, is_expired)| OpenInvitation { id, is_expired }),
+        });
+        let bytes = hello.encode();
         prop_assert_eq!(Hello::decode(&bytes), Ok(Some((hello, bytes.len()))));
     }
 

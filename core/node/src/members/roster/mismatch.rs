@@ -1,6 +1,6 @@
 //! Why two members do not talk to each other although they belong to one cluster.
 
-use types::NodeId;
+use types::{NodeId, versions};
 
 /// Reason for refusing a peer's connection. Each message names the next step.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,12 +69,117 @@ pub enum Mismatch {
         /// The peer.
         peer: NodeId,
     },
+    /// The peer is neither a member nor invited.
+    #[error("node {peer} is not a member, and has no valid invitation; `quorate node add {peer}` invites it")]
+    Stranger {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// The peer is invited, and does not know of its admission yet. This passes by itself.
+    #[error("node {peer} is invited, and waits to be admitted")]
+    Applicant {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// The peer runs on a disk that was removed.
+    #[error("node {peer} runs on a data directory that was removed from the cluster; stop that process")]
+    PeerRemoved {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// The peer's release is too old to join.
+    #[error(
+        "node {peer} runs a release that does not support cluster version {required}, so it cannot join; upgrade it"
+    )]
+    PeerRelease {
+        /// The peer.
+        peer: NodeId,
+        /// The cluster's version.
+        required: u32,
+    },
+    /// This node has no data, and the peer knows of no invitation for it.
+    #[error(
+        "this node has no data, and node {by} knows of no valid invitation for it; mount its disk if it had one, \
+         or run `quorate node add {node} --peer HOST:PORT`"
+    )]
+    NotInvited {
+        /// The peer.
+        by: NodeId,
+        /// This node.
+        node: NodeId,
+    },
+    /// This node is invited, and its disk is not bound yet.
+    #[error(
+        "node {node} is invited, and waits until a member has dialled it and bound its disk; if this lasts, check the \
+         node's peer address in `quorate node list`"
+    )]
+    Invited {
+        /// This node.
+        node: NodeId,
+    },
+    /// This node's disk was removed.
+    #[error(
+        "node {node} was removed from the cluster, and its data directory cannot be used again; to add this \
+         machine again, empty the directory, and run `quorate node add`"
+    )]
+    Removed {
+        /// This node.
+        node: NodeId,
+    },
+    /// Another disk has joined under this node's number.
+    #[error(
+        "the join token was already used: node {node} is a member with another data directory; start it with that \
+         directory, or run `quorate node replace {node} --new-disk` if that is lost; a further node needs its own token"
+    )]
+    TokenUsed {
+        /// This node.
+        node: NodeId,
+    },
+    /// The token's invitation has expired.
+    #[error(
+        "the join token has expired; run `quorate node add {node} --peer HOST:PORT` again, and use its token"
+    )]
+    TokenExpired {
+        /// This node.
+        node: NodeId,
+    },
+    /// The cluster does not have the token's invitation.
+    #[error(
+        "the join token is no longer valid: its invitation was used, withdrawn or replaced; run \
+         `quorate node add {node} --peer HOST:PORT` again, and use its token"
+    )]
+    TokenUnknown {
+        /// This node.
+        node: NodeId,
+    },
+    /// This node's release is too old to join.
+    #[error(
+        "the cluster has version {required}, and this release supports versions up to {}; install the members' release",
+        versions::NEWEST
+    )]
+    OwnRelease {
+        /// The cluster's version.
+        required: u32,
+    },
 }
 
 impl Mismatch {
-    /// Whether it is this node's disk that is refused.
+    /// Whether it is this node that is refused.
     pub fn is_own(&self) -> bool {
-        matches!(self, Mismatch::OwnDisk { .. } | Mismatch::OwnCopy { .. })
+        let waits = matches!(self, Mismatch::NotInvited { .. } | Mismatch::Invited { .. });
+        waits || self.is_final() || matches!(self, Mismatch::OwnDisk { .. } | Mismatch::OwnCopy { .. })
+    }
+
+    /// Whether this node cannot become a member by waiting.
+    pub(super) fn is_final(&self) -> bool {
+        matches!(
+            self,
+            Mismatch::Removed { .. }
+                | Mismatch::TokenUsed { .. }
+                | Mismatch::TokenExpired { .. }
+                | Mismatch::TokenUnknown { .. }
+                | Mismatch::OwnRelease { .. }
+        )
     }
 }
 

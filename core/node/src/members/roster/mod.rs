@@ -11,20 +11,34 @@
 //! A node without data takes part only once every other member has said that it is new as well, or knows this node's
 //! disk. Nodes whose disks are not mounted therefore elect no leader of an empty cluster.
 //!
-//! Not promised: a copy that was made since the last start that a peer knows of is not recognized by that peer.
+//! Any other disk is admitted under a new replica ID (`admission`). A node that is configured to join never founds a
+//! cluster.
+//!
+//! Not promised: a copy that was made since the last start that a peer knows of is not recognized by that peer. If all
+//! founders lose their disks, they form a new cluster unless a later node reaches them first.
 
+mod admission;
 mod mismatch;
 mod replacement;
+#[cfg(test)]
+mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use storage::{OwnDisk, PeerRecords};
-use types::{KnownStart, NodeId, StartHistory, disk::Contradiction, versions};
-use wire::{Hello, Introduction};
+use types::{KnownStart, NodeId, ReplicaId, StartHistory, Topology, disk::Contradiction, versions};
+use wire::{Hello, Introduction, joining::InvitationClaim};
 
 pub use crate::api::participation::Participation;
+pub use admission::TOKEN_REFUSED_MS_MIN;
 pub use mismatch::Mismatch;
 pub use replacement::{DiskKnowledge, GroupReport, REFUSED_MS_MIN, Replacement, ReplacementError, Report};
+
+/// Number of peers beyond which the roster keeps no refused hello of a further node.
+const PEERS_MAX: usize = 64;
 
 /// One peer's disk, as this node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,6 +51,8 @@ pub struct PeerDisk {
     pub said: Option<Introduction>,
     /// The release that the peer last reported.
     pub release: Option<String>,
+    /// The address in the peer's last hello, unless that hello showed a fault of the peer or was an applicant's.
+    pub address: Option<String>,
 }
 
 /// The members' disks, as one node knows them.
@@ -51,13 +67,19 @@ pub struct Roster {
     /// Members that have reported, since this node started, that they are new or know this disk.
     heard: BTreeSet<NodeId>,
     peers: BTreeMap<NodeId, PeerDisk>,
+    topology: Arc<Topology>,
+    cluster_version: u32,
+    wall_ms: u64,
+    /// The invitation in this node's join token.
+    claim: Option<InvitationClaim>,
     #[cfg(feature = "planted")]
     planted: Option<raft_group::Planted>,
 }
 
 impl Roster {
     /// Roster of a node that starts. `records` are its stored records, if it has any. `has_data` is whether its log or
-    /// state has anything. `first_election` lets it take part although members are missing.
+    /// state has anything. `first_election` lets it take part although members are missing. A disk without members
+    /// waits to be admitted.
     pub fn new(
         node: NodeId,
         own: OwnDisk,
@@ -69,27 +91,35 @@ impl Roster {
         // Directories of earlier releases have no records.
         let mut records = records.unwrap_or(PeerRecords { formed: has_data, ..PeerRecords::default() });
         records.formed |= own.members == [node];
-        let peers = own.members.iter().filter(|member| **member != node);
-        let peers = peers.map(|peer| {
-            let known = records.known.get(peer).copied();
-            (*peer, PeerDisk { known, ..PeerDisk::default() })
-        });
-        Roster {
+        let mut roster = Roster {
             node,
             address,
-            has_begun: has_data || first_election,
+            has_begun: has_data || (first_election && !own.members.is_empty() && !records.has_changed),
             heard: BTreeSet::new(),
-            peers: peers.collect(),
+            peers: BTreeMap::new(),
+            topology: Arc::new(Topology::founding(own.founders(&records))),
+            cluster_version: versions::FIRST,
+            wall_ms: 0,
+            claim: None,
             records,
             own,
             #[cfg(feature = "planted")]
             planted: None,
-        }
+        };
+        roster.list_peers();
+        roster
     }
 
     /// The same roster with a planted bug.
     #[cfg(feature = "planted")]
-    pub fn with(self, planted: Option<raft_group::Planted>) -> Roster {
+    pub fn with(mut self, planted: Option<raft_group::Planted>) -> Roster {
+        if planted == Some(raft_group::Planted::FirstNodeFoundsAgain)
+            && self.replica() == ReplicaId::UNADMITTED
+            && self.node == NodeId(0)
+        {
+            (self.own.members, self.records.formed) = (vec![self.node], true);
+            self.topology = Arc::new(Topology::founding(&self.own.members));
+        }
         Roster { planted, ..self }
     }
 
@@ -110,23 +140,28 @@ impl Roster {
         }
     }
 
-    /// Whether a peer was configured with the same members. A peer that has too many members does not list them.
+    /// Whether a peer has the same founders. A peer that has too many members does not list them.
     fn has_our_members(&self, said: &Introduction) -> bool {
         types::planted!(if self.planted == Some(raft_group::Planted::MembersNotCompared) {
             return true;
         });
-        said.members.is_empty() || said.members == self.own.members
+        said.members.is_empty() || said.members == self.founders()
     }
 
     /// This node's introduction to a peer.
     pub fn introduce(&self, to: NodeId) -> Introduction {
+        let is_founder = self.records.admission.is_none() && !self.own.members.is_empty();
+        let recorded = || self.topology.nodes.get(&self.node)?.addresses.peer.clone();
         Introduction {
             starts: self.own.starts.clone(),
-            address: self.address.clone(),
+            address: self.address.clone().or_else(recorded),
             cluster_version: versions::NEWEST,
-            members: self.own.members.clone(),
+            members: self.founders().to_vec(),
             is_new: self.is_new(),
             knows: self.records.known.get(&to).copied(),
+            replica: (!is_founder).then(|| self.replica()),
+            invitation: self.claim.filter(|_| self.is_new()),
+            topology: self.excerpt(to),
         }
     }
 
@@ -141,12 +176,26 @@ impl Roster {
         match &result {
             Ok(()) => {}
             // A peer that knows nothing of this node may have only just started, so the next hello decides.
-            Err(mismatch) if mismatch.is_own() && said.is_some_and(|said| said.knows.is_some()) => {
+            Err(Mismatch::OwnDisk { .. } | Mismatch::OwnCopy { .. })
+                if said.is_some_and(|said| said.knows.is_some()) =>
+            {
                 self.records.refused_by.insert(peer);
             }
             Err(_) => {}
         }
+        let is_listed = self.peers.contains_key(&peer) || self.topology.invitations.contains_key(&peer);
+        let is_kept = match &result {
+            Ok(()) => true,
+            Err(Mismatch::PeerRemoved { .. } | Mismatch::Stranger { .. }) => false,
+            Err(mismatch) => is_listed || (mismatch.is_own() && self.peers.len() < PEERS_MAX),
+        };
+        if !is_kept {
+            return result;
+        }
         let entry = self.peers.entry(peer).or_default();
+        if result.as_ref().err().is_none_or(Mismatch::is_own) {
+            entry.address = said.and_then(|said| said.address.clone());
+        }
         entry.known = self.records.known.get(&peer).copied();
         entry.said = said.cloned();
         entry.release = Some(hello.build.clone());
@@ -159,13 +208,34 @@ impl Roster {
 
     fn compare(&mut self, peer: NodeId, said: Option<&Introduction>) -> Result<(), Mismatch> {
         let Some(said) = said else {
-            // The peer cannot report whether it is new.
-            return if self.is_new() { Err(Mismatch::Silent { peer }) } else { Ok(()) };
+            return if self.records.has_changed {
+                Err(Mismatch::PeerRelease { peer, required: self.cluster_version.max(versions::SEVENTH) })
+            } else if self.is_new() {
+                // The peer cannot report whether it is new.
+                Err(Mismatch::Silent { peer })
+            } else if self.founders().contains(&peer) {
+                Ok(())
+            } else {
+                Err(Mismatch::Stranger { peer })
+            };
         };
+        if self.is_new() {
+            self.apply_to(peer, said)?;
+        }
+        if said.is_new {
+            self.check_new_peer(peer, said)?;
+        }
         if !self.has_our_members(said) {
-            let (ours, theirs) = (self.own.members.clone(), said.members.clone());
+            let (ours, theirs) = (self.founders().to_vec(), said.members.clone());
             return Err(Mismatch::Members { peer, ours, theirs });
         }
+        self.check_own_place(said)?;
+        self.check_peer_place(peer, said)?;
+        // The records of a lagging node are about the disk that had this number before.
+        let excuses_lag =
+            !types::has_bug!(self.planted == Some(raft_group::Planted::LaggingPeerRefusesNewDisk));
+        let is_admitted = self.records.admission.is_some() && excuses_lag;
+        let is_successor = said.replica > self.records.replicas.get(&peer).copied() && excuses_lag;
         // Disks may still change while both nodes are new.
         let both_new = self.is_new() && said.is_new;
         let knows_us = match said.knows.as_ref().map(|known| self.check(&self.own.starts, known)) {
@@ -173,7 +243,7 @@ impl Roster {
             Some(Err(Contradiction::OldCopy)) if !both_new => {
                 return Err(Mismatch::OwnCopy { by: peer, node: self.node });
             }
-            Some(Err(Contradiction::OtherDisk)) if !both_new => {
+            Some(Err(Contradiction::OtherDisk)) if !both_new && !is_admitted => {
                 return Err(Mismatch::OwnDisk { by: peer, node: self.node });
             }
             _ => false,
@@ -181,16 +251,20 @@ impl Roster {
         if self.is_new() && !said.is_new && !knows_us {
             return Err(Mismatch::OwnDisk { by: peer, node: self.node });
         }
-        if !both_new {
+        if !both_new && !is_successor {
             self.compare_disk(peer, said)?;
         }
         self.records.known.insert(peer, said.starts.last());
+        if let Some(replica) = said.replica {
+            self.records.replicas.insert(peer, replica);
+            self.records.has_changed = true;
+        }
         if knows_us {
             self.records.refused_by.remove(&peer);
         }
         self.heard.insert(peer);
         let mut others = self.own.members.iter().filter(|member| **member != self.node);
-        self.records.formed |= others.all(|member| self.heard.contains(member));
+        self.records.formed |= !self.records.has_changed && others.all(|member| self.heard.contains(member));
         Ok(())
     }
 
@@ -231,16 +305,17 @@ impl Roster {
     }
 
     /// Whether this node has no data, and has not learned that the cluster has formed.
-    fn is_new(&self) -> bool {
+    pub fn is_new(&self) -> bool {
         !self.records.formed && !self.has_begun
     }
 
     /// Whether this node takes part.
     pub fn standing(&self) -> Participation {
-        if !self.records.refused_by.is_empty() {
+        if !self.records.refused_by.is_empty() || self.records.is_removed {
             Participation::Refused
-        } else if self.is_new()
-            && !types::has_bug!(self.planted == Some(raft_group::Planted::EmptyVotesAtOnce))
+        } else if self.replica() == ReplicaId::UNADMITTED
+            || (self.is_new()
+                && !types::has_bug!(self.planted == Some(raft_group::Planted::EmptyVotesAtOnce)))
         {
             Participation::Waiting
         } else {
@@ -263,13 +338,16 @@ impl Roster {
         self.address.as_deref()
     }
 
-    /// The other members.
+    /// The other members, and the nodes whose hellos concern an admission.
     pub fn peers(&self) -> &BTreeMap<NodeId, PeerDisk> {
         &self.peers
     }
 
     /// Why this node does not take part, if a peer or its own state says so.
     pub fn refusal(&self) -> Option<String> {
+        if self.records.is_removed {
+            return Some(Mismatch::Removed { node: self.node }.to_string());
+        }
         let mismatches = self.peers.values().filter_map(|peer| Some(&peer.mismatch.as_ref()?.0));
         let own = mismatches.filter(|mismatch| mismatch.is_own()).map(ToString::to_string).next();
         let by = self.records.refused_by.first();
