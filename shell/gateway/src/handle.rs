@@ -9,18 +9,19 @@ use std::{
 use host::{
     admission::QueueKey,
     metrics::Metrics,
-    run::{Members, NodeLink, NodeView, Scrub, WatchHandle, WatchSet, replace_disk},
+    run::{Members, NodeLink, NodeView, Scrub, WatchHandle, WatchSet},
 };
 use keyspace::{Command, Query};
 use node::{NodeStatus, Op, Reply, Request, WatchRequest, backup::ViewOutcome, degrade::Lookup};
 use storage::ShrinkResult;
 use tokio::time::{Instant, sleep};
-use types::{ErrorCode, KnownStart, NodeId, Problem, SessionToken};
+use types::{ErrorCode, NodeId, Problem, SessionToken};
 
 use crate::{
     admission::{self, FreeMemory, Paces},
     caller::Caller,
     ledger::{CountedRead, Ledger, LedgerReport},
+    member::Member,
 };
 
 /// Number of requests that an operation counts as, for a contract's limit. Operations on leases and locks count as
@@ -42,6 +43,8 @@ fn turns(op: &Op) -> u64 {
 pub(crate) struct RunningNode {
     pub(crate) link: NodeLink,
     pub(crate) members: Arc<Members>,
+    /// The members in the configuration, with their addresses for clients.
+    pub(crate) configured: Vec<Member>,
     ledger: Mutex<Ledger>,
     paces: Mutex<Paces>,
     memory: FreeMemory,
@@ -52,10 +55,19 @@ impl RunningNode {
     pub(crate) fn new(
         link: NodeLink,
         members: Arc<Members>,
+        configured: Vec<Member>,
         memory: FreeMemory,
         metrics: Arc<Metrics>,
     ) -> RunningNode {
-        RunningNode { link, members, ledger: Mutex::default(), paces: Mutex::default(), memory, metrics }
+        RunningNode {
+            link,
+            members,
+            configured,
+            ledger: Mutex::default(),
+            paces: Mutex::default(),
+            memory,
+            metrics,
+        }
     }
 
     /// Rejects requests that need memory while it is short.
@@ -92,6 +104,10 @@ impl Deref for NodeHandle {
 impl NodeHandle {
     pub(crate) fn new(node: Arc<RunningNode>, caller: Caller) -> NodeHandle {
         NodeHandle { node, caller, is_paced: true }
+    }
+
+    pub(crate) fn running(&self) -> &RunningNode {
+        &self.node
     }
 
     /// The same node for another caller.
@@ -235,11 +251,6 @@ impl NodeHandle {
     /// Begins to transfer this node's leadership of a keyspace to another member.
     pub async fn transfer_leadership(&self, keyspace: String, to: NodeId) -> Result<(), Problem> {
         self.node.link.transfer_leadership(keyspace, to).await
-    }
-
-    /// Lets a member that has lost its disk take part with its new one.
-    pub async fn replace_disk(&self, member: NodeId) -> Result<KnownStart, Problem> {
-        replace_disk(&self.node.members, member).await
     }
 }
 

@@ -10,9 +10,11 @@ pub mod credentials;
 pub mod descriptors;
 mod handle;
 pub mod idle;
+mod join_token;
 pub mod kafka_users;
 pub mod ledger;
 pub mod member;
+mod nodes;
 pub mod own_wakes;
 pub mod receipt_json;
 pub mod rejected_body;
@@ -35,6 +37,7 @@ pub use host::{
 };
 // Only a `NodeHandle` creates these.
 pub use host::run::{WatchHandle, WatchSet};
+pub use join_token::{JoinToken, JoinTokenError};
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
 
 /// The keyspace of a new cluster.

@@ -1,6 +1,7 @@
 //! A member of the cluster in the configuration, and the addresses at which clients reach it.
 
 use serde::{Deserialize, Serialize};
+use types::{NodeId, topology::NodeAddresses};
 
 /// A member of the cluster, as other members reach it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +21,20 @@ pub struct Member {
     /// Name of the member's zone. A zone is a set of nodes that are close to each other. Clients can prefer to read
     /// from nodes in their own zone.
     pub zone: Option<String>,
+}
+
+impl Member {
+    /// A node with these addresses.
+    pub fn at(node: NodeId, addresses: NodeAddresses) -> Member {
+        let NodeAddresses { peer, http, etcd, kafka, zone } = addresses;
+        Member { node: node.0, peer, http, etcd, kafka, zone }
+    }
+
+    /// The member's addresses and zone.
+    pub fn addresses(&self) -> NodeAddresses {
+        let Member { peer, http, etcd, kafka, zone, .. } = self.clone();
+        NodeAddresses { peer, http, etcd, kafka, zone }
+    }
 }
 
 /// Address at which clients reach a listener. If it listens on all addresses, this is the peer address with the

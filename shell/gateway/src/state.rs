@@ -11,7 +11,7 @@ use host::{
     run::{Host, Members, NodeView},
 };
 use tokio::sync::Semaphore;
-use types::{ClusterId, ErrorCode, NodeId, Problem};
+use types::{ClusterId, ErrorCode, NodeId, Problem, Timing};
 
 use crate::{
     admission::FreeMemory,
@@ -35,8 +35,14 @@ pub struct GatewayOptions {
     pub node: NodeId,
     /// The cluster's id.
     pub cluster: ClusterId,
-    /// All members, with their addresses for clients.
+    /// The members in the configuration, with their addresses for clients.
     pub members: Vec<Member>,
+    /// The cluster's timing, for join tokens.
+    pub timing: Timing,
+    /// The file with the authorities of the peers' certificates; `None` without a port for peers.
+    pub peer_authority: Option<PathBuf>,
+    /// Whether every client of the etcd API may change the members.
+    pub etcd_member_changes: bool,
     /// The web sites whose pages may send requests to this node.
     pub sites: Sites,
     /// The data directory.
@@ -88,6 +94,7 @@ impl Gateway {
         let node = Arc::new(RunningNode::new(
             host.link().clone(),
             host.members().clone(),
+            self.0.options.members.clone(),
             memory,
             self.0.metrics.clone(),
         ));
@@ -100,7 +107,11 @@ impl Gateway {
         streams::compact_forever(&node, &self.0.fetch_budget, &self.0.stream_metrics).await;
     }
 
-    fn running(&self) -> Result<&Arc<RunningNode>, Problem> {
+    pub(crate) fn options(&self) -> &GatewayOptions {
+        &self.0.options
+    }
+
+    pub(crate) fn running(&self) -> Result<&Arc<RunningNode>, Problem> {
         self.0.node.get().ok_or_else(|| {
             Problem::not_applied(
                 ErrorCode::Unavailable,
@@ -156,9 +167,9 @@ impl Gateway {
         self.0.options.cluster
     }
 
-    /// All members, with their addresses for clients.
-    pub fn members(&self) -> &[Member] {
-        &self.0.options.members
+    /// Whether the configuration lets every client of the etcd API change the members.
+    pub fn allows_etcd_member_changes(&self) -> bool {
+        self.0.options.etcd_member_changes
     }
 
     /// The web sites whose pages may send requests to this node.

@@ -3,8 +3,13 @@
 //! An unknown key is an error that names the nearest known one; nothing is ignored.
 
 mod announced;
+mod discovery;
+mod joining;
+#[cfg(test)]
+mod joining_tests;
 mod kafka;
 mod overrides;
+mod reading;
 mod redis;
 #[cfg(test)]
 mod reference;
@@ -13,15 +18,13 @@ mod secrets;
 mod tests;
 mod unknown;
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::{io, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, NodeId};
 
 pub use api_kafka::KafkaDoor;
+pub use discovery::Discovery;
 pub use gateway::{
     KEYSPACE_DEFAULT,
     member::Member,
@@ -81,7 +84,8 @@ pub enum ConfigError {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsFiles {
-    /// Certificate of the cluster's certificate authority (CA).
+    /// Certificate of the cluster's certificate authority (CA). While the CA is being replaced, the file has the old
+    /// and the new certificate.
     pub authority: PathBuf,
     /// This node's certificate.
     pub certificate: PathBuf,
@@ -93,9 +97,10 @@ pub struct TlsFiles {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServerConfig {
-    /// The cluster's ID: 32 hexadecimal digits.
+    /// The cluster's ID: 32 hexadecimal digits. A join token provides it.
     pub cluster: String,
-    /// This node's number, as listed in `members`.
+    /// This node's number, as listed in `members`. The value `"hostname"` takes the number from the end of the host
+    /// name. A join token provides the number.
     pub node: u64,
     /// Directory of the node's files. It is created if it does not exist.
     pub data_dir: PathBuf,
@@ -125,6 +130,10 @@ pub struct ServerConfig {
     /// notifications only if its client asked for them.
     #[serde(default = "etcd_progress_ms_default")]
     pub etcd_progress_ms: u64,
+    /// Whether every client of the etcd API may add, promote, update and remove members. Otherwise only etcd's user
+    /// `root` may.
+    #[serde(default)]
+    pub etcd_member_changes: bool,
     /// The Redis API. Without it, the API is off.
     pub redis: Option<RedisDoor>,
     /// The Kafka API. Without it, the API is off.
@@ -137,9 +146,19 @@ pub struct ServerConfig {
     /// Keyspaces to create when a new cluster first starts.
     #[serde(default = "keyspaces_default")]
     pub keyspaces: Vec<String>,
-    /// All members, including this one. If empty, this node is the only one.
+    /// The nodes that found the cluster, including this one. If empty, this node is the only one. Once the nodes have
+    /// changed, the list only provides addresses, and may be stale or absent.
     #[serde(default)]
     pub members: Vec<Member>,
+    /// Peer addresses of members, which a node without data dials. With this key, even if the list is empty, the node
+    /// never founds a cluster: on an empty directory, it waits until a member admits it. The only founder of a cluster
+    /// opens its port for peers only with this key.
+    pub join: Option<Vec<String>>,
+    /// File with the token from `quorate node add`. It implies `join`. The node keeps a copy in its data directory, so
+    /// the file may be deleted after the first start.
+    pub join_token_file: Option<PathBuf>,
+    /// Templates of the members' addresses.
+    pub discovery: Option<Discovery>,
     /// Whether a node without data takes part in elections although other members have not reported that they are
     /// new too. It is a flag at start, never in a file: after the first election it would be wrong.
     #[serde(skip)]
@@ -190,32 +209,21 @@ impl ServerConfig {
             etcd_keyspace: etcd_keyspace_default(),
             etcd_tls: None,
             etcd_progress_ms: etcd_progress_ms_default(),
+            etcd_member_changes: false,
             redis: None,
             kafka: None,
             peer_listen: None,
             compress: false,
             keyspaces: keyspaces_default(),
             members: Vec::new(),
+            join: None,
+            join_token_file: None,
+            discovery: None,
             first_election: false,
             tls: None,
             limits: LimitsConfig::default(),
             timing: TimingConfig::default(),
         }
-    }
-
-    /// Reads a TOML file.
-    pub fn from_file(path: &Path) -> Result<ServerConfig, ConfigError> {
-        let text = spelling::read_text(path);
-        ServerConfig::from_toml(&text.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?)
-    }
-
-    /// Reads TOML.
-    pub fn from_toml(text: &str) -> Result<ServerConfig, ConfigError> {
-        unknown::check(&text.parse()?)?;
-        let config: ServerConfig =
-            toml::from_str(&spelling::with_numbers(text).map_err(ConfigError::Quantity)?)?;
-        config.check()?;
-        Ok(config)
     }
 
     /// The cluster's id.
@@ -228,7 +236,7 @@ impl ServerConfig {
         NodeId(self.node)
     }
 
-    /// Ids of all members, including this one, sorted.
+    /// Ids of the configured members, sorted; this node if none is configured.
     pub fn member_ids(&self) -> Vec<NodeId> {
         let mut ids: Vec<NodeId> = self.members.iter().map(|member| NodeId(member.node)).collect();
         if ids.is_empty() {
@@ -262,9 +270,14 @@ impl ServerConfig {
         Ok(())
     }
 
-    /// Whether the cluster has other members.
+    /// Whether this node never founds a cluster.
+    pub fn joins(&self) -> bool {
+        self.join.is_some() || self.join_token_file.is_some()
+    }
+
+    /// Whether the configuration expects other nodes.
     pub fn has_peers(&self) -> bool {
-        self.members.len() > 1
+        self.members.len() > 1 || self.joins()
     }
 
     /// This node's entry among the members.
@@ -291,7 +304,7 @@ impl ServerConfig {
     pub fn check(&self) -> Result<(), ConfigError> {
         self.cluster_id()?;
         let ids = self.member_ids();
-        if !ids.contains(&self.node_id()) {
+        if !ids.contains(&self.node_id()) && !self.joins() {
             return Err(value("members", format!("node {} is missing; add it", self.node)));
         }
         if let Some(pair) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
@@ -321,6 +334,11 @@ impl ServerConfig {
                     "a cluster of several nodes needs certificates: set authority, certificate and key";
                 return Err(value("tls", reason.to_owned()));
             }
+        }
+        let has_port =
+            |address: &str| address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        if let Some(address) = self.join.iter().flatten().find(|address| !has_port(address)) {
+            return Err(value("join", format!("{address:?} is not an address; write it as host:port")));
         }
         if self.etcd_tls.is_some() && self.etcd.is_none() {
             return Err(value(

@@ -57,6 +57,9 @@ pub enum ServerError {
         /// The reason.
         source: node::Fatal,
     },
+    /// The node was removed from its cluster, or cannot join it.
+    #[error(transparent)]
+    Rejected(#[from] node::Mismatch),
     /// Certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),

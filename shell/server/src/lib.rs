@@ -6,6 +6,7 @@ mod allocator;
 pub mod config;
 pub mod error;
 mod log_targets;
+pub mod offline;
 mod ports;
 mod recover;
 mod run;

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use host::run::{Clock, RecoveredNode};
 use node::{Node, NodeConfig, Roster};
 use storage::{
-    DiskError, Files, Identity, OwnDisk, PeerRecords, Store, StoreOptions, reserve,
+    DiskError, Files, Identity, OwnDisk, PeerRecords, Store, StoreOptions,
+    own_disk::check_members,
+    reserve,
     wal::{Wal, WalOptions},
 };
 
-use types::DiskId;
+use types::{DiskId, ReplicaId};
+use wire::joining::InvitationClaim;
 
 use crate::{config::ServerConfig, error::ServerError};
 
@@ -18,13 +21,14 @@ pub(crate) fn recover(
     config: &ServerConfig,
     files: Arc<dyn Files>,
     clock: Clock,
+    claim: Option<InvitationClaim>,
 ) -> Result<RecoveredNode, ServerError> {
     let failed = |source: DiskError| ServerError::Disk {
         data_dir: config.data_dir.display().to_string(),
         source: source.into(),
     };
     let recovered =
-        reserve::with_room(&*files, reserve::RESERVE_BYTES, || open(config, files.clone(), clock));
+        reserve::with_room(&*files, reserve::RESERVE_BYTES, || open(config, files.clone(), clock, claim));
     let recovered = recovered.map_err(failed)??;
     reserve::fill(&*files).map_err(failed)?;
     Ok(recovered)
@@ -32,13 +36,23 @@ pub(crate) fn recover(
 
 /// Opens everything in an order that finds mistakes early: the directory's identity, the log, the store, and
 /// whether these match.
-fn open(config: &ServerConfig, files: Arc<dyn Files>, clock: Clock) -> Result<RecoveredNode, ServerError> {
+fn open(
+    config: &ServerConfig,
+    files: Arc<dyn Files>,
+    clock: Clock,
+    claim: Option<InvitationClaim>,
+) -> Result<RecoveredNode, ServerError> {
     let data_dir = || config.data_dir.display().to_string();
     let identity = Identity { cluster: config.cluster_id()?, node: config.node_id() };
     Identity::load_or_create(&*files, &identity)
         .map_err(|source| ServerError::Identity { data_dir: data_dir(), source })?;
     let disk_error = |source: storage::OwnDiskError| ServerError::Disk { data_dir: data_dir(), source };
-    let recorded = OwnDisk::load(&*files, &config.member_ids()).map_err(disk_error)?;
+    let recorded = OwnDisk::load(&*files).map_err(disk_error)?;
+    let records = PeerRecords::load(&*files).map_err(|error| disk_error(error.into()))?;
+    let has_changed = records.as_ref().is_some_and(|records| records.has_changed);
+    if let Some(own) = recorded.as_ref().filter(|_| !has_changed && !config.joins()) {
+        check_members(&own.members, &config.member_ids()).map_err(disk_error)?;
+    }
     let limits = config.limits.limits();
     let options = WalOptions {
         segment_bytes: limits.segment_bytes,
@@ -61,22 +75,27 @@ fn open(config: &ServerConfig, files: Arc<dyn Files>, clock: Clock) -> Result<Re
     let mut fresh = [0; 16];
     getrandom::fill(&mut fresh).map_err(ServerError::Entropy)?;
     let boot = getrandom::u64().map_err(ServerError::Entropy)?;
-    let own =
-        OwnDisk::start(&*files, recorded, &config.member_ids(), DiskId(fresh), boot).map_err(disk_error)?;
-    let records = PeerRecords::load(&*files).map_err(|error| disk_error(error.into()))?;
+    // Data without a record of its disk is from release 0.1.0, whose nodes are all founders.
+    let founders = if config.joins() && !has_data { Vec::new() } else { config.member_ids() };
+    let own = OwnDisk::start(&*files, recorded, &founders, DiskId(fresh), boot).map_err(disk_error)?;
     let address = config.peer_address().map(str::to_owned);
-    let roster = Roster::new(identity.node, own, address, records, has_data, config.first_election);
-    let mut node_config = NodeConfig::new(
-        identity.cluster,
-        identity.node,
-        config.member_ids(),
-        getrandom::u64().map_err(ServerError::Entropy)?,
-    );
+    let mut roster =
+        Roster::new(identity.node, own, address, records, has_data, config.first_election).invited(claim);
+    if has_data && roster.replica() == ReplicaId::UNADMITTED {
+        return Err(disk_error(storage::OwnDiskError::NotAdmitted));
+    }
+    let seed = getrandom::u64().map_err(ServerError::Entropy)?;
+    let mut node_config = NodeConfig::new(identity.cluster, identity.node, roster.founders().to_vec(), seed);
+    node_config.replica = roster.replica();
     node_config.keyspaces.clone_from(&config.keyspaces);
     node_config.timing = config.timing.timing();
     node_config.limits = limits;
     node_config.lanes = config.limits.lanes();
     let node = Node::recover(clock.now(), node_config, recovered, store)
         .map_err(|source| ServerError::Recover { data_dir: data_dir(), source })?;
+    roster.follow(node.topology(), node.cluster_version());
+    if let Some(reason) = roster.exit_reason(0) {
+        return Err(reason.into());
+    }
     Ok(RecoveredNode { node, wal, roster, files, clock })
 }

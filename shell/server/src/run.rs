@@ -20,15 +20,17 @@ use host::{
     disk::DataDir,
     metrics::Metrics,
     peer::{PeerListener, PeerTransport},
-    run::{Clock, Host, HostOptions, PeerNetwork, guard},
+    run::{Clock, Host, HostOptions, PeerNetwork, RecoveredNode, guard},
     tls::PeerTls,
 };
+use storage::{Identity, OwnDisk, PeerRecords};
 use tokio::task::{JoinSet, spawn_blocking};
 use types::{ClusterId, NodeId};
+use wire::joining::InvitationClaim;
 
 use crate::{
     allocator,
-    config::{ClientCertificates, ConfigError, Member, SecretsFile, ServerConfig},
+    config::{ClientCertificates, ConfigError, SecretsFile, ServerConfig},
     error::ServerError,
     ports::{Ports, resolve},
     recover::recover,
@@ -62,12 +64,14 @@ pub struct Ready {
 /// [`EXIT_BROKEN_INVARIANT`](crate::EXIT_BROKEN_INVARIANT), since continuing could break a guarantee.
 ///
 /// # Errors
-/// If the server cannot start. Each error names the next step.
+/// If the server cannot start. Each error names the next step. A node that is removed from its cluster, or cannot
+/// join it, stops in order and returns [`ServerError::Rejected`].
 pub async fn run(
     config: ServerConfig,
     shutdown: impl Future<Output = ()>,
     ready: impl FnOnce(Ready),
 ) -> Result<(), ServerError> {
+    let config = config.completed()?;
     config.check()?;
     if let Err(error) = config.check_client_authorities(ClientCertificates::Required) {
         tracing::warn!("{error}");
@@ -76,12 +80,20 @@ pub async fn run(
     descriptors::raise_limit();
     let clock = Clock::start();
     let data_dir = DataDir::open(&config.data_dir)?;
-    let tls = load_tls(&config)?;
+    let token = config.join_token()?;
+    if let Some(token) = &token {
+        // Another node's directory must not get the token.
+        Identity::load_or_create(&*data_dir.files(), &Identity { cluster: token.cluster, node: token.node })
+            .map_err(|source| ServerError::Identity {
+                data_dir: config.data_dir.display().to_string(),
+                source,
+            })?;
+        config.keep_token(token)?;
+    }
+    let claim = token.map(|token| InvitationClaim { id: token.invitation, revision: token.revision });
+    let tls = load_tls(&config, config.has_peers() || has_outlived_its_list(&data_dir))?;
     let ports = Ports::bind(&config).await?;
     warn_of_addresses(&config, ports.http.address());
-    let brokers = config.kafka.as_ref().zip(ports.kafka.as_ref());
-    let brokers =
-        brokers.map(|(kafka, port)| config.kafka_brokers(kafka, port.address().port())).transpose()?;
     let peer_listener = match (&tls, config.peer_listen_address()) {
         (Some(_), Some(address)) => Some(PeerListener::bind(resolve(address).await?).await?),
         _ => None,
@@ -99,7 +111,7 @@ pub async fn run(
     let metrics = Arc::new(Metrics::default());
     // Every node has these metrics, so that dashboards need not know which nodes serve the API.
     let kafka_metrics = metrics.register(KafkaMetrics::register);
-    let gateway = Gateway::new(gateway_options(&config)?, metrics.clone(), credentials);
+    let gateway = Gateway::new(gateway_options(&config, tls.is_some())?, metrics.clone(), credentials);
 
     let http = ports.http.address();
     let [etcd, redis, kafka] =
@@ -119,36 +131,79 @@ pub async fn run(
 
     let recovered = {
         let (config, files) = (config.clone(), data_dir.files());
-        spawn_blocking(move || guard("recovery", || recover(&config, files, clock)))
+        spawn_blocking(move || guard("recovery", || recover(&config, files, clock, claim)))
     };
     let recovered = recovered.await.expect("recovery does not panic, it ends the process")?;
-    let host = Host::start(recovered, host_options(&config, tls.zip(peer_listener), &channels)?, metrics);
+    let peer_address =
+        config.peer_address().map(str::to_owned).or_else(|| recorded_peer_address(&config, &recovered));
+    let peers = match (tls, peer_listener) {
+        (Some(tls), Some(listener)) => Some((tls, listener)),
+        (Some(tls), None) => {
+            let address = peer_address.as_deref().ok_or_else(no_peer_address)?;
+            Some((tls, PeerListener::bind(resolve(address).await?).await?))
+        }
+        (None, _) if recovered.roster.contacts().is_empty() => None,
+        (None, _) => return Err(no_peer_port().into()),
+    };
+    let host = Host::start(recovered, host_options(&config, peers, &channels)?, metrics);
     if let Some(transport) = host.transport() {
-        channels.connect(transport.handle(), others(&config).map(|member| NodeId(member.node)).collect());
+        channels.connect(transport.handle());
     }
     let node = gateway.open(&host);
     background.spawn(gateway.clone().compact_streams(node.clone()));
+    let own = config.own_addresses([Some(http), etcd, kafka], peer_address.as_deref());
+    background.spawn(gateway.clone().record_addresses(node.clone(), own));
     // Kafka's clients wait at the port until the node runs.
-    if let (Some(port), Some(config), Some(brokers)) = (ports.kafka, config.kafka.clone(), brokers) {
-        apis.push(api_kafka::serve(
-            port,
-            gateway,
-            node,
-            KafkaOptions { config, brokers, metrics: kafka_metrics },
-        ));
+    if let Some((port, config)) = ports.kafka.zip(config.kafka.clone()) {
+        apis.push(api_kafka::serve(port, gateway, node, KafkaOptions { config, metrics: kafka_metrics }));
     }
     let peer = host.transport().map(PeerTransport::address);
     let (node, cluster, pid) = (config.node_id(), config.cluster_id()?, std::process::id());
     ready(Ready { node, cluster, pid, http, etcd, redis, kafka, peer });
 
-    shutdown.await;
-    tracing::info!("shutting down");
-    host.prepare_stop().await;
+    let rejection = tokio::select! {
+        () = shutdown => None,
+        reason = host.members().until_rejected() => Some(reason),
+    };
+    match &rejection {
+        Some(reason) => tracing::error!(%reason, "shutting down"),
+        None => {
+            tracing::info!("shutting down");
+            host.prepare_stop().await;
+        }
+    }
     for api in apis {
         api.stop().await;
     }
     host.stop().await;
-    Ok(())
+    rejection.map_or(Ok(()), |reason| Err(reason.into()))
+}
+
+/// Whether the directory records that the nodes have changed, so that the configuration need not list them. The only
+/// founder still needs `join`. The recovery reports a record that cannot be read.
+fn has_outlived_its_list(data_dir: &DataDir) -> bool {
+    let files = data_dir.files();
+    let Some((own, records)) =
+        OwnDisk::load(&*files).ok().flatten().zip(PeerRecords::load(&*files).ok().flatten())
+    else {
+        return false;
+    };
+    records.has_changed && own.members.len() != 1
+}
+
+fn recorded_peer_address(config: &ServerConfig, recovered: &RecoveredNode) -> Option<String> {
+    recovered.node.topology().nodes.get(&config.node_id())?.addresses.peer.clone()
+}
+
+fn no_peer_address() -> ConfigError {
+    let reason = "this node has no address for peers; set it, or list this node with its `peer` address in [[members]]";
+    ConfigError::Value { key: "peer_listen", reason: reason.to_owned() }
+}
+
+fn no_peer_port() -> ConfigError {
+    let reason = "the data directory belongs to a cluster with further nodes, and this configuration opens no port for \
+                  peers; set `join` and the table [tls]";
+    ConfigError::Value { key: "join", reason: reason.to_owned() }
 }
 
 fn warn_of_addresses(config: &ServerConfig, http_address: SocketAddr) {
@@ -162,7 +217,8 @@ fn warn_of_addresses(config: &ServerConfig, http_address: SocketAddr) {
         );
     }
     let unannounced = config.unannounced();
-    if !unannounced.is_empty() {
+    // The members of a node that joins have recorded their addresses.
+    if !unannounced.is_empty() && !config.joins() {
         tracing::warn!(
             nodes = ?unannounced,
             "these members have no `etcd` address in the configuration, so clients that use the member list as endpoints cannot find them"
@@ -170,11 +226,14 @@ fn warn_of_addresses(config: &ServerConfig, http_address: SocketAddr) {
     }
 }
 
-fn gateway_options(config: &ServerConfig) -> Result<GatewayOptions, ConfigError> {
+fn gateway_options(config: &ServerConfig, has_peer_port: bool) -> Result<GatewayOptions, ConfigError> {
     Ok(GatewayOptions {
         node: config.node_id(),
         cluster: config.cluster_id()?,
         members: config.announced(),
+        timing: config.timing.timing(),
+        peer_authority: config.tls.as_ref().filter(|_| has_peer_port).map(|files| files.authority.clone()),
+        etcd_member_changes: config.etcd_member_changes,
         sites: Sites::new(config.allowed_hosts.as_deref()),
         data_dir: config.data_dir.clone(),
         etcd_tls: config.etcd_tls.is_some(),
@@ -190,15 +249,16 @@ fn host_options(
 ) -> Result<HostOptions, ConfigError> {
     let cluster = config.cluster_id()?;
     let peers = peers.map(|(tls, listener)| {
+        let others = config.members.iter().filter(|member| member.node != config.node);
         let addresses =
-            others(config).filter_map(|member| Some((NodeId(member.node), member.peer.clone()?))).collect();
+            others.filter_map(|member| Some((NodeId(member.node), member.peer.clone()?))).collect();
+        let join = config.join.clone().unwrap_or_default();
         let arrivals = Arrivals::to(channels.clone());
         let published = Arc::new(move |published| arrivals.push(published));
-        PeerNetwork { cluster, listener, tls, addresses, compress: config.compress, published }
+        PeerNetwork { cluster, listener, tls, addresses, join, compress: config.compress, published }
     });
     Ok(HostOptions {
         node: config.node_id(),
-        members: config.member_ids(),
         pending_requests_max: config.limits.limits().pending_requests_max,
         lanes: config.limits.lanes(),
         tick: Duration::from_millis(config.timing.timing().tick_ms),
@@ -207,12 +267,13 @@ fn host_options(
 }
 
 /// Checks whether a server could start with this configuration: its values, the files that it names, and the
-/// addresses to listen on. It starts nothing, opens no port and does not read the data directory, so it can run
-/// beside the server.
+/// addresses to listen on. It starts nothing, opens no port and changes no file, so it can run beside
+/// the server.
 ///
 /// # Errors
 /// The first mistake, with its key, file or address.
 pub async fn check(config: &ServerConfig) -> Result<(), ServerError> {
+    let config = &config.clone().completed()?;
     config.check()?;
     config.check_client_authorities(ClientCertificates::Required)?;
     if config.data_dir.exists() && !config.data_dir.is_dir() {
@@ -220,7 +281,10 @@ pub async fn check(config: &ServerConfig) -> Result<(), ServerError> {
             format!("{} is not a directory; name a directory, or a new path", config.data_dir.display());
         return Err(ConfigError::Value { key: "data_dir", reason }.into());
     }
-    load_tls(config)?;
+    // The first start writes the files of a token.
+    let is_unwritten =
+        config.tls.as_ref().is_some_and(|tls| *tls == config.token_files() && !tls.key.exists());
+    load_tls(config, config.has_peers() && !is_unwritten)?;
     let redis = config.redis.as_ref();
     config.tokens_file().iter().chain(&config.password_file()).try_for_each(SecretsFile::check)?;
     let doors = [&config.http_tls, &config.etcd_tls, &redis.and_then(|redis| redis.tls.clone())];
@@ -246,12 +310,8 @@ pub async fn check(config: &ServerConfig) -> Result<(), ServerError> {
     Ok(())
 }
 
-fn load_tls(config: &ServerConfig) -> Result<Option<PeerTls>, ServerError> {
-    let Some(files) = config.tls.as_ref().filter(|_| config.has_peers()) else { return Ok(None) };
+fn load_tls(config: &ServerConfig, has_peers: bool) -> Result<Option<PeerTls>, ServerError> {
+    let Some(files) = config.tls.as_ref().filter(|_| has_peers) else { return Ok(None) };
     let (cluster, node) = (config.cluster_id()?, config.node_id());
     Ok(Some(PeerTls::load(&files.authority, &files.certificate, &files.key, cluster, node)?))
-}
-
-fn others(config: &ServerConfig) -> impl Iterator<Item = &Member> {
-    config.members.iter().filter(|member| member.node != config.node)
 }

@@ -38,16 +38,17 @@ const COUNTS: [(&str, &str, Count); 13] = [
 
 impl Collector for PeerCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let links = self.0.links();
         for (name, help, count) in COUNTS {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            for (peer, link) in self.0.links() {
+            for (peer, link) in &links {
                 let labels = [("peer", peer.0)];
                 ConstCounter::new(count(link)).encode(family.encode_family(&labels)?)?;
             }
         }
         let help = "Whether this node can send to the peer now";
         let mut family = encoder.encode_descriptor("peer_connected", help, None, MetricType::Gauge)?;
-        for (peer, link) in self.0.links() {
+        for (peer, link) in &links {
             let labels = [("peer", peer.0)];
             let connected = i64::from(link.connected.load(Ordering::Relaxed));
             ConstGauge::new(connected).encode(family.encode_family(&labels)?)?;

@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use node::Mismatch;
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     net::{TcpListener, TcpStream},
@@ -79,20 +80,30 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, address: SocketAddr, perm
     };
     let connection = match timeout(timeouts.handshake, authenticate).await {
         Ok(Ok(connection)) => connection,
+        Ok(Err(Refusal::Mismatch(Mismatch::Applicant { peer }))) => {
+            // The applicant runs, so its dialer need not wait.
+            if let Some(link) = shared.links.all().get(&peer) {
+                link.reached_us.notify_one();
+            }
+            return;
+        }
         Ok(Err(refusal)) => return refuse(&shared, address, &refusal),
         Err(_) => return refuse(&shared, address, &Refusal::Timeout),
     };
     drop(permit);
 
-    let (peer, link) = (connection.peer, shared.metrics.link(connection.peer));
+    let (peer, link) = (connection.peer, shared.links.open(connection.peer));
+    link.reached_us.notify_one();
+    let (hello, link) = (connection.hello.clone(), link.metrics.clone());
     link.accepts.add(1);
     tracing::info!(%peer, %address, build = ?connection.hello.build, boot = connection.hello.boot, "a peer connected");
-    if let Some(dialer) = shared.reached_us.get(&peer) {
-        dialer.notify_one();
-    }
     let mut claim = shared.inbound.claim(peer);
     let ended = tokio::select! {
         end = receive(&shared, connection, &link) => Some(end),
+        () = shared.options.disks.until_outdated(&hello) => {
+            tracing::info!(%peer, "a peer's connection is closed: the peer was removed");
+            None
+        }
         reason = &mut claim.close => {
             tracing::info!(%peer, reason = ?reason.ok(), "a peer's connection is closed");
             None

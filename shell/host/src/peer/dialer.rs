@@ -1,7 +1,8 @@
 //! Outgoing connection to one peer: connects, reconnects, and sends all queued messages in frames.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
+use node::{Mismatch, Roster};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
     net::{TcpStream, lookup_host},
@@ -11,9 +12,10 @@ use tokio::{
 use types::NodeId;
 
 use super::{
-    LinkMetrics, PeerEvent, Refusal, Shared,
+    PeerEvent, Refusal, Shared,
     backoff::Backoff,
     handshake::{self, Connection},
+    links::Link,
     sender::Sender,
     until_stopped,
 };
@@ -21,33 +23,88 @@ use super::{
 /// Time limit for closing a connection cleanly.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Keeps a connection to the peer until `stopped`.
-pub async fn run(shared: Arc<Shared>, peer: NodeId, address: String, mut stopped: watch::Receiver<bool>) {
-    let link = shared.metrics.link(peer);
-    let mut dialer = Dialer { shared: &shared, peer, address: &address, link, logged: String::new() };
+/// Keeps a connection to the peer until `stopped`. Each attempt tries the peer's addresses in turn.
+pub async fn run(shared: Arc<Shared>, peer: NodeId, link: Arc<Link>, mut stopped: watch::Receiver<bool>) {
+    let mut dialer = Dialer { shared: &shared, peer, link: &link, logged: BTreeMap::new() };
     let mut backoff = Backoff::default();
     let timeouts = &shared.options.timeouts;
     loop {
-        let connection = tokio::select! {
-            connection = dialer.dial() => connection,
-            () = until_stopped(&mut stopped) => return,
-        };
-        match connection {
-            Ok(connection) => {
-                let since = Instant::now();
-                dialer.hold(connection, &mut stopped).await;
-                if since.elapsed() >= timeouts.backoff_max {
-                    backoff.reset();
+        let addresses = shared.contacts().remove(&peer).unwrap_or_default();
+        dialer.logged.retain(|address, _| addresses.contains(address));
+        for address in addresses {
+            let connection = tokio::select! {
+                connection = dialer.dial(&address) => connection,
+                () = until_stopped(&mut stopped) => return,
+            };
+            match connection {
+                Ok(connection) => {
+                    let since = Instant::now();
+                    dialer.hold(connection, &address, &mut stopped).await;
+                    if since.elapsed() >= timeouts.backoff_max {
+                        backoff.reset();
+                    }
+                    break;
                 }
+                Err(error) => dialer.record(address, &error),
             }
-            Err(error) => dialer.record(&error),
         }
         tokio::select! {
             () = sleep(backoff.next(timeouts)) => {}
-            () = shared.reached_us[&peer].notified() => {}
+            () = link.reached_us.notified() => {}
             () = until_stopped(&mut stopped) => return,
         }
     }
+}
+
+/// Identifies the node at an address by its certificate, and leaves the address to that node's dialer.
+pub async fn seek(shared: Arc<Shared>, address: String, mut stopped: watch::Receiver<bool>) {
+    let timeouts = &shared.options.timeouts;
+    let search = async {
+        let (mut backoff, mut logged) = (Backoff::default(), String::new());
+        while shared.options.disks.read(Roster::is_new) {
+            match identify(&shared, &address).await {
+                Ok(peer) if peer == shared.options.node => return,
+                Ok(peer) => {
+                    shared.addresses().insert(peer, address.clone());
+                    return shared.found_address.notify_one();
+                }
+                Err(error) if error.to_string() != logged => {
+                    logged = error.to_string();
+                    tracing::warn!(%address, reason = %logged, "cannot connect to an address in `join`; retrying");
+                }
+                Err(_) => {}
+            }
+            sleep(backoff.next(timeouts)).await;
+        }
+    };
+    tokio::select! {
+        () = search => {}
+        () = until_stopped(&mut stopped) => {}
+    }
+}
+
+async fn identify(shared: &Shared, address: &str) -> Result<NodeId, DialError> {
+    let timeouts = &shared.options.timeouts;
+    let stream = connect(address, timeouts.connect).await?;
+    let identified = timeout(timeouts.handshake, handshake::identify(shared, stream)).await;
+    Ok(identified.map_err(|_| Refusal::Timeout)??)
+}
+
+/// Connects to the first of the host name's addresses that responds.
+async fn connect(address: &str, within: Duration) -> Result<TcpStream, DialError> {
+    let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
+    let addresses = match timeout(within, lookup_host(address)).await.map_err(timed_out) {
+        Ok(Ok(addresses)) => addresses,
+        Ok(Err(error)) | Err(error) => return Err(DialError::Resolve(error)),
+    };
+    let mut failure = DialError::Resolve(io::Error::other("the host name has no address"));
+    for address in addresses {
+        match timeout(within, TcpStream::connect(address)).await.map_err(timed_out) {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) | Err(error) => failure = DialError::Connect(error),
+        }
+    }
+    Err(failure)
 }
 
 /// Reason why no connection was made.
@@ -64,34 +121,42 @@ enum DialError {
 struct Dialer<'a> {
     shared: &'a Shared,
     peer: NodeId,
-    address: &'a str,
-    link: Arc<LinkMetrics>,
-    /// Last failure that was logged; empty after a connection.
-    logged: String,
+    link: &'a Link,
+    /// Last failure that was logged for each address; empty after a connection.
+    logged: BTreeMap<String, String>,
 }
 
 impl Dialer<'_> {
-    fn record(&mut self, error: &DialError) {
-        self.link.dial_failures.add(1);
+    fn record(&mut self, address: String, error: &DialError) {
+        if let DialError::Refused(Refusal::Mismatch(Mismatch::Applicant { .. } | Mismatch::Invited { .. })) =
+            error
+        {
+            // A step of an admission is no failure.
+            return;
+        }
+        self.link.metrics.dial_failures.add(1);
         if let DialError::Refused(refusal) = error {
             self.shared.metrics.refused(refusal.kind());
         }
         // Each reason is logged once, not once per attempt.
         let reason = error.to_string();
-        if reason != self.logged {
-            tracing::warn!(peer = %self.peer, address = self.address, %reason, "cannot connect to a peer; retrying");
-            self.logged = reason;
+        if self.logged.get(&address) != Some(&reason) {
+            tracing::warn!(peer = %self.peer, %address, %reason, "cannot connect to a peer; retrying");
+            self.logged.insert(address, reason);
         }
     }
 
-    async fn dial(&self) -> Result<Connection<impl AsyncRead + AsyncWrite + Send + use<>>, DialError> {
+    async fn dial(
+        &self,
+        address: &str,
+    ) -> Result<Connection<impl AsyncRead + AsyncWrite + Send + use<>>, DialError> {
         let timeouts = &self.shared.options.timeouts;
         let stream = loop {
             tokio::select! {
-                stream = self.connect() => break stream?,
+                stream = connect(address, timeouts.connect) => break stream?,
                 // The peer is reachable again. A new attempt is faster than waiting until TCP repeats the packets
                 // that were lost before.
-                () = self.shared.reached_us[&self.peer].notified() => {}
+                () = self.link.reached_us.notified() => {}
             }
         };
         handshake::prepare_socket(&stream, timeouts.confirm).map_err(DialError::Connect)?;
@@ -99,44 +164,27 @@ impl Dialer<'_> {
         Ok(dialed.map_err(|_| Refusal::Timeout)??)
     }
 
-    /// Connects to the first of the host name's addresses that responds.
-    async fn connect(&self) -> Result<TcpStream, DialError> {
-        let within = self.shared.options.timeouts.connect;
-        let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let addresses = match timeout(within, lookup_host(self.address)).await.map_err(timed_out) {
-            Ok(Ok(addresses)) => addresses,
-            Ok(Err(error)) | Err(error) => return Err(DialError::Resolve(error)),
-        };
-        let mut failure = DialError::Resolve(io::Error::other("the host name has no address"));
-        for address in addresses {
-            match timeout(within, TcpStream::connect(address)).await.map_err(timed_out) {
-                Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) | Err(error) => failure = DialError::Connect(error),
-            }
-        }
-        Err(failure)
-    }
-
     /// Sends messages over the connection until it ends.
-    async fn hold<S>(&mut self, connection: Connection<S>, stopped: &mut watch::Receiver<bool>)
+    async fn hold<S>(&mut self, connection: Connection<S>, address: &str, stopped: &mut watch::Receiver<bool>)
     where
         S: AsyncRead + AsyncWrite + Send + 'static,
     {
-        let (peer, address) = (self.peer, self.address);
+        let peer = self.peer;
         let Connection { stream, session, hello, received, .. } = connection;
         tracing::info!(%peer, %address, build = ?hello.build, protocol = session.protocol, "connected to a peer");
         self.logged.clear();
-        let queue = &self.shared.queues[&peer];
+        let Link { queue, metrics, .. } = self.link;
         let (mut read, write) = tokio::io::split(stream);
-        let sender = Arc::new(Mutex::new(Sender::new(write, session.features, self.link.clone())));
+        let sender = Arc::new(Mutex::new(Sender::new(write, session.features, metrics.clone())));
         queue.open(Arc::downgrade(&sender));
-        self.link.connects.add(1);
+        metrics.connects.add(1);
         (self.shared.events)(vec![PeerEvent::Up(peer)]).await;
 
         let error = tokio::select! {
             error = queue.keep_sending(&sender, self.shared.options.timeouts.write) => error,
             error = until_closed(&mut read, received) => error,
-            () = until_stopped(stopped) => io::Error::other("this node is stopping"),
+            () = self.shared.options.disks.until_outdated(&hello) => io::Error::other("the peer was removed"),
+            () = until_stopped(stopped) => io::Error::other("this node is stopping, or the peer was removed"),
         };
         // A clean close fails if the connection is dead, which does not matter.
         let _ = timeout(SHUTDOWN_TIMEOUT, sender.lock().await.shutdown()).await;

@@ -6,10 +6,10 @@ use std::{
     time::Instant,
 };
 
-use node::{Mismatch, Participation, Roster};
+use node::{Input, Mismatch, Participation, Roster};
 use storage::{Files, PeerRecords, reserve};
-use tokio::task::spawn_blocking;
-use types::NodeId;
+use tokio::{sync::watch, task::spawn_blocking};
+use types::{NodeId, ReplicaId};
 use wire::{Hello, Introduction};
 
 use super::Refusal;
@@ -17,16 +17,17 @@ use super::Refusal;
 /// Free space that replacing the file `PEERS` needs, in bytes.
 const RECORDS_BYTES: u64 = 256 * 1024;
 
-/// Called when the node starts or stops taking part in the cluster.
-pub type StandingSink = Box<dyn Fn(Participation) + Send + Sync>;
+/// Passes the roster's decisions to the node: its standing, its admission, and applicants.
+pub type InputSink = Box<dyn Fn(Input) + Send + Sync>;
 
 /// The roster: records that this node and its peers keep of each other's disks. No change is used before it is in
 /// the file `PEERS`.
 pub struct Disks {
     files: Arc<dyn Files>,
     started: Instant,
-    tell: StandingSink,
+    tell: InputSink,
     state: Mutex<State>,
+    changes: watch::Sender<()>,
 }
 
 struct State {
@@ -34,6 +35,8 @@ struct State {
     /// Records in the file.
     saved: PeerRecords,
     standing: Participation,
+    /// The ID with which the node runs.
+    replica: ReplicaId,
 }
 
 impl fmt::Debug for Disks {
@@ -44,14 +47,15 @@ impl fmt::Debug for Disks {
 
 impl Disks {
     /// The roster of a starting node. `tell` is called immediately if the node does not take part yet.
-    pub fn new(files: Arc<dyn Files>, roster: Roster, tell: StandingSink) -> Disks {
+    pub fn new(files: Arc<dyn Files>, roster: Roster, tell: InputSink) -> Disks {
         let standing = roster.standing();
         if standing != Participation::Member {
             log_standing(standing, &roster);
-            tell(standing);
+            tell(Input::Standing(standing));
         }
-        let state = Mutex::new(State { roster, saved: PeerRecords::default(), standing });
-        Disks { files, started: Instant::now(), tell, state }
+        let replica = roster.replica();
+        let state = Mutex::new(State { roster, saved: PeerRecords::default(), standing, replica });
+        Disks { files, started: Instant::now(), tell, state, changes: watch::Sender::new(()) }
     }
 
     /// This node's introduction of itself to a peer.
@@ -79,6 +83,26 @@ impl Disks {
         Ok(checked?)
     }
 
+    /// Asks the node to bind the disk of a dialled peer, if that peer is invited.
+    pub(super) fn report_applicant(&self, hello: &Hello) {
+        if let Some(applicant) = self.read(|roster| roster.applicant(hello)) {
+            (self.tell)(applicant);
+        }
+    }
+
+    /// Notifies the receiver after each hello and each topology.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Completes when the sender of an accepted hello is no longer a member.
+    pub(super) async fn until_outdated(&self, hello: &Hello) {
+        let mut changes = self.changes();
+        while !self.read(|roster| roster.is_outdated(hello)) {
+            changes.changed().await.expect("this value has the sender");
+        }
+    }
+
     /// Changes the roster, makes the change durable, and reports it. It blocks on the disk if something changed.
     ///
     /// # Errors
@@ -92,12 +116,21 @@ impl Disks {
             reserve::with_room(files, RECORDS_BYTES, || state.roster.records().save(files))??;
             state.saved = state.roster.records().clone();
         }
+        let replica = state.roster.replica();
+        if replica != state.replica
+            && let Some(admitted) = state.roster.admitted()
+        {
+            state.replica = replica;
+            tracing::info!(%replica, "the cluster has admitted this node");
+            (self.tell)(admitted);
+        }
         let standing = state.roster.standing();
         if standing != state.standing {
             state.standing = standing;
             log_standing(standing, &state.roster);
-            (self.tell)(standing);
+            (self.tell)(Input::Standing(standing));
         }
+        self.changes.send_replace(());
         Ok(changed)
     }
 
@@ -109,6 +142,11 @@ impl Disks {
 fn log_standing(standing: Participation, roster: &Roster) {
     match standing {
         Participation::Member => tracing::info!("this node participates in elections and replication"),
+        Participation::Waiting if roster.replica() == ReplicaId::UNADMITTED => {
+            tracing::info!(
+                "the data directory is new: this node waits until a member of the cluster admits it"
+            );
+        }
         Participation::Waiting => tracing::info!(
             "the data directory is new: this node votes when all other members have confirmed that they are new too"
         ),

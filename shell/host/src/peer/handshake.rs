@@ -64,9 +64,6 @@ pub enum Refusal {
     /// The certificate names no node.
     #[error("the peer's certificate is for {0}")]
     NoIdentity(IdentityError),
-    /// The configuration does not list the node.
-    #[error("node {0} is not a member in this node's configuration")]
-    NotMember(NodeId),
     /// The peer rejected this node's certificate.
     #[error("the peer rejected this node's certificate ({0:?}); its log has the reason")]
     RefusedByPeer(AlertDescription),
@@ -103,11 +100,11 @@ pub enum RefusalKind {
     WrongNode,
     /// See [`HelloError::WrongCluster`].
     WrongCluster,
-    /// See [`Refusal::NotMember`].
+    /// One of the two nodes is not a member: it was removed, or is not admitted.
     NotMember,
     /// See [`Refusal::RefusedByPeer`].
     RefusedByPeer,
-    /// See [`HelloError::NoCommonVersion`].
+    /// See [`HelloError::NoCommonVersion`], [`Mismatch::PeerRelease`] and [`Mismatch::OwnRelease`].
     NoCommonVersion,
     /// Any other [`HelloError`].
     BadHello,
@@ -180,11 +177,16 @@ impl Refusal {
             Refusal::Untrusted(_) => RefusalKind::Untrusted,
             Refusal::Expired(_) => RefusalKind::Expired,
             Refusal::WrongIdentity(_) | Refusal::NoIdentity(_) => RefusalKind::WrongNode,
-            Refusal::NotMember(_) => RefusalKind::NotMember,
             Refusal::RefusedByPeer(_) => RefusalKind::RefusedByPeer,
             Refusal::Mismatch(Mismatch::Members { .. }) => RefusalKind::OtherMembers,
             Refusal::Mismatch(Mismatch::PeerCopy { .. } | Mismatch::OwnCopy { .. }) => RefusalKind::OldCopy,
-            Refusal::Mismatch(_) => RefusalKind::OtherDisk,
+            Refusal::Mismatch(
+                Mismatch::PeerDisk { .. } | Mismatch::OwnDisk { .. } | Mismatch::Silent { .. },
+            ) => RefusalKind::OtherDisk,
+            Refusal::Mismatch(Mismatch::PeerRelease { .. } | Mismatch::OwnRelease { .. }) => {
+                RefusalKind::NoCommonVersion
+            }
+            Refusal::Mismatch(_) => RefusalKind::NotMember,
             Refusal::Unrecorded(_) => RefusalKind::Unrecorded,
             Refusal::Crowded => RefusalKind::Crowded,
             Refusal::Hello(HelloError::WrongCluster { .. }) => RefusalKind::WrongCluster,
@@ -227,14 +229,29 @@ pub async fn dial(
 ) -> Result<Connection<tokio_rustls::client::TlsStream<TcpStream>>, Refusal> {
     let identity = NodeIdentity { cluster: shared.options.cluster, node: peer };
     let mut stream = shared.options.tls.connector().connect(identity.server_name(), stream).await?;
-    check_member(shared, stream.get_ref().1.peer_certificates(), |node| node == peer)?;
+    let got = node_of(shared, stream.get_ref().1.peer_certificates())?;
+    if got != peer {
+        return Err(HelloError::WrongNode { expected: peer, got }.into());
+    }
     let ours = shared.hello(peer);
     stream.write_all(&ours.encode()).await?;
     stream.flush().await?;
     let (hello, received) = read_hello(&mut stream).await?;
     let session = negotiate(&ours, &hello, peer)?;
-    shared.options.disks.check(peer, &hello).await?;
+    let checked = shared.options.disks.check(peer, &hello).await;
+    shared.options.disks.report_applicant(&hello);
+    checked?;
     Ok(Connection { stream, peer, session, hello, received })
+}
+
+/// The node at the other end of a connection, from its certificate. The connection is then closed.
+pub async fn identify(shared: &Shared, stream: TcpStream) -> Result<NodeId, Refusal> {
+    let tls = &shared.options.tls;
+    let mut stream = tls.connector_to_any_node().connect(tls.identity().server_name(), stream).await?;
+    let peer = node_of(shared, stream.get_ref().1.peer_certificates())?;
+    // The peer may have disconnected already.
+    let _ = stream.shutdown().await;
+    Ok(peer)
 }
 
 /// Runs the handshake of an accepted connection.
@@ -243,8 +260,11 @@ pub async fn accept(
     stream: TcpStream,
 ) -> Result<Connection<tokio_rustls::server::TlsStream<TcpStream>>, Refusal> {
     let mut stream = shared.options.tls.acceptor().accept(stream).await?;
-    let is_member = |node| shared.options.peers.contains_key(&node);
-    let peer = check_member(shared, stream.get_ref().1.peer_certificates(), is_member)?;
+    let peer = node_of(shared, stream.get_ref().1.peer_certificates())?;
+    if peer == shared.options.node {
+        return Err(Mismatch::Stranger { peer }.into());
+    }
+    // Only the hello can tell whether an unknown node is a stranger, or newer than this node's topology.
     let (hello, received) = read_hello(&mut stream).await?;
     let checked = match negotiate(&shared.hello(peer), &hello, peer) {
         Ok(session) => shared.options.disks.check(peer, &hello).await.map(|()| session),
@@ -263,20 +283,13 @@ pub async fn accept(
     }
 }
 
-/// The node that the certificate names, if it is a member.
-fn check_member(
-    shared: &Shared,
-    certificates: Option<&[CertificateDer<'_>]>,
-    allowed: impl Fn(NodeId) -> bool,
-) -> Result<NodeId, Refusal> {
+/// The node of this cluster that the certificate names.
+fn node_of(shared: &Shared, certificates: Option<&[CertificateDer<'_>]>) -> Result<NodeId, Refusal> {
     let certificate = certificates.and_then(|chain| chain.first()).ok_or(Refusal::NoCertificate)?;
     let identity = NodeIdentity::of_certificate(certificate).map_err(Refusal::NoIdentity)?;
     let ours = shared.options.cluster;
     if identity.cluster != ours {
         return Err(HelloError::WrongCluster { ours, theirs: identity.cluster }.into());
-    }
-    if !allowed(identity.node) {
-        return Err(Refusal::NotMember(identity.node));
     }
     Ok(identity.node)
 }

@@ -1,9 +1,9 @@
-//! Counters of the transport. They only grow; reading them takes no lock.
+//! Counters of the transport. They only grow, and a removed peer's counters disappear.
 
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -72,26 +72,23 @@ impl LinkMetrics {
 }
 
 /// All counters of a transport.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PeerMetrics {
-    links: BTreeMap<NodeId, Arc<LinkMetrics>>,
+    links: Mutex<BTreeMap<NodeId, Arc<LinkMetrics>>>,
     refusals: [Counter; RefusalKind::ALL.len()],
     /// Dropped messages to nodes that are not members.
     pub misaddressed: Counter,
 }
 
 impl PeerMetrics {
-    pub(super) fn new(peers: impl Iterator<Item = NodeId>) -> PeerMetrics {
-        PeerMetrics {
-            links: peers.map(|peer| (peer, Arc::default())).collect(),
-            refusals: Default::default(),
-            misaddressed: Counter::default(),
-        }
+    /// The counters of the present peers, by node.
+    pub fn links(&self) -> BTreeMap<NodeId, Arc<LinkMetrics>> {
+        self.locked().clone()
     }
 
-    /// Every peer's counters, by node.
-    pub fn links(&self) -> &BTreeMap<NodeId, Arc<LinkMetrics>> {
-        &self.links
+    /// Whether this node can send to a peer now.
+    pub fn is_connected(&self, peer: NodeId) -> bool {
+        self.locked().get(&peer).is_some_and(|link| link.connected.load(Ordering::Relaxed))
     }
 
     /// Failed handshakes of this kind, on opened and accepted connections.
@@ -103,9 +100,15 @@ impl PeerMetrics {
         self.refusals[kind as usize].add(1);
     }
 
-    /// # Panics
-    /// If `peer` is not a member: the caller has checked.
-    pub(super) fn link(&self, peer: NodeId) -> Arc<LinkMetrics> {
-        self.links[&peer].clone()
+    pub(super) fn add_link(&self, peer: NodeId) -> Arc<LinkMetrics> {
+        self.locked().entry(peer).or_default().clone()
+    }
+
+    pub(super) fn retain_links(&self, stays: impl Fn(NodeId) -> bool) {
+        self.locked().retain(|peer, _| stays(*peer));
+    }
+
+    fn locked(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<LinkMetrics>>> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -13,16 +13,26 @@
 mod acceptor;
 mod backoff;
 mod dialer;
+mod dialers;
 mod disks;
 mod handshake;
 mod inbound;
+mod links;
 mod metrics;
 mod notices;
 mod queue;
 mod round_trip;
 mod sender;
 
-use std::{collections::BTreeMap, future::Future, io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    io,
+    net::SocketAddr,
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use tokio::{
     net::TcpListener,
@@ -42,8 +52,9 @@ pub use metrics::{Counter, LinkMetrics, PeerMetrics};
 pub use queue::{QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX};
 
 use crate::{log_limit::LogLimit, tls::PeerTls};
+use dialers::Dialers;
 use inbound::Inbound;
-use queue::SendQueue;
+use links::Links;
 
 /// Time that [`PeerTransport::stop`] allows for closing connections cleanly.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,7 +66,8 @@ pub struct PeerOptions {
     pub node: NodeId,
     /// The node's cluster.
     pub cluster: ClusterId,
-    /// The other members, as `host:port`. Host names are resolved again for each connection.
+    /// The other nodes in the configuration, as `host:port`. The roster decides which nodes are dialled, and knows
+    /// further addresses. Host names are resolved again for each connection.
     pub peers: BTreeMap<NodeId, String>,
     /// Records that this node and its peers keep of each other's disks.
     pub disks: Arc<Disks>,
@@ -168,9 +180,10 @@ impl PeerListener {
 /// State that all tasks of a transport share.
 struct Shared {
     options: PeerOptions,
-    queues: BTreeMap<NodeId, SendQueue>,
-    /// Notified when a peer connects to this node, since the peer is then probably reachable again.
-    reached_us: BTreeMap<NodeId, Notify>,
+    links: Links,
+    /// The configured addresses, and those that [`PeerTransport::seek`] has identified.
+    addresses: Mutex<BTreeMap<NodeId, String>>,
+    found_address: Notify,
     inbound: Inbound,
     metrics: Arc<PeerMetrics>,
     events: EventSink,
@@ -179,6 +192,25 @@ struct Shared {
 }
 
 impl Shared {
+    /// The nodes to dial, each with its addresses in the order of the attempts.
+    fn contacts(&self) -> BTreeMap<NodeId, Vec<String>> {
+        let (mut contacts, is_new) = self.options.disks.read(|roster| (roster.contacts(), roster.is_new()));
+        for (peer, address) in self.addresses().iter() {
+            let known =
+                if is_new { Some(contacts.entry(*peer).or_default()) } else { contacts.get_mut(peer) };
+            if let Some(known) = known {
+                known.retain(|other| other != address);
+                // The configuration comes first, since it may name a route that only this node uses.
+                known.insert(0, address.clone());
+            }
+        }
+        contacts
+    }
+
+    fn addresses(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// This node's hello to a peer.
     fn hello(&self, peer: NodeId) -> Hello {
         let introduction = self.options.disks.introduce(peer);
@@ -216,10 +248,11 @@ pub fn start(listener: PeerListener, options: PeerOptions, events: EventSink) ->
         "another node's certificate"
     );
     assert!(!options.peers.contains_key(&options.node), "a node is not its own peer");
-    let metrics = Arc::new(PeerMetrics::new(options.peers.keys().copied()));
+    let metrics = Arc::new(PeerMetrics::default());
     let shared = Arc::new(Shared {
-        queues: options.peers.keys().map(|peer| (*peer, SendQueue::new(metrics.link(*peer)))).collect(),
-        reached_us: options.peers.keys().map(|peer| (*peer, Notify::new())).collect(),
+        links: Links::new(metrics.clone()),
+        addresses: Mutex::new(options.peers.clone()),
+        found_address: Notify::new(),
         inbound: Inbound::default(),
         metrics,
         events,
@@ -229,9 +262,7 @@ pub fn start(listener: PeerListener, options: PeerOptions, events: EventSink) ->
     });
     let (stop, stopped) = watch::channel(false);
     let mut tasks = JoinSet::new();
-    for (peer, address) in &shared.options.peers {
-        tasks.spawn(dialer::run(shared.clone(), *peer, address.clone(), stopped.clone()));
-    }
+    tasks.spawn(Dialers::start(shared.clone()).run(stopped.clone()));
     tasks.spawn(acceptor::run(shared.clone(), listener.listener, stopped));
     PeerTransport { handle: PeerHandle { shared }, address: listener.address, stop, tasks }
 }
@@ -245,6 +276,11 @@ impl PeerTransport {
     /// A handle for sending.
     pub fn handle(&self) -> PeerHandle {
         self.handle.clone()
+    }
+
+    /// Finds the node at an address, and dials it there from then on. The search ends when this node has data.
+    pub fn seek(&mut self, address: String) {
+        self.tasks.spawn(dialer::seek(self.handle.shared.clone(), address, self.stop.subscribe()));
     }
 
     /// The address at which peers reach this node, if it listens on a single address.
@@ -273,42 +309,38 @@ impl PeerHandle {
     /// if the queue is full, if it is too large for a frame, or if the receiver is not connected or not a member.
     pub fn send(&self, to: NodeId, messages: Vec<PeerMessage>) {
         self.queue(to, messages);
-        self.shared.queues.get(&to).into_iter().for_each(SendQueue::wake);
+        self.shared.links.all().get(&to).into_iter().for_each(|link| link.queue.wake());
     }
 
     /// Like [`PeerHandle::send`], but the messages may stay in the queue until [`PeerHandle::send_queued`] or
     /// [`PeerHandle::send_queued_here`].
     pub fn queue(&self, to: NodeId, messages: Vec<PeerMessage>) {
-        match self.shared.queues.get(&to) {
-            Some(queue) => queue.push(messages),
+        match self.shared.links.all().get(&to) {
+            Some(link) => link.queue.push(messages),
             None => self.shared.metrics.misaddressed.add(messages.len() as u64),
         }
     }
 
     /// Lets the connections' tasks send the queued messages. Commit notices may wait for up to 2 ms.
     pub fn send_queued(&self) {
-        self.shared.queues.values().for_each(SendQueue::wake);
+        self.shared.links.all().values().for_each(|link| link.queue.wake());
     }
 
     /// Like [`PeerHandle::send_queued`], but the calling thread writes short messages itself. It never waits for the
     /// network.
     pub fn send_queued_here(&self) {
-        self.shared.queues.values().for_each(SendQueue::send_here);
+        self.shared.links.all().values().for_each(|link| link.queue.send_here());
     }
 
-    /// Like [`PeerHandle::send`], for a message of low importance. It is sent when no other message waits, and may
-    /// be dropped.
-    pub fn send_spare(&self, to: NodeId, message: PeerMessage) {
-        match self.shared.queues.get(&to) {
-            Some(queue) => queue.push_spare(message),
-            None => self.shared.metrics.misaddressed.add(1),
-        }
+    /// Sends a message of low importance to every peer. It is sent when no other message waits, and may be dropped.
+    pub fn broadcast_spare(&self, message: &PeerMessage) {
+        self.shared.links.all().values().for_each(|link| link.queue.push_spare(message.clone()));
     }
 
     /// Closes the connection on which the peer sends, because its data was invalid. The peer then reconnects.
     pub fn disconnect(&self, peer: NodeId, reason: &str) {
-        if let Some(link) = self.shared.metrics.links().get(&peer) {
-            link.message_errors.add(1);
+        if let Some(link) = self.shared.links.all().get(&peer) {
+            link.metrics.message_errors.add(1);
         }
         self.shared.inbound.close(peer, reason);
     }

@@ -2,12 +2,28 @@
 
 use node::{NodeEvent, SpaceLevel};
 use storage::ShrinkResult;
+use types::Replica;
+
+fn join(items: impl Iterator<Item = impl ToString>) -> String {
+    items.map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
 
 pub(super) fn log_event(event: &NodeEvent) {
     match event {
         NodeEvent::Role { group, role, term, leader } => {
             let leader = leader.map(|node| node.0);
             tracing::info!(%group, role = role.name(), term, leader, "role or leader changed");
+        }
+        NodeEvent::Topology(topology) => {
+            let nodes = topology.nodes.iter().map(|(node, record)| format!("{node} ({:?})", record.state));
+            let nodes = join(nodes).to_lowercase();
+            let invited = join(topology.invitations.keys());
+            tracing::info!(revision = topology.revision, nodes, invited, "the cluster's nodes changed");
+        }
+        NodeEvent::MembersChanged { group, members } => {
+            let [voters, outgoing, learners] = [&members.voters, &members.outgoing, &members.learners]
+                .map(|replicas| join(replicas.iter().map(|Replica { node, .. }| node)));
+            tracing::info!(%group, index = members.index, voters, outgoing, learners, "the group's members changed");
         }
         NodeEvent::GroupStarted { group, keyspace } => tracing::info!(%group, keyspace, "group started"),
         NodeEvent::GroupStopped { group, keyspace } => {
@@ -33,7 +49,7 @@ pub(super) fn log_event(event: &NodeEvent) {
             tracing::info!(%group, "removed the data of a deleted keyspace")
         }
         NodeEvent::ReplicasDiffer { group, keyspace, index, nodes, majority } => {
-            let nodes = nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let nodes = join(nodes.iter());
             let says = if *majority {
                 "replicas differ from the majority, and serve no reads until they are rebuilt"
             } else {

@@ -1,10 +1,11 @@
-//! A running node: threads of its own (node, log, store, lanes), and its peers on tokio.
+//! A running node: threads of its own (node, log, store, blocks, lanes), and its peers on tokio.
 //!
 //! The channels to the log and store threads have no limit of their own, since the node's limits bound their
 //! content. Batches wait for one sync. They contain at most the entries that groups have proposed and not applied
 //! (`Limits::unapplied_bytes_max`), the entries that leaders sent (Raft's window of messages in flight), and votes.
 //! There is at most one checkpoint for each store and one installation for each group.
 
+mod block_thread;
 mod clock;
 mod degradation;
 mod event_log;

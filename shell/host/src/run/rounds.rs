@@ -7,10 +7,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request};
+use node::{
+    Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request,
+    api::BlockResponse,
+};
 use storage::ShrinkResult;
 use tokio::sync::{oneshot, watch};
-use types::{Contract, GroupId, NodeId, Now, Problem};
+use types::{Contract, GroupId, NodeId, Now, Problem, Topology};
 use wire::PeerMessage;
 
 use super::{
@@ -62,6 +65,10 @@ pub(crate) struct Parts {
     pub(crate) store: mpsc::Sender<StoreJob>,
     /// `None` in a single-node cluster.
     pub(crate) peers: Option<PeerHandle>,
+    /// `None` in a single-node cluster.
+    pub(crate) blocks: Option<mpsc::SyncSender<Box<BlockResponse>>>,
+    /// Publishes the cluster's nodes.
+    pub(crate) topology: watch::Sender<Arc<Topology>>,
     /// Publishes the records of the client APIs.
     pub(crate) facts: watch::Sender<Facts>,
     /// Publishes the catalog.
@@ -274,6 +281,10 @@ impl Rounds {
             self.parts.facts.send_replace(Arc::new(self.parts.node.facts()?));
             self.parts.contracts.send_replace(contracts_of(&self.parts.node)?);
         }
+        let topology = self.parts.node.topology();
+        if !Arc::ptr_eq(topology, &self.parts.topology.borrow()) {
+            self.parts.topology.send_replace(topology.clone());
+        }
         Ok(())
     }
 
@@ -288,6 +299,12 @@ impl Rounds {
         for output in self.outputs.drain(..) {
             match output {
                 Output::Send { to, message } => self.to_peers.entry(to).or_default().push(message),
+                Output::SendBlock(response) => {
+                    if let Some(blocks) = &self.parts.blocks {
+                        // If the queue is full, the peer asks again.
+                        drop(blocks.try_send(response));
+                    }
+                }
                 // Sending fails only when the receiving thread has ended, which ends the process.
                 Output::Write(batch) => drop(self.parts.log.send(LogJob::Write(batch))),
                 Output::Retain(first_needed) => drop(self.parts.log.send(LogJob::Retain(first_needed))),

@@ -4,13 +4,16 @@ use std::{collections::BTreeMap, sync::Arc, thread, time::Duration};
 
 use node::{Input, Node, Roster};
 use storage::{Files, wal::Wal};
-use tokio::{sync::watch, task::spawn_blocking};
+use tokio::{
+    sync::watch,
+    task::{JoinSet, spawn_blocking},
+};
 use types::{ClusterId, NodeId};
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use super::{
-    Clock, Members, NodeLink, NodeView, clock::AgreedClock, inbox::Inbox, lanes, log_thread, node_thread,
-    rounds, stop, store_thread,
+    Clock, Members, NodeLink, NodeView, block_thread, clock::AgreedClock, inbox::Inbox, lanes, log_thread,
+    node_thread, rounds, stop, store_thread,
 };
 use crate::{
     liveness::Liveness,
@@ -37,8 +40,6 @@ pub struct RecoveredNode {
 pub struct HostOptions {
     /// This node.
     pub node: NodeId,
-    /// All members, including this node.
-    pub members: Vec<NodeId>,
     /// Most requests of clients that wait for the node.
     pub pending_requests_max: usize,
     /// Number of lanes.
@@ -57,8 +58,10 @@ pub struct PeerNetwork {
     pub listener: PeerListener,
     /// This node's certificate.
     pub tls: PeerTls,
-    /// `host:port` of each other member.
+    /// `host:port` of each other node in the configuration.
     pub addresses: BTreeMap<NodeId, String>,
+    /// `host:port` of members whose numbers are unknown. Only a node without data dials them.
+    pub join: Vec<String>,
     /// Whether messages are compressed.
     pub compress: bool,
     /// Receives the messages that clients of other nodes have published. It must not block.
@@ -72,7 +75,9 @@ pub struct Host {
     transport: Option<PeerTransport>,
     inbox: Arc<Inbox>,
     /// The node's thread is first, since it owns the senders of the other threads' channels.
-    threads: [thread::JoinHandle<()>; 3],
+    threads: Vec<thread::JoinHandle<()>>,
+    /// These tasks end with the host.
+    _tasks: JoinSet<()>,
 }
 
 impl Host {
@@ -82,10 +87,10 @@ impl Host {
         let inbox = Arc::new(Inbox::new(options.pending_requests_max, metrics.clone()));
         let disks = {
             let inbox = inbox.clone();
-            let tell = Box::new(move |standing| inbox.push_input(Input::Standing(standing)));
+            let tell = Box::new(move |input| inbox.push_input(input));
             Arc::new(Disks::new(files.clone(), roster, tell))
         };
-        let members = Arc::new(Members::new(options.node, options.members, disks.clone()));
+        let members = Arc::new(Members::new(options.node, disks.clone()));
         let transport =
             options.peers.map(|network| start_peers(options.node, network, disks, &members, &inbox));
         let peers = transport.as_ref().map(PeerTransport::handle);
@@ -98,7 +103,10 @@ impl Host {
         let facts = watch::Sender::new(node.facts().map(Arc::new).unwrap_or_default());
         let contracts = watch::Sender::new(rounds::contracts_of(&node).unwrap_or_default());
         let leaderless = watch::Sender::default();
+        let topology = watch::Sender::new(node.topology().clone());
+        let (blocks, block_thread) = peers.clone().map(block_thread::start).unzip();
         let view = NodeView {
+            topology: topology.subscribe(),
             facts: facts.subscribe(),
             contracts: contracts.subscribe(),
             leaderless: leaderless.subscribe(),
@@ -125,6 +133,8 @@ impl Host {
             log,
             store,
             peers: peers.clone(),
+            blocks,
+            topology,
             facts,
             contracts,
             metrics,
@@ -135,7 +145,10 @@ impl Host {
         };
         let node_thread = runner.start(parts, liveness.event_loop);
         members.connect(link.clone(), peers);
-        Host { link, members, transport, inbox, threads: [node_thread, log_thread, store_thread] }
+        let mut tasks = JoinSet::new();
+        tasks.spawn(members.clone().follow(link.view().clone()));
+        let threads = [node_thread, log_thread, store_thread].into_iter().chain(block_thread).collect();
+        Host { link, members, transport, inbox, threads, _tasks: tasks }
     }
 
     /// The way to the node.
@@ -178,7 +191,7 @@ fn start_peers(
     members: &Arc<Members>,
     inbox: &Arc<Inbox>,
 ) -> PeerTransport {
-    let PeerNetwork { cluster, listener, tls, addresses, compress, published: deliver } = network;
+    let PeerNetwork { cluster, listener, tls, addresses, join, compress, published: deliver } = network;
     let options = PeerOptions {
         node,
         cluster,
@@ -215,5 +228,7 @@ fn start_peers(
             }
         })
     });
-    peer::start(listener, options, events)
+    let mut transport = peer::start(listener, options, events);
+    join.into_iter().for_each(|address| transport.seek(address));
+    transport
 }

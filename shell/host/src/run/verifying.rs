@@ -57,7 +57,7 @@ impl Verifications {
             let compared =
                 node.compared(now, waiting.group).is_some_and(|compared| compared.age_ms <= waited_ms);
             // There is no other replica to compare with, or the changes have no common order.
-            let alone = node.members().len() == 1 || node.raft(waiting.group).is_none();
+            let alone = node.raft(waiting.group).is_none_or(|raft| raft.members().all().count() == 1);
             let checkpointed = node.scrub_job(waiting.group).1.applied_index >= waiting.index;
             waited_ms >= WAIT_MS || (checkpointed && (compared || alone)) || waiting.reply.is_closed()
         };

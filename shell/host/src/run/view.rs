@@ -1,9 +1,9 @@
 //! The state that a node publishes after its rounds. Reading it needs no request, and it has no data of clients.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use tokio::sync::watch;
-use types::Contract;
+use types::{Contract, Topology};
 
 use super::{
     clock::AgreedClock,
@@ -18,6 +18,7 @@ use crate::liveness::Liveness;
 pub struct NodeView {
     pub(super) facts: watch::Receiver<Facts>,
     pub(super) contracts: watch::Receiver<Contracts>,
+    pub(super) topology: watch::Receiver<Arc<Topology>>,
     pub(super) leaderless: watch::Receiver<Leaderless>,
     pub(super) degradation: Degradation,
     pub(super) leadership: Leadership,
@@ -34,6 +35,11 @@ impl NodeView {
     /// The cluster's version in this node's replica of the catalog. Requests may use formats up to it.
     pub fn cluster_version(&self) -> u32 {
         self.contracts.borrow().cluster_version
+    }
+
+    /// The cluster's nodes in this node's replica of the catalog. A node that joins may be missing from them.
+    pub fn topology(&self) -> &watch::Receiver<Arc<Topology>> {
+        &self.topology
     }
 
     /// Whether a keyspace has had no leader for so long that clients should stop waiting for events at this node.

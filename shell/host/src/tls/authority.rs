@@ -49,6 +49,26 @@ pub struct NodeFiles {
     pub key: PathBuf,
 }
 
+/// A node's new certificate and key as PEM. The key is a secret, so this type has no `Debug`.
+pub struct NodePem {
+    /// The certificate.
+    pub certificate: String,
+    /// The private key.
+    pub key: String,
+}
+
+impl NodePem {
+    /// Issues a certificate without writing a file. `authorities` is the PEM of the cluster's authorities, of which the
+    /// key in `key_path` selects one.
+    ///
+    /// # Errors
+    /// [`TlsError`], if the key cannot be read or belongs to none of the authorities.
+    pub fn issue(authorities: &str, key_path: &Path, identity: NodeIdentity) -> Result<NodePem, TlsError> {
+        let key = spelling::read_text(key_path).map_err(TlsError::file(key_path))?;
+        sign(&issuer(authorities, Path::new("of the cluster's authority"), &key, key_path)?, identity)
+    }
+}
+
 impl CertificateAuthority {
     /// The authority in `directory`, which is created if there is none.
     ///
@@ -82,15 +102,7 @@ impl CertificateAuthority {
             io::ErrorKind::NotFound => TlsError::AuthorityKeyMissing { path: key_path.clone() },
             _ => TlsError::file(&key_path)(error),
         })?;
-        let key = KeyPair::from_pem(&key)
-            .map_err(|_| TlsError::NotPem { path: key_path.clone(), expected: "a private key" })?;
-        let not_pem = || TlsError::NotPem { path: pem_path.clone(), expected: "an authority's certificate" };
-        let der = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| not_pem())?;
-        let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|_| not_pem())?;
-        if parsed.public_key().raw != key.subject_public_key_info() {
-            return Err(TlsError::KeyMismatch { certificate: pem_path, key: key_path });
-        }
-        let issuer = Issuer::from_ca_cert_der(&der, key).map_err(|_| not_pem())?;
+        let issuer = issuer(pem, &pem_path, &key, &key_path)?;
         Ok(CertificateAuthority { directory: directory.to_owned(), issuer })
     }
 
@@ -111,21 +123,47 @@ impl CertificateAuthority {
             Err(TlsError::Missing { path } | TlsError::Expired { path, .. }) if path != files.authority => {}
             Err(error) => return Err(error),
         }
-        let key = KeyPair::generate().map_err(TlsError::library)?;
-        let identity = NodeIdentity { cluster, node };
-        let mut params = params(vec![identity.to_string()], NODE_VALID)?;
-        params.distinguished_name.push(DnType::CommonName, format!("Quorate node {node}"));
-        params.use_authority_key_identifier_extension = true;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let certificate = params.signed_by(&key, &self.issuer).map_err(TlsError::library)?;
+        let NodePem { certificate, key } = sign(&self.issuer, NodeIdentity { cluster, node })?;
         // The old certificate is removed first, so that a crash between the two writes cannot leave a wrong pair.
         remove_file(&files.certificate)?;
-        write_file(&files.key, &key.serialize_pem())?;
-        write_file(&files.certificate, &certificate.pem())?;
+        write_file(&files.key, &key)?;
+        write_file(&files.certificate, &certificate)?;
         Ok(files)
     }
+}
+
+/// The authority among those in `pem` that has this key.
+fn issuer(
+    pem: &str,
+    pem_path: &Path,
+    key: &str,
+    key_path: &Path,
+) -> Result<Issuer<'static, KeyPair>, TlsError> {
+    let key = KeyPair::from_pem(key)
+        .map_err(|_| TlsError::NotPem { path: key_path.to_owned(), expected: "a private key" })?;
+    let not_pem = || TlsError::NotPem { path: pem_path.to_owned(), expected: "an authority's certificate" };
+    let mut failure = not_pem();
+    for der in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+        let der = der.map_err(|_| not_pem())?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|_| not_pem())?;
+        if parsed.public_key().raw == key.subject_public_key_info() {
+            return Issuer::from_ca_cert_der(&der, key).map_err(|_| not_pem());
+        }
+        failure = TlsError::KeyMismatch { certificate: pem_path.to_owned(), key: key_path.to_owned() };
+    }
+    Err(failure)
+}
+
+fn sign(issuer: &Issuer<'static, KeyPair>, identity: NodeIdentity) -> Result<NodePem, TlsError> {
+    let key = KeyPair::generate().map_err(TlsError::library)?;
+    let mut params = params(vec![identity.to_string()], NODE_VALID)?;
+    params.distinguished_name.push(DnType::CommonName, format!("Quorate node {}", identity.node));
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    let certificate = params.signed_by(&key, issuer).map_err(TlsError::library)?;
+    Ok(NodePem { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
 /// Parameters of a certificate. It is valid from yesterday on, for clocks that differ.
@@ -146,7 +184,10 @@ fn remove_file(path: &Path) -> Result<(), TlsError> {
 }
 
 /// Writes a file of mode 0600 atomically.
-fn write_file(path: &Path, text: &str) -> Result<(), TlsError> {
+///
+/// # Errors
+/// [`TlsError`], naming the file.
+pub fn write_file(path: &Path, text: &str) -> Result<(), TlsError> {
     let temporary = path.with_extension("tmp");
     let write = || {
         let mut file =

@@ -2,9 +2,10 @@
 //!
 //! Every node has a certificate from the cluster's own authority, and its name in it: `node-<id>.<cluster
 //! id>.quorate.internal`. Both sides of a connection present a certificate (TLS 1.3, mutual authentication) and
-//! trust that authority alone. A peer's identity comes from its certificate, never from its messages. Keys are
-//! files of mode 0600 and appear in no log and no error.
+//! trust only the authorities in one file, which has two while the first is being replaced. A peer's identity comes
+//! from its certificate, never from its messages. Keys are files of mode 0600 and appear in no log and no error.
 
+mod any_node;
 mod authority;
 mod identity;
 mod peer_tls;
@@ -17,7 +18,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub use authority::{CertificateAuthority, NodeFiles};
+pub use authority::{CertificateAuthority, NodeFiles, NodePem, write_file};
 pub use identity::{IdentityError, NodeIdentity};
 pub use peer_tls::PeerTls;
 

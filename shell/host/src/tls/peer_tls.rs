@@ -8,7 +8,10 @@ use std::{
 };
 
 use rustls::{
-    ClientConfig, ServerConfig, client::Resumption, crypto::ring, server::WebPkiClientVerifier,
+    ClientConfig, ServerConfig,
+    client::{Resumption, WebPkiServerVerifier},
+    crypto::ring,
+    server::WebPkiClientVerifier,
     version::TLS13,
 };
 use rustls_pki_types::{CertificateDer, UnixTime};
@@ -17,6 +20,7 @@ use types::{ClusterId, NodeId};
 
 use super::{
     NodeIdentity, TlsError,
+    any_node::AnyNodeVerifier,
     pem::{check_pair, check_validity, read_authorities, read_certificates, read_key},
 };
 use crate::reloadable::{Current, FromFiles};
@@ -36,6 +40,7 @@ pub struct PeerTls {
 /// TLS configurations from one reading of the files.
 struct Configs {
     client: Arc<ClientConfig>,
+    client_to_any_node: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
     expires: SystemTime,
 }
@@ -93,10 +98,17 @@ impl PeerTls {
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(TlsError::library)?
-            .with_root_certificates(roots)
+            .with_root_certificates(roots.clone())
             .with_client_auth_cert(chain.clone(), private.clone_key())
             .map_err(TlsError::library)?;
         client.resumption = Resumption::disabled();
+        let usual = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
+            .build()
+            .map_err(TlsError::library)?;
+        let mut to_any_node = client.clone();
+        to_any_node
+            .dangerous()
+            .set_certificate_verifier(Arc::new(AnyNodeVerifier { cluster: expected.cluster, usual }));
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(TlsError::library)?
@@ -104,7 +116,12 @@ impl PeerTls {
             .with_single_cert(chain, private)
             .map_err(TlsError::library)?;
         server.send_tls13_tickets = 0;
-        Ok(Configs { client: Arc::new(client), server: Arc::new(server), expires })
+        Ok(Configs {
+            client: Arc::new(client),
+            client_to_any_node: Arc::new(to_any_node),
+            server: Arc::new(server),
+            expires,
+        })
     }
 
     /// The node that the certificate is for.
@@ -120,6 +137,11 @@ impl PeerTls {
     /// Connector for connections that this node opens.
     pub fn connector(&self) -> TlsConnector {
         TlsConnector::from(self.current.get().client.clone())
+    }
+
+    /// Connector that accepts every node of the cluster, whichever name is requested.
+    pub(crate) fn connector_to_any_node(&self) -> TlsConnector {
+        TlsConnector::from(self.current.get().client_to_any_node.clone())
     }
 
     /// Acceptor for connections from other nodes.

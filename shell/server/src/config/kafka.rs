@@ -1,6 +1,5 @@
-//! Checks the table `[kafka]`, and finds the addresses at which Kafka's clients reach the members.
+//! Checks the table `[kafka]`, and that Kafka's clients can find the members.
 
-use gateway::member::names_host;
 use kafka::messages::Broker;
 use stream::limits::STREAM_PARTITIONS_MAX;
 
@@ -27,30 +26,33 @@ impl ServerConfig {
                 "contradicts `sasl`; set only one of them".to_owned(),
             ));
         }
-        self.kafka_brokers(door, split("kafka.listen", &door.listen)?.1).map(drop)
+        self.check_brokers(door, split("kafka.listen", &door.listen)?.1)
     }
 
-    /// The members as brokers, if this node listens on `port`.
-    pub(crate) fn kafka_brokers(&self, door: &KafkaDoor, port: u16) -> Result<Vec<Broker>, ConfigError> {
+    /// Checks that each founder is a broker with an address of its own, if this node listens on `port`. A node that
+    /// joins learns the members' addresses from the cluster.
+    fn check_brokers(&self, door: &KafkaDoor, port: u16) -> Result<(), ConfigError> {
         const KEY: &str = "members.kafka";
         let mut brokers: Vec<Broker> = Vec::new();
-        for member in self.announced() {
+        for member in self.announced().iter().filter(|member| !self.joins() || member.node == self.node) {
+            if i32::try_from(member.node).is_err() {
+                return Err(value("members.node", format!("must be at most {} for the Kafka API", i32::MAX)));
+            }
             let address = member.kafka.as_ref().or(member.peer.as_ref()).unwrap_or(&door.listen);
             let (host, given_port) = split(KEY, address)?;
-            let port = i32::from(if member.kafka.is_some() { given_port } else { port });
-            if !names_host(address) || brokers.iter().any(|other| other.host == host && other.port == port) {
+            let is_taken =
+                |new: &Broker| brokers.iter().any(|other| other.host == new.host && other.port == new.port);
+            let Some(broker) = door.broker(member, port).filter(|broker| !is_taken(broker)) else {
+                let port = if member.kafka.is_some() { given_port } else { port };
                 let reason = format!(
                     "Kafka's clients cannot find node {} at {host}:{port}; set `kafka` in its [[members]] table",
                     member.node
                 );
                 return Err(value(KEY, reason));
-            }
-            let node_id = i32::try_from(member.node).map_err(|_| {
-                value("members.node", format!("must be at most {} for the Kafka API", i32::MAX))
-            })?;
-            brokers.push(Broker { node_id, host: host.to_owned(), port, rack: member.zone });
+            };
+            brokers.push(broker);
         }
-        Ok(brokers)
+        Ok(())
     }
 }
 

@@ -13,6 +13,7 @@ use super::{ConfigError, value};
 /// Part of a segment that is reserved for votes and commits when the disk is full.
 const ENTRY_RESERVE_BYTES_MAX: u64 = 1024 * 1024;
 const MEMORY_RESERVE_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
+const MOVE_BYTES_PER_S_MIN: u64 = 64 * 1024;
 /// Maximum number of lanes that can be configured, and the upper bound of the default number.
 const LANES_MAX: usize = 64;
 const LANES_DEFAULT_MAX: usize = 8;
@@ -45,6 +46,8 @@ pub struct LimitsConfig {
     pub watchers_max: Option<usize>,
     /// See [`Limits::stream_share_percent`].
     pub stream_share_percent: Option<u64>,
+    /// See [`Limits::move_bytes_per_s`].
+    pub move_bytes_per_s: Option<u64>,
     /// Minimum free memory, in bytes. If less memory is free, requests are rejected with `OVERLOADED`. The node
     /// checks both the machine's free memory and the memory that remains under the process's cgroup limit. A value
     /// of 0 disables the check.
@@ -73,6 +76,7 @@ impl LimitsConfig {
             history_revisions_max: self.history_revisions_max.unwrap_or(default.history_revisions_max),
             watchers_max: self.watchers_max.unwrap_or(default.watchers_max),
             stream_share_percent: self.stream_share_percent.unwrap_or(default.stream_share_percent),
+            move_bytes_per_s: self.move_bytes_per_s.unwrap_or(default.move_bytes_per_s),
             leases_per_poll: default.leases_per_poll,
             snapshot_chunk_bytes: default.snapshot_chunk_bytes,
             handoff_bytes_max: default.handoff_bytes_max,
@@ -110,6 +114,9 @@ impl LimitsConfig {
         }
         if !(1..=100).contains(&limits.stream_share_percent) {
             return Err(value("limits.stream_share_percent", "must be from 1 to 100".to_owned()));
+        }
+        if limits.move_bytes_per_s < MOVE_BYTES_PER_S_MIN {
+            return Err(value("limits.move_bytes_per_s", format!("must be at least {MOVE_BYTES_PER_S_MIN}")));
         }
         let positive = [
             ("limits.log_cache_bytes_max", limits.log_cache_bytes_max),

@@ -29,8 +29,9 @@ This page is generated from the code.
 ";
 
 /// Source files with the fields and their descriptions.
-const SOURCES: [&str; 8] = [
+const SOURCES: [&str; 9] = [
     include_str!("../config.rs"),
+    include_str!("discovery.rs"),
     include_str!("overrides.rs"),
     include_str!("redis.rs"),
     include_str!("../../../api-kafka/src/config.rs"),
@@ -41,12 +42,19 @@ const SOURCES: [&str; 8] = [
 ];
 
 /// Tables of the file: name, type and introduction.
-const TABLES: [(&str, &str, &str); 8] = [
+const TABLES: [(&str, &str, &str); 9] = [
     ("", "ServerConfig", "These top-level keys must come before the first table."),
     (
         "[[members]]",
         "Member",
-        "Add one table for each cluster member, including this node. Use the same tables on every node.",
+        "Add one table for each node that founds the cluster, and use the same tables on every founder. A node that \
+         joins needs at most its own table.",
+    ),
+    (
+        "[discovery]",
+        "Discovery",
+        "Templates that replace `[[members]]`, so that all nodes can share one file. `{node}` stands for a node's \
+         number, here and in the paths of `[tls]`.",
     ),
     (
         "[tls]",
@@ -149,6 +157,7 @@ fn limits() -> LimitsConfig {
         history_revisions_max,
         watchers_max,
         stream_share_percent,
+        move_bytes_per_s,
         ..
     } = Limits::default();
     LimitsConfig {
@@ -164,6 +173,7 @@ fn limits() -> LimitsConfig {
         history_revisions_max: Some(history_revisions_max),
         watchers_max: Some(watchers_max),
         stream_share_percent: Some(stream_share_percent),
+        move_bytes_per_s: Some(move_bytes_per_s),
         memory_reserve_bytes: Some(LimitsConfig::default().memory_reserve_bytes()),
         lanes: None,
     }

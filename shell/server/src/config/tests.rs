@@ -84,6 +84,7 @@ fn every_key_that_can_be_written_can_be_read() {
         history_revisions_max: Some(limits.history_revisions_max),
         watchers_max: Some(limits.watchers_max),
         stream_share_percent: Some(limits.stream_share_percent),
+        move_bytes_per_s: Some(limits.move_bytes_per_s),
         memory_reserve_bytes: Some(1),
         lanes: Some(1),
     };
@@ -125,6 +126,10 @@ fn mistakes_are_named_with_what_would_be_right() {
         (single("[limits]\nlanes = 0"), "limits.lanes: must be from 1 to 64"),
         (single("[limits]\nlanes = 65"), "limits.lanes: must be from 1 to 64"),
         (single("[timing]\nelection_ticks = 2"), "timing.election_ticks: must be more than"),
+        (single("[limits]\nmove_bytes_per_s = '1KiB'"), "limits.move_bytes_per_s: must be at least 65536"),
+        (single("join = []"), "needs certificates"),
+        (format!("join = ['a']{THREE}"), "join: \"a\" is not an address"),
+        (single("discovery = { founders = 3, peer = 'a:1' }"), "discovery.peer: must contain {node}"),
         (single("keyspaces = []"), "keyspaces: name at least one"),
         (single("keyspaces = ['a b']"), "\"a b\" is not a valid keyspace name"),
         (single("keyspaces = ['meta']"), "\"meta\" is not a valid keyspace name"),
@@ -177,7 +182,9 @@ fn several_nodes_need_certificates() {
 fn each_kafka_broker_needs_an_address_of_its_own() {
     let brokers = |text: &str| {
         let config = ServerConfig::from_toml(&format!("{text}[kafka]\nlisten = \"0.0.0.0:9092\"")).ok()?;
-        let brokers = config.kafka_brokers(config.kafka.as_ref().unwrap(), 9092).unwrap();
+        let door = config.kafka.as_ref().unwrap();
+        let brokers: Vec<_> =
+            config.announced().iter().map(|member| door.broker(member, 9092).unwrap()).collect();
         Some(brokers.iter().map(|broker| format!("{} {}", broker.host, broker.port)).collect::<Vec<_>>())
     };
     let advertised = THREE.replace("http = \"a:7400\"", "kafka = \"[::1]:19092\"");

@@ -20,17 +20,22 @@ const SERVER: &[&str] = &[
     "etcd_keyspace",
     "etcd_tls",
     "etcd_progress_ms",
+    "etcd_member_changes",
     "redis",
     "kafka",
     "peer_listen",
     "compress",
     "keyspaces",
     "members",
+    "join",
+    "join_token_file",
+    "discovery",
     "tls",
     "limits",
     "timing",
 ];
 const MEMBER: &[&str] = &["node", "peer", "http", "etcd", "kafka", "zone"];
+const DISCOVERY: &[&str] = &["founders", "peer", "http", "etcd", "kafka"];
 const TLS: &[&str] = &["authority", "certificate", "key"];
 const DOOR_TLS: &[&str] = &["certificate", "key", "client_authority", "client_certificates"];
 const REDIS: &[&str] = &["listen", "databases", "password_file", "provisional", "tls"];
@@ -57,6 +62,7 @@ const LIMITS: &[&str] = &[
     "history_revisions_max",
     "watchers_max",
     "stream_share_percent",
+    "move_bytes_per_s",
     "memory_reserve_bytes",
     "lanes",
 ];
@@ -65,7 +71,8 @@ const TIMING: &[&str] = &["tick_ms", "heartbeat_ticks", "election_ticks", "no_qu
 /// Rejects the first unknown key.
 pub(super) fn check(table: &Table) -> Result<(), ConfigError> {
     check_keys("", table, SERVER)?;
-    let tables: [(&[&str], _); 9] = [
+    let tables: [(&[&str], _); 10] = [
+        (&["discovery"], DISCOVERY),
         (&["tls"], TLS),
         (&["http_tls"], DOOR_TLS),
         (&["etcd_tls"], DOOR_TLS),

@@ -1,4 +1,5 @@
-//! The members of the cluster as this node knows them, and the replacement of a member's lost disk.
+//! The members of the cluster as this node knows them, and the replacement of a member's lost disk below cluster
+//! version 7. Later versions replace a disk by the topology.
 //!
 //! The node that receives the request asks all others for the state that they have, and `node::roster::Replacement`
 //! decides with it. The node then lets the others decide Paxos registers again, and finally asks each to record the
@@ -6,9 +7,10 @@
 //! again.
 
 mod messages;
+mod topology;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -18,7 +20,7 @@ use std::{
 
 use node::{
     Input, Mismatch,
-    roster::{PeerDisk, Replacement, ReplacementError, Report},
+    roster::{DiskKnowledge, PeerDisk, Replacement, ReplacementError, Report},
 };
 use tokio::{
     sync::{OnceCell, Semaphore, oneshot},
@@ -47,7 +49,6 @@ const ANSWERING_MAX: usize = 16;
 #[derive(Debug)]
 pub struct Members {
     node: NodeId,
-    members: Vec<NodeId>,
     disks: Arc<Disks>,
     reach: OnceCell<Links>,
     asked: Mutex<BTreeMap<u64, oneshot::Sender<Result<Outcome, String>>>>,
@@ -109,10 +110,9 @@ pub async fn replace_disk(members: &Arc<Members>, node: NodeId) -> Result<KnownS
 }
 
 impl Members {
-    pub(crate) fn new(node: NodeId, members: Vec<NodeId>, disks: Arc<Disks>) -> Members {
+    pub(crate) fn new(node: NodeId, disks: Arc<Disks>) -> Members {
         Members {
             node,
-            members,
             disks,
             reach: OnceCell::new(),
             asked: Mutex::default(),
@@ -134,18 +134,62 @@ impl Members {
 
     /// Reasons why this node and others reject each other.
     pub fn refusals(&self) -> Vec<String> {
-        self.disks.read(|roster| {
-            let mismatches = roster.peers().values().filter_map(|peer| peer.mismatch.as_ref());
-            mismatches.map(|(mismatch, _)| mismatch.to_string()).collect()
-        })
+        let peers = self.disks.read(|roster| roster.peers().clone());
+        let mismatches = peers.into_iter().filter_map(|(node, peer)| self.lasting_mismatch(node, &peer));
+        mismatches.map(|mismatch| mismatch.to_string()).collect()
     }
 
-    /// All members, including this one.
+    /// A peer's mismatch, unless it is a step of an admission, or of a second process beside the connected peer.
+    fn lasting_mismatch(&self, node: NodeId, peer: &PeerDisk) -> Option<Mismatch> {
+        let (mismatch, _) = peer.mismatch.as_ref()?;
+        let passes = matches!(mismatch, Mismatch::Applicant { .. } | Mismatch::Invited { .. });
+        (!passes && (mismatch.is_own() || !self.is_connected(node))).then(|| mismatch.clone())
+    }
+
+    /// The nodes whose disks are bound, and this node.
     pub fn list(&self) -> Vec<MemberState> {
-        self.members
-            .iter()
-            .map(|node| if *node == self.node { self.own() } else { self.peer(*node) })
-            .collect()
+        let nodes: BTreeSet<NodeId> = self.bound().into_iter().chain([self.node]).collect();
+        nodes.into_iter().map(|node| self.state_of(node)).collect()
+    }
+
+    /// Any node, as this node knows it.
+    pub fn state_of(&self, node: NodeId) -> MemberState {
+        if node == self.node { self.own() } else { self.peer(node) }
+    }
+
+    fn bound(&self) -> Vec<NodeId> {
+        self.disks.read(|roster| roster.topology().node_ids().collect())
+    }
+
+    /// The start of the empty disk on which a refused member runs.
+    ///
+    /// # Errors
+    /// If this node has not refused such a disk.
+    pub fn empty_disk_of(&self, node: NodeId) -> Result<KnownStart, Problem> {
+        self.refuse_own_disk(node)?;
+        let (seen, is_member) = self.disks.read(|roster| {
+            let topology = roster.topology();
+            let is_member = topology.nodes.contains_key(&node) || topology.invitations.contains_key(&node);
+            (roster.seen(self.disks.now_ms(), node), is_member)
+        });
+        Err(unmet(match seen {
+            _ if !is_member => ReplacementError::NoMember(node),
+            _ if self.is_connected(node) => ReplacementError::NotRefused(node),
+            DiskKnowledge::Refused { start, is_new: true, .. } => return Ok(start),
+            DiskKnowledge::Refused { .. } => ReplacementError::HasData(node),
+            DiskKnowledge::OtherMembers => ReplacementError::OtherMembers(node),
+            DiskKnowledge::Nothing | DiskKnowledge::Accepted(_) => {
+                ReplacementError::NotHeard { node, by: self.node }
+            }
+        }))
+    }
+
+    fn refuse_own_disk(&self, node: NodeId) -> Result<(), Problem> {
+        if node != self.node {
+            return Ok(());
+        }
+        let message = format!("node {node} cannot replace its own disk: the other members must record it");
+        Err(refused(message, "send the command to another node"))
     }
 
     fn own(&self) -> MemberState {
@@ -167,11 +211,11 @@ impl Members {
 
     fn peer(&self, node: NodeId) -> MemberState {
         let peer = self.disks.read(|roster| roster.peers().get(&node).cloned()).unwrap_or_default();
-        let PeerDisk { known, mismatch, said, release } = peer;
-        let connected = self.is_connected(node);
         // If this node is at fault, its mismatch says nothing about the peer.
-        let mismatch = mismatch.map(|(mismatch, _)| mismatch).filter(|mismatch| !mismatch.is_own());
-        let start = said.as_ref().map(|said| said.starts.last()).or(known);
+        let mismatch = self.lasting_mismatch(node, &peer).filter(|mismatch| !mismatch.is_own());
+        let PeerDisk { known, said, release, .. } = peer;
+        let connected = self.is_connected(node);
+        let start = known.filter(|_| connected).or(said.as_ref().map(|said| said.starts.last())).or(known);
         MemberState {
             node,
             state: match (&mismatch, connected) {
@@ -194,16 +238,12 @@ impl Members {
     /// The condition that is not met; then nothing has changed. Or the member that did not confirm; then repeating
     /// the request completes the replacement.
     async fn replace(self: &Arc<Self>, node: NodeId) -> Result<KnownStart, Problem> {
-        if node == self.node {
-            let message =
-                format!("node {node} cannot replace its own disk: the other members must record it");
-            return Err(refused(message, "send the command to another node"));
-        }
+        self.refuse_own_disk(node)?;
         let Ok(_one) = self.replacing.try_lock() else {
             return Err(refused("this node is already replacing a disk", "wait until the replacement ends"));
         };
         let replacement =
-            Replacement::begin(node, &self.members, &self.reports(node).await).map_err(unmet)?;
+            Replacement::begin(node, &self.bound(), &self.reports(node).await).map_err(unmet)?;
         self.until_caught_up(node, &replacement).await?;
         self.until_decided_anew(node, &replacement).await?;
         let start = replacement.start();
@@ -225,7 +265,7 @@ impl Members {
     async fn until_caught_up(self: &Arc<Self>, node: NodeId, begun: &Replacement) -> Result<(), Problem> {
         let deadline = Instant::now() + LAG_TIMEOUT;
         loop {
-            match begun.check(&self.members, &self.reports(node).await) {
+            match begun.check(&self.bound(), &self.reports(node).await) {
                 Err(ReplacementError::Lags { .. }) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
                 checked => return checked.map_err(unmet),
             }
@@ -237,7 +277,7 @@ impl Members {
         let deadline = Instant::now() + REGISTERS_TIMEOUT;
         loop {
             let reports = self.reports(node).await;
-            begun.check(&self.members, &reports).or_else(ignore_lag).map_err(unmet)?;
+            begun.check(&self.bound(), &reports).or_else(ignore_lag).map_err(unmet)?;
             let late: Vec<NodeId> = reports
                 .iter()
                 .filter(|(_, report)| report.decided_anew != run)
@@ -259,13 +299,12 @@ impl Members {
 
     /// Whether this node has a connection to the member.
     pub fn is_connected(&self, peer: NodeId) -> bool {
-        let links = self.reach.get().and_then(|reach| Some(reach.peers.as_ref()?.metrics()));
-        let link = links.as_ref().and_then(|metrics| metrics.links().get(&peer));
-        link.is_some_and(|link| link.connected.load(Ordering::Relaxed))
+        let peers = self.reach.get().and_then(|reach| reach.peers.as_ref());
+        peers.is_some_and(|peers| peers.metrics().is_connected(peer))
     }
 
     fn others(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
-        self.members.clone().into_iter().filter(move |other| *other != node)
+        self.bound().into_iter().filter(move |other| *other != node)
     }
 
     /// All other members' reports about a member. Members that do not respond are missing.
@@ -307,7 +346,8 @@ impl Members {
     fn send(&self, to: NodeId, message: &Message) {
         let Some(peers) = self.reach.get().and_then(|reach| reach.peers.as_ref()) else { return };
         let bytes = serde_json::to_vec(message).expect("it has only names, numbers and texts");
-        let message = PeerMessage { group: 0, body: Some(PeerBody::Members(bytes.into())), hlc: 0 };
+        let message =
+            PeerMessage { group: 0, body: Some(PeerBody::Members(bytes.into())), ..Default::default() };
         peers.send(to, vec![message]);
     }
 

@@ -1,0 +1,78 @@
+//! One file for all nodes, as in a StatefulSet: the node's number comes from the host name, and the members from
+//! templates.
+
+use serde::{Deserialize, Serialize};
+use types::limits::VOTERS_MAX;
+
+use super::{ConfigError, Member, ServerConfig, value};
+
+/// The part of a template that stands for a node's number.
+const NODE: &str = "{node}";
+
+/// Templates of the members' addresses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Discovery {
+    /// Number of nodes that found the cluster, from 3 to 7. They are numbered from 0. A node with a higher number
+    /// waits until `quorate node add` invites it, and needs no token. Never change this number.
+    pub founders: u64,
+    /// Template of each node's `peer` address.
+    pub peer: String,
+    /// Template of each node's `http` address.
+    pub http: Option<String>,
+    /// Template of each node's `etcd` address.
+    pub etcd: Option<String>,
+    /// Template of each node's `kafka` address.
+    pub kafka: Option<String>,
+}
+
+/// The number at the end of a host name's first label.
+pub(super) fn node_of_host(name: &str) -> Result<u64, ConfigError> {
+    let label = name.split('.').next().unwrap_or_default();
+    let digits = &label[label.trim_end_matches(|letter: char| letter.is_ascii_digit()).len()..];
+    digits.parse::<u32>().map(u64::from).map_err(|_| {
+        value(
+            "node",
+            format!("the host name {name:?} does not end in a number, as quorate-0 does; set a number"),
+        )
+    })
+}
+
+impl ServerConfig {
+    /// Fills in the templates, and adds the members that `[[members]]` does not list.
+    pub(super) fn discover(&mut self) -> Result<(), ConfigError> {
+        let Some(discovery) = self.discovery.clone() else { return Ok(()) };
+        if !(3..=VOTERS_MAX as u64).contains(&discovery.founders) {
+            return Err(value("discovery.founders", format!("must be from 3 to {VOTERS_MAX}")));
+        }
+        if !discovery.peer.contains(NODE) {
+            return Err(value(
+                "discovery.peer",
+                format!("must contain {NODE}, as in \"quorate-{NODE}.quorate:7500\""),
+            ));
+        }
+        for node in (0..discovery.founders).chain([self.node]) {
+            let fill = |template: &String| template.replace(NODE, &node.to_string());
+            if self.members.iter().all(|member| member.node != node) {
+                self.members.push(Member {
+                    node,
+                    peer: Some(fill(&discovery.peer)),
+                    http: discovery.http.as_ref().map(fill),
+                    etcd: discovery.etcd.as_ref().map(fill),
+                    kafka: discovery.kafka.as_ref().map(fill),
+                    zone: None,
+                });
+            }
+        }
+        if self.node >= discovery.founders {
+            self.join.get_or_insert_default();
+        }
+        let own = self.node.to_string();
+        for path in
+            self.tls.iter_mut().flat_map(|tls| [&mut tls.authority, &mut tls.certificate, &mut tls.key])
+        {
+            *path = path.to_string_lossy().replace(NODE, &own).into();
+        }
+        Ok(())
+    }
+}
