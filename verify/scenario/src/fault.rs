@@ -166,6 +166,24 @@ faults! {
     RollingRestart "rolling_restart",
     /// All connections between nodes are closed, and new ones are refused for a while.
     Reset "reset",
+    /// An operator adds a node on a spare machine.
+    AddNode "add_node",
+    /// An operator adds a node as a learner, and promotes it once it has caught up.
+    AddLearner "add_learner",
+    /// An operator removes a running node, which hands over its data.
+    RemoveNode "remove_node",
+    /// A machine is lost, and an operator removes its node.
+    RemoveLostNode "remove_lost_node",
+    /// An operator replaces a node by a node on a spare machine.
+    ReplaceNode "replace_node",
+    /// A node loses its disk, and an operator admits an empty disk under the same number.
+    ReplaceDisk "replace_disk",
+    /// Two operators add or remove nodes at the same moment.
+    TwoOperators "two_operators",
+    /// A removed node is started again on its old data directory.
+    RestartRemoved "restart_removed",
+    /// A majority of the disks is lost, and an operator recovers the cluster from the others.
+    MajorityLoss "majority_loss",
 }
 
 impl fmt::Display for Fault {

@@ -154,6 +154,24 @@ pub fn search(bug: Planted) -> Search {
         | Planted::CommittedAtDelivery => Outcomes("streams_late_requests"),
         Planted::AgeByProducer => Outcomes("streams_clocks"),
         Planted::DamageEndsSegment => Outcomes("streams_damage"),
+        Planted::JointSkipped | Planted::LearnerCommits | Planted::AcksOfLaterMembers => {
+            Worlds("topology_registers")
+        }
+        Planted::ReplicaIdReused => Worlds("topology_new_disks"),
+        Planted::LearnerConfirmsRead => Outcomes("topology_learners"),
+        Planted::LeaseOutlivesChange => Directed("core/raft/tests/raft/planted.rs"),
+        Planted::JointNeverLeft | Planted::SnapshotLacksReceiver => {
+            Breach(Promise::Liveness, "topology_crashes")
+        }
+        Planted::LaggingPeerRefusesNewDisk => Breach(Promise::Liveness, "topology_new_disks"),
+        Planted::KeysNotDecidedAnew | Planted::FloorNotAdopted | Planted::GenerationNotChecked => {
+            Outcomes("topology_paxos")
+        }
+        Planted::RetiredBeforeDrained => Worlds("topology_degrade"),
+        Planted::LastBlockDeleted => Breach(Promise::Liveness, "topology_last_copy"),
+        Planted::BoundEndsWithRemoval => Outcomes("topology_lost_writes"),
+        Planted::FirstNodeFoundsAgain => Outcomes("topology_growth"),
+        Planted::RecoveryReusesNumbers | Planted::RecoveryPicksShorterLog => Outcomes("topology_recovery"),
         Planted::MembersNotCompared => Outcomes("edited_lists"),
         Planted::OtherDiskAccepted | Planted::OldCopyAccepted | Planted::EmptyVotesAtOnce => {
             Directed("core/node/tests/scenarios/disks.rs")
@@ -201,7 +219,7 @@ pub struct Detection {
 pub fn options(like: Planted, bug: Option<Planted>, left_out: OmittedInvariants) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
-        let folder = ["degrade", "streams", "threads"]
+        let folder = ["degrade", "streams", "threads", "topology"]
             .into_iter()
             .find(|folder| name.starts_with(folder))
             .unwrap_or("fast");

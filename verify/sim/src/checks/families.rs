@@ -257,7 +257,7 @@ families! {
         /// A node sends a vote, a vote request or an acknowledgement only after the corresponding vote or entries are
         /// on its disk.
         promises_are_durable,
-        /// Committed entries are on a majority of disks.
+        /// Committed entries are on the disks of a quorum of the members in force.
         commit_is_durable,
         /// An acknowledged write is a committed entry.
         acknowledged_is_committed,
@@ -268,6 +268,28 @@ families! {
         /// recovery, each such write is either committed or on the list of lost writes. No listed write is committed.
         /// When a keyspace is deleted, its writes are removed from the list (`early_acks.rs`).
         lost_writes_are_listed | listed_writes_are_lost,
+    }
+    topology {
+        /// A replica ID belongs to one node on one disk. A node's states follow their order, and a removed replica
+        /// never returns. No replica acts on a message that was meant for another replica.
+        replica_ids_are_used_once,
+        /// The simulator replays the committed changes of each Raft group's members (`membership.rs`). Every replica
+        /// has the replay's members at its applied index. Voters change only through a joint step.
+        members_follow_the_log,
+        /// After every change of the topology or of a group's members, the voters whose disks exist are a quorum.
+        no_quorum_lost_by_moving,
+        /// A node that is removed after draining leaves no provisional write, reservation or leaderless write behind
+        /// (`drained.rs`). If an acknowledged write is lost with a disk, a bound stays on the list of lost writes.
+        drained_loses_nothing,
+        /// Within 20 s of the last fault, all changes of the nodes are complete. Every group then has the goal's
+        /// members on every node, and every removed node has exited (`moves.rs`). No peer ever refuses an admitted
+        /// disk.
+        moves_end,
+        /// A founder whose disk is emptied never founds the cluster again.
+        one_cluster_per_id,
+        /// A recovery from a lost majority continues from the best surviving log, and keeps all committed writes of
+        /// that log. No term, index or revision is used again. The cluster then serves requests (`rescue.rs`).
+        recovery_loses_only_what_it_says,
     }
     damage {
         /// A node does not start with a corrupt log, and does not change the log.

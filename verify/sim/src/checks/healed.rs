@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use node::lost_writes::LostItem;
 use storage::StoreError;
-use types::{GroupId, NodeId, versions};
+use types::{GroupId, versions};
 
 use crate::{
     checks::invariants::CheckOutcome,
@@ -25,6 +25,13 @@ const LOOK_EVERY_US: u64 = 50 * MS;
 pub enum Stage {
     /// Faults are injected.
     Chaos,
+    /// Operators complete their changes of the cluster's nodes.
+    Moving {
+        /// Virtual time at which the stage must be over, in microseconds.
+        by_us: u64,
+    },
+    /// The cluster has been recovered from a lost majority; see [`crate::checks::rescue`].
+    Rescued,
     /// Clients write and read through every node.
     Probing {
         /// Virtual time at which the stage must be over, in microseconds.
@@ -47,7 +54,7 @@ pub enum Stage {
 impl World {
     pub(crate) fn begin_finale(&mut self) {
         self.stage = Stage::Probing { by_us: self.now_us + self.plan.progress_us };
-        let left: Vec<NodeId> = self.hosts.iter().filter(|host| !host.gone).map(|host| host.id).collect();
+        let left = self.remaining_nodes();
         self.paxos_clients.begin_last(&left);
         self.leaderless_clients.begin_last(&left);
         for node in left.into_iter().filter(|_| self.plan.has_usual_keyspaces()) {
@@ -111,7 +118,7 @@ impl World {
                 self.check_assigned().unless_left_out()?;
                 return self.scrub().unless_left_out();
             }
-            Stage::Chaos | Stage::Done => return Ok(()),
+            Stage::Chaos | Stage::Moving { .. } | Stage::Rescued | Stage::Done => return Ok(()),
         };
         if self.now_us > by_us {
             let stage = self.stage;
@@ -130,11 +137,10 @@ impl World {
         self.clients.tallies.begin_last_reads();
         self.degraders.begin_last_reads(&self.hosts);
         for keyspace in (0..PLAIN).filter(|_| self.plan.has_usual_keyspaces()) {
-            let probes = (0..self.plan.nodes).map(|node| format!("probe{node}"));
+            let probes = (0..self.machines()).map(|node| format!("probe{node}"));
             let single = |key: &String| keyspace != SHARDED || key != TOGETHER;
             for key in self.clients.keys().into_iter().filter(single).chain(probes) {
-                let left: Vec<NodeId> =
-                    self.hosts.iter().filter(|host| !host.gone).map(|host| host.id).collect();
+                let left = self.remaining_nodes();
                 let node = self.dice.pick(&left);
                 self.clients.tasks.push_back(Task { node, keyspace, key, errand: TaskOp::Read });
             }

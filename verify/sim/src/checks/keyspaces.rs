@@ -7,7 +7,7 @@ use std::{
 };
 
 use node::{KeyspaceInfo, Node};
-use types::{ErrorCode, GroupId, NodeId, Problem};
+use types::{Contract, ErrorCode, GroupId, NodeId, Problem};
 
 use crate::{
     machine::host::Host,
@@ -82,7 +82,7 @@ impl Catalog {
             return Err(broken("keyspaces_are_created_once", format!("{:?} was, twice", keyspace.name)));
         }
         let known = self.acknowledged.entry(keyspace.name.clone()).or_insert_with(|| keyspace.clone());
-        if known != keyspace {
+        if !is_same(known, keyspace) {
             return Err(broken("contracts_stay", format!("{keyspace:?} was acknowledged as {known:?}")));
         }
         Ok(())
@@ -98,7 +98,7 @@ impl Catalog {
             let found = found.map_err(|error| broken("contracts_are_understood", error.to_string()))?;
             for keyspace in self.acknowledged.values() {
                 let runs = process.node.keyspace_group(&keyspace.name).ok() == Some(keyspace.group);
-                if !found.contains(keyspace) || !runs {
+                if !found.iter().any(|found| is_same(found, keyspace)) || !runs {
                     let message =
                         format!("node {} lacks {keyspace:?}, which was acknowledged: {found:?}", host.id);
                     return Err(broken("acknowledged_keyspaces_exist", message));
@@ -125,6 +125,18 @@ impl Catalog {
         let message = format!("{who} has {name:?} in group {group}, elsewhere it is {known}; {other:?}");
         Err(broken("a_keyspace_is_one_group", message))
     }
+}
+
+/// Returns a keyspace's contract without the number of replicas, unless that number is fixed.
+pub fn recorded_contract(keyspace: &KeyspaceInfo) -> Contract {
+    Contract { replicas: keyspace.fixed_replicas, ..keyspace.contract }
+}
+
+/// Whether two descriptions differ at most by the cluster's size at their time.
+fn is_same(one: &KeyspaceInfo, other: &KeyspaceInfo) -> bool {
+    let recorded =
+        |keyspace: &KeyspaceInfo| KeyspaceInfo { contract: recorded_contract(keyspace), ..keyspace.clone() };
+    recorded(one) == recorded(other)
 }
 
 fn broken(invariant: &'static str, message: String) -> Violation {

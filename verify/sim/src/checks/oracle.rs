@@ -8,7 +8,7 @@ use std::{
 
 use node::{Node, Reply, ReplyBody};
 use raft_group::RaftGroup;
-use types::{GroupId, NodeId, Now, Role, WriteBatch};
+use types::{GroupId, NodeId, Now, ReplicaId, Role, WriteBatch};
 use wire::{PeerBody, PeerMessage, message::RaftKind};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,6 +19,7 @@ use crate::{
         keyspaces::Catalog,
         lease_expiry::LeaseExpiry,
         leases::Lifetimes,
+        membership::Membership,
         past::{Compaction, RevisionHistory},
         read_leases,
     },
@@ -84,6 +85,8 @@ pub struct Oracle {
     pub briefs: TransientKeyspaces,
     /// A second replay of the committed entries, which checks their effects.
     pub effects: Effects,
+    /// The topologies, and the members of each group.
+    pub membership: Membership,
     /// The changes of every revision.
     pub past: RevisionHistory,
     /// The promised and actual lifetimes of leases.
@@ -101,7 +104,15 @@ impl Oracle {
         let (history_revisions_max, clock_drift_ppm) =
             (plan.limits.history_revisions_max, plan.clock_drift_ppm);
         let briefs = TransientKeyspaces::new(plan.briefs);
-        Oracle { look_inside, history_revisions_max, clock_drift_ppm, briefs, ..Oracle::default() }
+        let membership = Membership::new(&plan.founders());
+        Oracle {
+            look_inside,
+            history_revisions_max,
+            clock_drift_ppm,
+            briefs,
+            membership,
+            ..Oracle::default()
+        }
     }
 
     /// Records a batch that a node hands to its log.
@@ -198,6 +209,11 @@ impl Oracle {
     /// Returns the leader of a group in a term, if any node was seen to lead then.
     pub fn leader_of(&self, group: GroupId, term: u64) -> Option<NodeId> {
         self.leaders.get(&(group, term)).copied()
+    }
+
+    /// Returns the highest term in which a group had a leader.
+    pub fn last_term(&self, group: GroupId) -> u64 {
+        self.leaders.range((group, 0)..=(group, u64::MAX)).next_back().map_or(0, |((_, term), _)| *term)
     }
 
     /// Returns a group's revision at the first known state with this index or a higher one.
@@ -307,7 +323,11 @@ impl Oracle {
         } else {
             ObservedState { term: before.term, ..ObservedState::default() }
         };
-        let state = node.group_state(group);
+        let (state, jump) = (node.group_state(group), self.membership.begin(group));
+        if state.applied_index < jump {
+            // A recovery has changed the replica's rows, and the replica waits for a snapshot.
+            return Ok(());
+        }
         let now = ObservedState {
             term: raft.term(),
             commit: raft.commit_index(),
@@ -339,14 +359,18 @@ impl Oracle {
         }
         let from = node.group_revisions_from(group);
         self.past.begin(group, from);
-        for index in before.commit + 1..=now.commit {
-            self.check_commit(hosts, at, group, index, raft).unless_left_out()?;
+        for index in before.commit.max(jump) + 1..=now.commit {
+            self.check_commit(hosts, at, index, before.applied, raft).unless_left_out()?;
             if let Some(entry) = raft.entry(index) {
+                self.membership.on_commit(now_us, group, entry).unless_left_out()?;
                 self.effects.on_commit(group, from, entry).unless_left_out()?;
                 for compaction in self.past.on_commit(group, from, entry) {
                     self.check_compaction(now_us, group, compaction).unless_left_out()?;
                 }
             }
+        }
+        if self.look_inside && host.replica != ReplicaId::UNADMITTED && !raft.is_installing() {
+            self.membership.check_applied(&at, group, now.applied, raft.members()).unless_left_out()?;
         }
         // While a snapshot is installed, the store shows the state of its last checkpoint.
         let index = state.applied_index;
@@ -419,19 +443,24 @@ impl Oracle {
         Ok(())
     }
 
+    /// Checks an entry that a replica has committed since it had applied the index `applied`.
     fn check_commit(
         &mut self,
         hosts: &[Host],
         at: ReplicaLabel,
-        group: GroupId,
         index: u64,
+        applied: u64,
         raft: &RaftGroup,
     ) -> Result<(), Violation> {
+        let group = at.1;
         let Some(term) = raft.term_at(index) else { return Ok(()) };
         let hash = raft.entry(index).map(|entry| xxh3_64(&entry.data));
         let Some((known_term, known_hash)) = self.committed.get_mut(&(group, index)) else {
             self.committed.insert((group, index), (term, hash));
-            return if self.look_inside { check_durable(hosts, at, group, index, term) } else { Ok(()) };
+            if !self.look_inside {
+                return Ok(());
+            }
+            return self.membership.check_durable(&at, hosts, (group, index, term), applied);
         };
         let differs = matches!((*known_hash, hash), (Some(known), Some(hash)) if known != hash);
         if *known_term != term || differs {
@@ -514,25 +543,4 @@ impl Oracle {
 fn holders(hosts: &[Host], group: GroupId, index: u64, term: u64) -> usize {
     let holds = |host: &&Host| host.held(group, index, term);
     hosts.iter().filter(holds).count()
-}
-
-/// Checks that a committed entry is durable on a majority.
-fn check_durable(
-    hosts: &[Host],
-    at: ReplicaLabel,
-    group: GroupId,
-    index: u64,
-    term: u64,
-) -> Result<(), Violation> {
-    let holders = holders(hosts, group, index, term);
-    if holders > hosts.len() / 2 {
-        return Ok(());
-    }
-    Err(Violation::safety(
-        "commit_is_durable",
-        format!(
-            "{at}: entry {index} of term {term} is committed, and {holders} of {} disks have it",
-            hosts.len()
-        ),
-    ))
 }

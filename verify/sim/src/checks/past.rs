@@ -27,6 +27,8 @@ pub struct Line {
     held: BTreeMap<u64, Entry>,
     /// Changes of each revision, in key order. Revisions without changes are absent.
     changes: BTreeMap<u64, Vec<Change>>,
+    /// The revision after each entry.
+    revisions: Vec<u64>,
     /// The highest revision up to which an entry compacted the history.
     floor: u64,
     /// The highest revision before which an entry compacted the history.
@@ -85,6 +87,7 @@ impl Line {
         // Nodes stop at an entry that cannot be applied, and other checks report that.
         keyspace::apply(&mut self.rows, group, position, &entry.data).ok()?;
         let revision = self.rows.state.revision;
+        self.revisions.push(revision);
         let changed = std::mem::take(&mut self.rows.changed);
         if revision > before {
             let after = |key: &Vec<u8>| self.rows.rows.get(key).cloned();
@@ -113,6 +116,11 @@ impl Line {
     /// Returns the newest revision.
     pub fn revision(&self) -> u64 {
         self.rows.state.revision
+    }
+
+    /// Returns the revision after the entry with this index.
+    pub fn revision_after(&self, index: u64) -> Option<u64> {
+        self.revisions.get(index.checked_sub(1)? as usize).copied()
     }
 
     /// Returns the revision up to which history was compacted.

@@ -1,7 +1,7 @@
 //! Compares a node's messages with the content of its disk at that moment: votes and acknowledgements are sent only
 //! after they are durable (Raft paper, figure 2: "updated on stable storage before responding").
 
-use types::{GroupId, HardState, NodeId};
+use types::{GroupId, HardState, NodeId, ReplicaId};
 use wire::{
     PeerBody, PeerMessage,
     message::{RaftKind, RaftMessage},
@@ -41,5 +41,6 @@ pub fn check(host: &Host, to: NodeId, message: &PeerMessage) -> Result<(), Viola
 }
 
 fn voted(state: HardState, to: NodeId, vote: &RaftMessage) -> bool {
-    state.term > vote.term || (state.term == vote.term && state.vote == to.0 + 1)
+    state.term > vote.term
+        || (state.term == vote.term && state.vote == ReplicaId::from_field(vote.to_replica, to).0)
 }

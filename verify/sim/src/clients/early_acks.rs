@@ -62,7 +62,9 @@ impl EarlyWrites {
         let required = u32::from(ack == Ack::Leader);
         let modest = receipt.revision.is_none()
             && receipt.delivered == types::Guarantee::Eventual
-            && (acks.required, acks.of as usize) == (required, hosts.len())
+            && acks.required == required
+            // A deposed leader may know only members from long ago.
+            && oracle.membership.all_members().any(|members| members.voter_count() == acks.of)
             && acks.got >= required;
         if !modest {
             return Err(Violation::safety("receipt_is_enough", format!("{ack}: {receipt:?}")));
@@ -88,7 +90,8 @@ impl EarlyWrites {
     /// Checks the list of lost writes after all faults are healed.
     ///
     /// # Errors
-    /// If the list lacks a lost write, or names a write that is not lost.
+    /// If the list lacks a lost write, or names a write that is not lost. If nodes have changed, also if no bound
+    /// covers a write of a lost disk.
     pub fn check_list(
         &mut self,
         oracle: &Oracle,
@@ -98,7 +101,7 @@ impl EarlyWrites {
     ) -> Result<(), Violation> {
         let writes = listed.iter().filter_map(|item| match item {
             LostItem::Write(write) => Some(((write.group, write.index, write.term), write)),
-            LostItem::Bound(_) | LostItem::More(_) => None,
+            LostItem::Bound(_) | LostItem::More(_) | LostItem::Recovery(_) => None,
         });
         let writes: BTreeMap<(GroupId, u64, u64), &LostWrite> = writes.collect();
         let counted: BTreeSet<(GroupId, u64)> = listed
@@ -129,6 +132,16 @@ impl EarlyWrites {
             };
             if places.iter().any(forgotten) {
                 self.forgotten += 1;
+                let covers = |item: &LostItem| match item {
+                    LostItem::Bound(bound) => places.iter().any(|place| place.0 == bound.group),
+                    _ => false,
+                };
+                let has_changed = oracle.membership.newest().revision > 0;
+                if has_changed && !places.iter().any(known) && !listed.iter().any(covers) {
+                    let message =
+                        format!("{value:.20} at {places:?} was lost with a disk, and no bound is listed");
+                    Err(Violation::safety("drained_loses_nothing", message)).unless_left_out()?;
+                }
                 continue;
             }
             if !places.iter().any(known) {

@@ -77,10 +77,10 @@ impl Clients {
     }
 
     /// Sends the client's present write again, if the client still uses its key.
-    pub fn invoke_again(&mut self, client: usize, now_us: u64, nodes: u64) -> Option<u64> {
+    pub fn invoke_again(&mut self, client: usize, now_us: u64, nodes: &[NodeId]) -> Option<u64> {
         let keyed = self.keyed[client].clone()?;
         self.tokens += 1;
-        let node = NodeId(self.dice.below(nodes));
+        let node = self.dice.pick(nodes);
         let timeout_ms = self.dice.pick(&[100, 500, 2_000, 4_000]);
         let (action, try_of) = match keyed.answer {
             None => (keyed.action.clone(), AttemptKind::Again),

@@ -10,6 +10,7 @@ use node::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, Node, Op, Rep
 use types::{Applied, Contract, GroupId, Guarantee, NodeId, Problem, contract::Ack};
 
 use crate::{
+    checks::keyspaces::recorded_contract,
     clients::ClientOp,
     machine::host::Host,
     world::{dice::Dice, failure::Violation},
@@ -156,6 +157,11 @@ impl TransientKeyspaces {
         let known = state.known_keyspaces();
         let known = known.map_err(|error| broken("contracts_are_understood", error.to_string()))?;
         for keyspace in &known {
+            let replicas = keyspace.fixed_replicas.unwrap_or(state.topology().size());
+            if keyspace.contract.replicas != Some(replicas) {
+                let message = format!("node {} has {keyspace:?} for {replicas} replicas", host.id);
+                return Err(broken("a_version_is_one_contract", message));
+            }
             self.see(keyspace)?;
         }
         for name in NAMES.into_iter().take(self.count) {
@@ -180,8 +186,9 @@ impl TransientKeyspaces {
             return Err(broken("a_keyspace_is_one_group", format!("{name:?} is {keyspace:?}")));
         }
         let version = (keyspace.group, keyspace.version);
-        let known = *self.contracts.entry(version).or_insert(keyspace.contract);
-        if known != keyspace.contract {
+        let contract = recorded_contract(keyspace);
+        let known = *self.contracts.entry(version).or_insert(contract);
+        if known != contract {
             return Err(broken("a_version_is_one_contract", format!("{keyspace:?}, elsewhere {known:?}")));
         }
         Ok(())

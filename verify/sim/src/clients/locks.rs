@@ -264,14 +264,14 @@ fn proclaim(lease: LeaseId, token: u64, value: String) -> Txn {
 
 impl Clients {
     /// Starts a client's next step. With `may_share`, some keep-alives also renew the leases of other clients.
-    pub fn invoke_holder(&mut self, client: usize, now_us: u64, nodes: u64, may_share: bool) -> u64 {
+    pub fn invoke_holder(&mut self, client: usize, now_us: u64, nodes: &[NodeId], may_share: bool) -> u64 {
         let value = self.value();
         let (keyspace, hold, mut request) = self.holders.next(&mut self.dice, client, now_us, value);
         if may_share && hold == LockRequest::KeepAlive && self.dice.chance(500) {
             request.options.also_renew = self.holders.leases_beside(client);
         }
         self.tokens += 1;
-        let node = NodeId(self.dice.below(nodes));
+        let node = self.dice.pick(nodes);
         let timeout_ms = self.dice.pick(&[200, 1_000, 3_000]);
         let session = self.sessions.of(client).clone();
         request.options.session = session.token.clone();

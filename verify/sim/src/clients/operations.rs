@@ -45,8 +45,8 @@ impl Clients {
     }
 
     /// Starts a random operation on a random node.
-    pub fn invoke_any(&mut self, client: usize, now_us: u64, nodes: u64) -> u64 {
-        let node = NodeId(self.dice.below(nodes));
+    pub fn invoke_any(&mut self, client: usize, now_us: u64, nodes: &[NodeId]) -> u64 {
+        let node = self.dice.pick(nodes);
         // A client that has just written a key often reads it on another node, where the write may be missing.
         if let Some((keyspace, key)) = self.wrote[client].take()
             && self.dice.chance(300)

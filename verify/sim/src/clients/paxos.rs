@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use check::{Action, Answer, BUDGET_DEFAULT, Completion, History, check_linearizable};
 use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
 use node::{CatalogAnswer, CatalogOp, Input, Op, Reply, ReplyBody, Request};
-use types::{Applied, Contract, Guarantee, NodeId, Problem, contract::Replication};
+use types::{Applied, Contract, GroupId, Guarantee, NodeId, Problem, contract::Replication};
 
 use crate::{
     checks::invariants::{CheckOutcome, is_left_out},
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Name of the keyspace.
-const NAME: &str = "decided";
+pub const NAME: &str = "decided";
 const TOKENS_FROM: u64 = 1 << 52;
 const KEYS: u64 = 2;
 
@@ -110,9 +110,9 @@ impl PaxosClients {
     }
 
     /// Notes that the keyspace exists, and adds the operations that write and delete the dormant keys.
-    fn begin(&mut self, nodes: u64) {
+    fn begin(&mut self, nodes: &[NodeId]) {
         if !std::mem::replace(&mut self.exists, true) {
-            let nodes = || (0..nodes).map(NodeId);
+            let nodes = || nodes.iter().copied();
             let write = |node| (node, Action::Write { key: dormant_key(node), value: "first".into() });
             self.tasks.extend(nodes().map(write));
             self.tasks.extend(nodes().map(|node| (node, Action::Delete { key: dormant_key(node) })));
@@ -128,11 +128,17 @@ impl PaxosClients {
     }
 
     /// Draws a client's next request, or takes one of the finale. `None` if the client has nothing to do.
-    fn next(&mut self, client: usize, now_us: u64, nodes: u64, in_chaos: bool) -> Option<(NodeId, u64)> {
-        let any = NodeId(self.dice.below(nodes));
+    fn next(
+        &mut self,
+        client: usize,
+        now_us: u64,
+        nodes: &[NodeId],
+        in_chaos: bool,
+    ) -> Option<(NodeId, u64)> {
+        let any = self.dice.pick(nodes);
         let task = if self.exists { self.tasks.pop_front() } else { None };
         let (node, action) = match task {
-            Some((node, action)) => (node, Some(action)),
+            Some((node, action)) => (if nodes.contains(&node) { node } else { any }, Some(action)),
             None if !self.exists => (any, None),
             None if !in_chaos => return None,
             None => (any, Some(self.draw())),
@@ -202,6 +208,11 @@ impl PaxosClients {
         }
     }
 
+    /// Returns the last revision that a client saw of each key.
+    pub fn known(&self) -> &BTreeMap<String, u64> {
+        &self.known
+    }
+
     /// Returns the number of operations in the history.
     pub fn operations(&self) -> u64 {
         self.history.ops().len() as u64
@@ -265,7 +276,7 @@ impl World {
     /// Starts a client's next request.
     pub(crate) fn on_paxos_turn(&mut self, client: usize) {
         let in_chaos = self.in_chaos();
-        match self.paxos_clients.next(client, self.now_us, self.plan.nodes, in_chaos) {
+        match self.paxos_clients.next(client, self.now_us, &self.endpoints, in_chaos) {
             Some((node, token)) => {
                 let delay = self.dice.delay_us(self.plan.network.latency_us);
                 self.queue.push(self.now_us + delay, Event::Request { node, token });
@@ -333,7 +344,7 @@ impl World {
                 return Err(nonsense());
             };
             self.paxos_clients.asked[client] = None;
-            self.paxos_clients.begin(self.plan.nodes);
+            self.paxos_clients.begin(&self.endpoints);
             self.wake_paxos_client(client, self.plan.think_us);
             return Ok(());
         };
@@ -341,13 +352,15 @@ impl World {
         self.paxos_clients.asked[client] = None;
         self.paxos_clients.known.insert(action.key().to_owned(), revision);
         self.paxos_clients.history.complete(client as u64, self.now_us, completion).expect("it was waiting");
-        let (acks, quorum) = (reply.receipt.acks, self.plan.nodes as u32 / 2 + 1);
+        let (acks, group) = (reply.receipt.acks, self.group_named(NAME).unwrap_or(GroupId::META));
+        let is_counted = self
+            .oracle
+            .membership
+            .holders_during(token, group)
+            .any(|holders| (holders.count(), holders.quorum_size()) == (acks.of, acks.required));
         let is_write = !matches!(action, Action::Read { .. });
-        let enough = acks.got >= quorum && acks.required == quorum && acks.of as u64 == self.plan.nodes;
-        if reply.receipt.delivered != Guarantee::Linearizable
-            || !enough
-            || (is_write && acks.durable < quorum)
-        {
+        let enough = is_counted && acks.got >= acks.required && (!is_write || acks.durable >= acks.required);
+        if reply.receipt.delivered != Guarantee::Linearizable || !enough {
             let message = format!("{action:?}: {:?}", reply.receipt);
             Err(Violation::safety("receipt_is_enough", message)).unless_left_out()?;
         }

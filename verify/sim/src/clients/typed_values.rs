@@ -234,7 +234,13 @@ fn parts(row: &ValueRow) -> Option<(i128, BTreeSet<u64>)> {
 
 impl Clients {
     /// Starts a client's next step. After the faults, clients only finish what they have begun.
-    pub fn invoke_tally(&mut self, client: usize, now_us: u64, nodes: u64, in_chaos: bool) -> Option<u64> {
+    pub fn invoke_tally(
+        &mut self,
+        client: usize,
+        now_us: u64,
+        nodes: &[NodeId],
+        in_chaos: bool,
+    ) -> Option<u64> {
         let place = client - self.tallies.first;
         let client_op = match &self.tallies.open[place] {
             Some(open) => ClientOp::Tally(Tally::Add(open.mark)),
@@ -282,7 +288,7 @@ impl Clients {
         if let ClientOp::Tally(Tally::Read { read, .. }) = &client_op {
             request.options.read = Some(*read);
         }
-        let node = NodeId(self.dice.below(nodes));
+        let node = self.dice.pick(nodes);
         let timeout_ms = self.dice.pick(&[100, 500, 2_000, 4_000]);
         let (delivered, task, try_of) = (None, None, None);
         let keyspace = TALLIED;

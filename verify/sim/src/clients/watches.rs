@@ -313,7 +313,7 @@ impl World {
         self.wake_watcher(number);
         let healed = !self.in_chaos();
         let group = self.watched_group(number);
-        let (kind, node) = (self.watchers.dice.below(100), NodeId(self.watchers.dice.below(self.plan.nodes)));
+        let (kind, node) = (self.watchers.dice.below(100), self.watchers.dice.pick(&self.endpoints));
         let (unread, kind) = (self.load.unread, if self.load.compacting { 90 + kind % 4 } else { kind });
         let watcher = &mut self.watchers.all[number];
         let Some(stream) = watcher.stream else {

@@ -1,7 +1,7 @@
 //! Members that forget votes or acknowledgements: their disk returns to an earlier state, loses the end of its log,
 //! is lost completely, or never stored what it reported as synced.
 //!
-//! Consensus among fixed members does not survive that in general. A member that forgets a vote may vote twice, and one
+//! Consensus does not survive that in general. A member that forgets a vote may vote twice, and one
 //! that forgets an entry may help to elect a leader that never had it. An emptied disk, or a copy that lacks a start
 //! that all others know of, may return at any time: the others reject it until an empty disk takes its place
 //! ([`crate::machine::rosters`]). A disk with false syncs, or one whose log lost its end, cannot be detected. For these
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scenario::Fault;
 use storage::MemFiles;
-use types::{GroupId, NodeId, Role};
+use types::{GroupId, NodeId, ReplicaId, Role};
 
 use super::End;
 use crate::{
@@ -78,14 +78,28 @@ impl Host {
 
     /// Whether the entry was on a disk that the machine has lost, or that has lost it.
     pub(crate) fn lost(&self, group: GroupId, index: u64, term: u64) -> bool {
-        let with_it = self.gone.then_some(&self.durable);
-        self.lost_disks.iter().chain(with_it).any(|disk| disk.holds(group, index, term))
+        let with_it = (self.gone && !self.is_drained).then_some(&self.durable);
+        let was_lost = |number: usize| self.former.get(number).is_none_or(|disk| !disk.is_drained);
+        let earlier = self.lost_disks.iter().enumerate().filter(|(number, _)| was_lost(*number));
+        earlier.map(|(_, disk)| disk).chain(with_it).any(|disk| disk.holds(group, index, term))
     }
 
     /// Whether the entry was on the disk when it was acknowledged, even if the disk has lost it since.
     pub(crate) fn held(&self, group: GroupId, index: u64, term: u64) -> bool {
-        let before = self.forgot.as_ref().is_some_and(|forgot| forgot.had.holds(group, index, term));
-        before || self.durable.holds(group, index, term)
+        self.held_as(None, (group, index, term))
+    }
+
+    /// The same for the disk of one replica, or for any disk.
+    pub(crate) fn held_as(
+        &self,
+        replica: Option<ReplicaId>,
+        (group, index, term): (GroupId, u64, u64),
+    ) -> bool {
+        let counts = |id: ReplicaId| replica.is_none_or(|replica| replica == id);
+        let present = self.forgot.iter().map(|forgot| &forgot.had).chain([&self.durable]);
+        let former = self.former.iter().zip(&self.lost_disks).filter(|(disk, _)| counts(disk.replica));
+        let mut logs = present.filter(|_| counts(self.replica)).chain(former.map(|(_, log)| log));
+        logs.any(|log| log.holds(group, index, term))
     }
 }
 
@@ -183,7 +197,7 @@ impl World {
     }
 
     /// Removes a machine for good, without a replacement.
-    pub(super) fn take_away(&mut self, node: NodeId) {
+    pub(crate) fn take_away(&mut self, node: NodeId) {
         self.end(node, End::Power);
         self.hosts[node.0 as usize].gone = true;
     }
@@ -287,7 +301,7 @@ impl World {
     /// Removes the nodes that have not recovered their data when the faults end. Nothing is expected of them.
     pub(super) fn take_forgetful_away(&mut self) {
         self.notice_caught_up();
-        for node in (0..self.plan.nodes).map(NodeId) {
+        for node in (0..self.machines()).map(NodeId) {
             let host = &mut self.hosts[node.0 as usize];
             host.image = None;
             if host.gone {

@@ -18,6 +18,8 @@ pub enum Family {
     Memory,
     /// No part: the fault is a load, or a crash at a busy moment.
     Load,
+    /// The set of the cluster's nodes.
+    Topology,
 }
 
 /// Related kinds of fault, and their effect in the simulator.
@@ -133,7 +135,8 @@ effects! {
         /// name the file, and no client or peer may receive the value.
         StoreRot,
         /// A segment of a stream gets a flipped bit, is truncated, or is overwritten with bytes from another position.
-        /// Within one world, this fault always affects the same node. That node must repair the damaged blocks.
+        /// Within one world, this fault always affects the same node. That node must repair the damaged blocks. In a
+        /// world whose nodes change, the fault instead damages one block on all nodes but one, and removes that node.
         SegmentDamage,
         /// While a node is down, its state store gets an extra row. The row has valid checksums, but no log entry wrote
         /// it. The other nodes must notice that this replica differs, and the replica must be rebuilt.
@@ -175,6 +178,27 @@ effects! {
         /// The machine is lost permanently, or restarts with an empty disk.
         DiskLoss,
     }
+    Topology {
+        /// An operator invites a spare machine, and starts it with the token. With `add_learner`, the node is promoted
+        /// by a further command.
+        AddNode | AddLearner,
+        /// An operator removes a running node. In some cases fewer than three voters remain.
+        RemoveNode,
+        /// A machine is lost, and an operator removes its node as lost.
+        RemoveLostNode,
+        /// An operator adds a learner, and lets it take another node's place. If the scenario also has
+        /// `remove_lost_node`, that other node is sometimes lost first.
+        ReplaceNode,
+        /// A node restarts on an empty disk, and an operator admits that disk under the same number.
+        ReplaceDisk,
+        /// Two operators each add or remove a node at the same moment.
+        TwoOperators,
+        /// A removed node starts again on its old disk. It must notice its removal, and exit.
+        RestartRemoved,
+        /// All nodes stop, and a majority of the voters' disks is lost. An operator recovers the cluster from the other
+        /// disks, and lets it grow again. The run ends with this fault.
+        MajorityLoss,
+    }
     ;
     // Only real processes have these faults.
     KillEverywhere | RollingRestart | Reset
@@ -183,6 +207,11 @@ effects! {
 /// Returns all faults that the simulator injects, in the order in which plans draw them.
 pub fn simulated() -> impl Iterator<Item = Fault> {
     Fault::ALL.iter().copied().filter(|fault| family(*fault).is_some())
+}
+
+/// Whether a fault changes the cluster's nodes.
+pub fn changes_nodes(fault: Fault) -> bool {
+    family(fault) == Some(Family::Topology)
 }
 
 /// Whether a node may lose durable data through this fault, and with it the promises that it made.

@@ -92,7 +92,7 @@ impl World {
                     return false;
                 }
                 self.load.storm = Some(Vec::new());
-                let nodes = (0..self.plan.nodes).map(NodeId);
+                let nodes = (0..self.machines()).map(NodeId);
                 let pairs =
                     nodes.flat_map(|node| (0..self.clients.count()).map(move |client| (client, node)));
                 let cut: Vec<_> = pairs
@@ -131,7 +131,7 @@ impl World {
     }
 
     /// Ends all loads.
-    pub(super) fn calm_all(&mut self) {
+    pub(crate) fn calm_all(&mut self) {
         for kind in [Fault::CompactionUnderLoad, Fault::HotKey, Fault::HugeValue, Fault::SlowConsumer] {
             self.calm(kind);
         }

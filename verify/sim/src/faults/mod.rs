@@ -13,6 +13,7 @@ mod long_cuts;
 mod network;
 mod process;
 pub(crate) mod rot;
+pub(crate) mod topology;
 
 use std::collections::BTreeSet;
 
@@ -31,7 +32,7 @@ use crate::{
         event::{Event, Recovery},
         failure::Violation,
         injection::InjectedFault,
-        plan::MS,
+        plan::{MS, PROGRESS_US},
     },
 };
 
@@ -108,17 +109,21 @@ impl World {
 
     /// Injects a fault. Returns whether it was possible.
     fn inject(&mut self, number: u64, kind: Fault) -> bool {
-        let node = NodeId(self.dice.below(self.plan.nodes));
+        let in_service = self.hosts.iter().filter(|host| !host.gone || !self.changes_nodes());
+        let nodes: Vec<NodeId> = in_service.map(|host| host.id).collect();
+        let node = self.dice.pick(&nodes);
         self.note(format_args!("fault {number}: {kind} at node {node}"));
         let family = kinds::family(kind).expect("plans have only simulated faults");
         match family {
             _ if !self.may_hit(kind, node) => false,
+            _ if kind == Fault::SegmentDamage && self.changes_nodes() => self.remove_last_copy(node),
             Family::Network => self.harm_network(kind, node),
             Family::Process => self.harm_process(kind, node),
             Family::Clock => self.harm_clock(kind, node),
             Family::Disk => self.harm_disk(kind, node),
             Family::Memory => self.harm_memory(kind, node),
             Family::Load => self.harm_by_load(kind, node),
+            Family::Topology => self.change_nodes(kind),
         }
     }
 
@@ -176,6 +181,16 @@ impl World {
     }
 
     fn heal(&mut self) {
+        self.repair_everything();
+        if self.changes_nodes() {
+            self.stage = Stage::Moving { by_us: self.now_us + PROGRESS_US };
+        } else {
+            self.begin_finale();
+        }
+    }
+
+    /// Ends all faults, and starts the stopped nodes.
+    pub(crate) fn repair_everything(&mut self) {
         self.network.heal();
         self.upgrade_all();
         for number in 0..self.hosts.len() {
@@ -194,7 +209,6 @@ impl World {
         }
         self.calm_all();
         self.take_forgetful_away();
-        self.begin_finale();
     }
 
     /// Handles a process that stopped by itself, as it must after a failure of its disk.

@@ -18,7 +18,7 @@ pub(crate) type Links = Vec<(NodeId, NodeId)>;
 impl World {
     /// Injects a fault into the network. Returns whether the fault was possible.
     pub(super) fn harm_network(&mut self, kind: Fault, node: NodeId) -> bool {
-        let nodes = self.plan.nodes;
+        let nodes = self.machines();
         match kind {
             Fault::Split => {
                 let side: Vec<bool> = self.hosts.iter().map(|_| self.dice.chance(500)).collect();
@@ -117,7 +117,7 @@ impl World {
 
     /// Shuffles the nodes. Returns the place of each node.
     fn any_order(&mut self) -> Vec<u64> {
-        let mut places: Vec<u64> = (0..self.plan.nodes).collect();
+        let mut places: Vec<u64> = (0..self.machines()).collect();
         for place in (1..places.len()).rev() {
             places.swap(place, self.dice.below(place as u64 + 1) as usize);
         }
@@ -126,7 +126,7 @@ impl World {
 
     /// Returns another node, or the same node if there is no other.
     fn another(&mut self, node: NodeId) -> NodeId {
-        NodeId((node.0 + self.dice.between(1, self.plan.nodes.max(2) - 1)) % self.plan.nodes)
+        NodeId((node.0 + self.dice.between(1, self.machines().max(2) - 1)) % self.machines())
     }
 
     /// Cuts some or all clients off from one node or from all nodes.
@@ -135,7 +135,7 @@ impl World {
         let mut cut = Vec::new();
         for client in 0..self.clients.count() + self.watchers.count() {
             if everyone || self.dice.chance(500) {
-                let nodes = (0..self.plan.nodes).map(NodeId).filter(|other| everywhere || *other == node);
+                let nodes = (0..self.machines()).map(NodeId).filter(|other| everywhere || *other == node);
                 cut.extend(nodes.flat_map(|node| what.iter().map(move |lost| (client, node, *lost))));
             }
         }
@@ -182,7 +182,7 @@ impl World {
     pub(super) fn bridge(&mut self, mean_us: u64) -> Option<NodeId> {
         let order = self.any_order();
         let place = |node: NodeId| order[node.0 as usize];
-        let middle = self.plan.nodes / 2;
+        let middle = self.machines() / 2;
         let split = self.block_for(mean_us, |from, to| {
             let (from, to) = (place(from), place(to));
             from != middle && to != middle && (from < middle) != (to < middle)

@@ -55,7 +55,7 @@ impl World {
             }
             Fault::PowerLossOfRack => {
                 let rack: Vec<bool> = self.hosts.iter().map(|_| self.dice.chance(500)).collect();
-                for node in (0..self.plan.nodes).map(NodeId).filter(|node| rack[node.0 as usize]) {
+                for node in (0..self.machines()).map(NodeId).filter(|node| rack[node.0 as usize]) {
                     self.end_and_restart(node, End::Power);
                 }
                 rack.contains(&true)
@@ -202,7 +202,7 @@ impl World {
                 self.lose(token, Applied::NotApplied);
             }
         }
-        for peer in (0..self.plan.nodes).map(NodeId).filter(|peer| *peer != node) {
+        for peer in (0..self.machines()).map(NodeId).filter(|peer| *peer != node) {
             let delay = self.dice.delay_us(self.plan.network.latency_us);
             self.queue.push(self.now_us + delay, Event::PeerDown { node: peer, peer: node });
         }

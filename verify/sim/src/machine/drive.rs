@@ -6,7 +6,7 @@ use node::{Fatal, Input, Lanes, NodeEvent, Output};
 use types::{Applied, NodeId, Now, Role};
 use wire::{PeerMessage, message::RaftKind};
 
-use super::inputs::InputSummary;
+use super::{inputs::InputSummary, summaries::EventSummary};
 use crate::{
     checks::{
         invariants::{CheckOutcome, is_left_out},
@@ -76,7 +76,11 @@ impl World {
             if self.hosts[to.0 as usize].process.is_none() {
                 return Ok(());
             }
+            let unaffected = self.state_of_stranger(to, &message);
             self.input_or_stop(to, Input::Peer { from, message })?;
+            if let Some((group, before)) = unaffected {
+                self.check_unaffected(to, group, before).unless_left_out()?;
+            }
         }
         Ok(())
     }
@@ -87,6 +91,7 @@ impl World {
 
     /// Delivers a client's request.
     pub(crate) fn on_request(&mut self, node: NodeId, token: u64) -> Result<(), Violation> {
+        self.oracle.membership.on_request(self.now_us, token);
         if PaxosClients::owns(token) {
             return self.on_paxos_request(node, token);
         }
@@ -168,13 +173,21 @@ impl World {
         // The checks must know the entries applied and committed in this poll before they see its responses.
         let troubles = self.hosts[node.0 as usize].troubles.clone();
         troubles.look(true);
-        let seen = self.check_degradable(node, &outputs);
+        let seen = self.follow_topology(node).unless_left_out();
+        let seen = seen.and_then(|()| self.check_degradable(node, &outputs));
         let seen = seen.and_then(|()| self.oracle.after_poll(self.now_us, &self.hosts, node.0 as usize));
         troubles.look(false);
         seen.unless_left_out().map_err(StopReason::Broken)?;
         self.check_version(node).unless_left_out().map_err(StopReason::Broken)?;
         let mut sends: BTreeMap<NodeId, Vec<PeerMessage>> = BTreeMap::new();
         for output in outputs.drain(..) {
+            let output = match output {
+                Output::SendBlock(response) => {
+                    let (to, message) = response.load();
+                    Output::Send { to, message }
+                }
+                output => output,
+            };
             if let (Some(group), Output::Reply { token, result: Ok(reply) }) = (silent, &output) {
                 let shard = self.answering_shard(*token);
                 self.oracle
@@ -216,7 +229,7 @@ impl World {
         }
         let Some(process) = &mut self.hosts[node.0 as usize].process else { return Ok(()) };
         match output {
-            Output::Send { .. } => unreachable!("sends are gathered by the caller"),
+            Output::Send { .. } | Output::SendBlock(_) => unreachable!("sends are gathered by the caller"),
             Output::Write(batch) => {
                 let (seq, bytes) = (batch.seq.0, batch.entry_bytes());
                 let content = Content(|| entry_data(&batch));
@@ -256,7 +269,7 @@ impl World {
                 self.queue.push(self.now_us, Event::PeerDown { node: peer, peer: node });
             }
             Output::Event(event) => {
-                self.note(format_args!("node {node}: {event:?}"));
+                self.note(format_args!("node {node}: {}", EventSummary(&event)));
                 match event {
                     NodeEvent::SnapshotSending { to, .. } => {
                         self.counts.add("snapshots_sent", 1);
@@ -281,6 +294,8 @@ impl World {
                             self.on_elected(node);
                         }
                     }
+                    NodeEvent::Topology(topology) => self.on_topology(node, &topology),
+                    NodeEvent::MembersChanged { .. } => self.counts.add("members_changed", 1),
                     NodeEvent::GroupStarted { .. }
                     | NodeEvent::ValueTooLong { .. }
                     | NodeEvent::Degraded { .. }

@@ -87,6 +87,16 @@ impl DurableLog {
         self.groups.get(&group).map_or(0, DurableGroup::last_index).max(stored)
     }
 
+    /// Returns the term and the index of a group's last entry in the log or the state store.
+    pub fn last_term_and_index(&self, group: GroupId) -> (u64, u64) {
+        let stored = self.stored.get(&group).map(|position| (position.term, position.index));
+        let logged = self.groups.get(&group).map(|log| match log.entries.last_key_value() {
+            Some((index, (term, _))) => (*term, *index),
+            None => (log.start.term, log.start.index),
+        });
+        stored.max(logged).unwrap_or_default()
+    }
+
     /// Whether the log has the entry with this index and term, or the log's start or the state store covers the
     /// index.
     pub fn holds(&self, group: GroupId, index: u64, term: u64) -> bool {

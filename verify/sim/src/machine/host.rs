@@ -7,7 +7,8 @@ use storage::{
     Files, Identity, IdentityError, MemFiles, Store, StoreError, StoreOptions,
     wal::{OpenError, Wal, WalOptions},
 };
-use types::{LogPosition, NodeId, WriteBatch, versions};
+use types::{LogPosition, NodeId, Replica, ReplicaId, WriteBatch, versions};
+use wire::joining::InvitationClaim;
 
 use crate::{
     checks::invariants::is_left_out,
@@ -28,6 +29,15 @@ const ENTRY_RESERVE_BYTES: u64 = 4 * 1024;
 
 /// Longest time in which even a slow disk performs an operation.
 const DISK_US_MAX: u64 = SECOND;
+
+/// An earlier disk of a machine.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FormerDisk {
+    /// The replica ID under which the disk ran.
+    pub replica: ReplicaId,
+    /// Whether the disk had handed over its data.
+    pub is_drained: bool,
+}
 
 /// A machine with its disk, clocks and process.
 #[derive(Debug)]
@@ -70,11 +80,19 @@ pub struct Host {
     pub(crate) forgot: Option<StateBeforeLoss>,
     /// Logs of the disks that the machine has lost.
     pub(crate) lost_disks: Vec<DurableLog>,
+    /// The owners of those disks, in a world whose nodes change.
+    pub(crate) former: Vec<FormerDisk>,
+    /// The replica ID under which the present disk runs.
+    pub(crate) replica: ReplicaId,
+    /// Whether the present disk was removed from the cluster after it had handed over its data.
+    pub(crate) is_drained: bool,
+    /// The claim in the machine's join token, with the ID 0 if it has no token. `None` if it is not configured to join.
+    pub(crate) join: Option<InvitationClaim>,
     /// Release of the process from the next start on.
     pub release: Release,
     /// Whether the configuration names no other member.
     pub list_edited: bool,
-    /// Whether the machine is lost for good.
+    /// Whether the machine is out of service: lost, removed or spare.
     pub gone: bool,
     /// Virtual time until which the disk does nothing, in microseconds.
     pub stalled_until_us: u64,
@@ -123,6 +141,10 @@ impl Host {
             replacement: None,
             forgot: None,
             lost_disks: Vec::new(),
+            former: Vec::new(),
+            replica: ReplicaId::of_founder(id),
+            is_drained: false,
+            join: None,
             release: Release::new(versions::NEWEST),
             list_edited: false,
             gone: false,
@@ -140,11 +162,21 @@ impl Host {
         }
     }
 
+    /// Returns this node on its present disk.
+    pub(crate) fn own(&self) -> Replica {
+        Replica { node: self.id, id: self.replica }
+    }
+
     /// Starts a process with the content of the disk, and checks that all durable data is there.
     ///
     /// # Errors
     /// See [`StopReason`].
-    pub fn start(&mut self, now_us: u64, config: NodeConfig, counts: &mut Counts) -> Result<(), StopReason> {
+    pub fn start(
+        &mut self,
+        now_us: u64,
+        mut config: NodeConfig,
+        counts: &mut Counts,
+    ) -> Result<(), StopReason> {
         self.boot += 1;
         // A log that is rejected for a damaged byte is recovered later.
         let halt = if self.rot.is_some() { None } else { self.halt_in_start };
@@ -200,7 +232,7 @@ impl Host {
             return Err(StopReason::Disk("power is lost as recovery ends".into()));
         }
         let has_data = !recovered.groups.is_empty() || !store.groups().is_empty();
-        let enrolled = config.clone();
+        let (own, roster) = self.next_roster(&mut config, has_data);
         let node =
             Node::recover(self.clock.now(now_us), config, recovered, store).map_err(|error| match error {
                 Fatal::Store(error) => store_stop(error),
@@ -209,7 +241,7 @@ impl Host {
                 error => StopReason::Broken(Violation::crash("node_recovers", error.to_string())),
             })?;
         self.process = Some(Process::new(node, wal));
-        self.enrol(now_us, &enrolled, has_data);
+        self.enrol(now_us, own, roster);
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use node::{Reply, ReplyBody};
 use types::{
-    Applied, Guarantee, NodeId, Problem,
+    Applied, GroupId, Guarantee, NodeId, Problem,
     contract::{Ack, Read},
 };
 
@@ -127,7 +127,8 @@ impl World {
                     .on_accepted(&self.oracle, &self.hosts, (value, *ack), &reply.receipt)
                     .unless_left_out()?;
             } else {
-                self.check_receipt(&client_op, asked, reply).unless_left_out()?;
+                self.check_receipt(token, &client_op, asked, reply).unless_left_out()?;
+                self.check_voters(&client_op, waiting_keyspace, asked, reply).unless_left_out()?;
             }
             self.check_hold(token, reply).unless_left_out()?;
             self.check_tally(token, reply).unless_left_out()?;
@@ -199,16 +200,42 @@ impl World {
         }
     }
 
+    /// Checks that the receipt of a write counts voters that may have committed it, and that a quorum of them has it.
+    fn check_voters(
+        &self,
+        client_op: &ClientOp,
+        keyspace: usize,
+        asked: Option<Ack>,
+        reply: &Reply,
+    ) -> Result<(), Violation> {
+        let (ClientOp::One(action), ReplyBody::Outcome(_)) = (client_op, &reply.body) else { return Ok(()) };
+        let is_checked = self.changes_nodes() && self.oracle.look_inside && asked != Some(Ack::All);
+        let Some(first) = self.oracle.catalog.group(KEYSPACES[keyspace]).filter(|_| is_checked) else {
+            return Ok(());
+        };
+        let group = first.shard(sessions::place(keyspace, action.key()).1);
+        let index = reply.receipt.session.seen(group);
+        let Some(term) = self.oracle.committed_term(group, index) else { return Ok(()) };
+        self.oracle.membership.check_counted(&self.hosts, (group, index, term), &reply.receipt)
+    }
+
     fn check_receipt(
         &mut self,
+        token: u64,
         client_op: &ClientOp,
         asked: Option<Ack>,
         reply: &Reply,
     ) -> Result<(), Violation> {
-        let (acks, quorum) = (reply.receipt.acks, self.plan.nodes as u32 / 2 + 1);
+        let acks = reply.receipt.acks;
+        let first = match reply.body {
+            ReplyBody::Catalog(_) => Some(GroupId::META),
+            _ => self.oracle.catalog.group(&reply.receipt.keyspace),
+        };
+        let in_force = self.oracle.membership.quorum_during(token, first, acks.of);
+        let quorum = in_force.unwrap_or(acks.of / 2 + 1);
         if asked == Some(Ack::All) && matches!(reply.body, ReplyBody::Outcome(_)) {
             self.counts.add("written_on_all", 1);
-            if acks.required as u64 != self.plan.nodes {
+            if in_force.is_none() || acks.required != acks.of {
                 return Err(Violation::safety(
                     "receipt_is_enough",
                     format!("ack = all: {:?}", reply.receipt),
@@ -225,7 +252,7 @@ impl World {
         let leased = reply.receipt.read_lease.is_some();
         self.counts.add("reads_by_lease", leased.into());
         let enough = leased || acks.required >= quorum;
-        let counted = acks.of as u64 == self.plan.nodes && enough && acks.got >= acks.required;
+        let counted = in_force.is_some() && enough && acks.got >= acks.required;
         let durable = !command || acks.durable >= acks.required;
         if counted && durable && acks.durable <= acks.of && acks.got <= acks.of {
             self.counts.add("deduplicated", reply.receipt.deduplicated.into());

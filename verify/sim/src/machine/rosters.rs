@@ -13,6 +13,7 @@ use types::{DiskId, NodeId, StartHistory};
 use wire::{Features, Hello};
 
 use crate::{
+    checks::invariants::CheckOutcome,
     machine::host::Host,
     world::{World, event::Recovery, failure::Violation, plan::MS},
 };
@@ -29,30 +30,41 @@ pub(crate) struct Labels {
 }
 
 impl Host {
-    /// Records a start on the disk, and creates the roster of the new process from the disk's records.
-    pub(crate) fn enrol(&mut self, now_us: u64, config: &NodeConfig, has_data: bool) {
-        let own = match self.labels.own.take() {
+    /// Returns the disk's record with one more start, and the roster of the new process. Once the cluster's nodes have
+    /// changed, the roster also decides the node's replica ID and its founders.
+    pub(crate) fn next_roster(&self, config: &mut NodeConfig, has_data: bool) -> (OwnDisk, Roster) {
+        let own = match self.labels.own.clone() {
             Some(OwnDisk { starts, members }) => OwnDisk { starts: starts.next(self.boot), members },
             None => {
                 let mut id = [0; 16];
                 id[..8].copy_from_slice(&self.id.0.to_le_bytes());
                 id[8..].copy_from_slice(&self.boot.to_le_bytes());
-                OwnDisk {
-                    starts: StartHistory::first(DiskId(id), self.boot),
-                    members: config.members.clone(),
-                }
+                let members = if self.join.is_some() { Vec::new() } else { config.founders.clone() };
+                OwnDisk { starts: StartHistory::first(DiskId(id), self.boot), members }
             }
         };
-        self.labels.own = Some(own.clone());
-        let roster = Roster::new(self.id, own, None, self.labels.records.clone(), has_data, false);
+        let roster = Roster::new(self.id, own.clone(), None, self.labels.records.clone(), has_data, false);
+        let roster = roster.invited(self.join);
         #[cfg(feature = "planted")]
         let roster = roster.with(config.planted);
+        if self.join.is_some() || roster.records().has_changed {
+            (config.replica, config.founders) = (roster.replica(), roster.founders().to_vec());
+        }
+        (own, roster)
+    }
+
+    /// Records the start of a process on the disk.
+    pub(crate) fn enrol(&mut self, now_us: u64, own: OwnDisk, mut roster: Roster) {
+        if let Some(process) = &self.process {
+            roster.follow(process.node.topology(), process.node.cluster_version());
+        }
+        (self.labels.own, self.replica) = (Some(own), roster.replica());
         self.roster = Some(roster);
         self.heed(now_us, Participation::Member);
     }
 
     /// Stores the roster's changes on the disk, and tells the node if its standing has changed.
-    fn heed(&mut self, now_us: u64, before: Participation) {
+    pub(super) fn heed(&mut self, now_us: u64, before: Participation) {
         let Some(roster) = &self.roster else { return };
         self.labels.records = Some(roster.records().clone());
         let (standing, now) = (roster.standing(), self.clock.now(now_us));
@@ -61,16 +73,8 @@ impl Host {
         }
     }
 
-    /// Checks the introduction of another node. Returns whether the node is accepted.
-    fn hears(&mut self, now_us: u64, from: NodeId, hello: &Hello) -> bool {
-        let Some(roster) = &mut self.roster else { return false };
-        let before = roster.standing();
-        let accepted = roster.check_peer(now_us / MS, from, hello).is_ok();
-        self.heed(now_us, before);
-        accepted
-    }
-
-    fn hello(&self, to: NodeId) -> Option<Hello> {
+    /// Returns the hello that this machine's present or last process sends to a node.
+    pub(super) fn hello(&self, to: NodeId) -> Option<Hello> {
         let introduction = self.roster.as_ref()?.introduce(to);
         Some(Hello {
             protocol_min: 1,
@@ -98,7 +102,7 @@ impl World {
     /// Returns the members in a node's configuration; `None` if the node refuses to start with them, after which the
     /// operator corrects the list.
     pub(crate) fn configured_members(&mut self, node: NodeId) -> Option<Vec<NodeId>> {
-        let all = (0..self.plan.nodes).map(NodeId).collect();
+        let all = self.plan.founders();
         let host = &mut self.hosts[node.0 as usize];
         let edited = std::mem::take(&mut host.list_edited);
         // A new disk records whatever list it is first used with: the other nodes refuse it then.
@@ -116,37 +120,61 @@ impl World {
         None
     }
 
-    /// Lets a new process exchange introductions with every node that it can reach.
-    pub(crate) fn meet_all(&mut self, node: NodeId) {
+    /// Lets a new process exchange introductions with every founder that it can reach.
+    pub(crate) fn meet_all(&mut self, node: NodeId) -> Result<(), Violation> {
         for other in (0..self.plan.nodes).map(NodeId).filter(|other| *other != node) {
             if !self.network.separates(node, other) {
-                self.meet(node, other);
+                self.meet(node, other)?;
             }
         }
+        Ok(())
+    }
+
+    /// Lets a process check the introduction of another node, which may admit its disk. Returns whether the other node
+    /// is accepted.
+    fn hears(&mut self, node: NodeId, hello: &Hello) -> Result<bool, Violation> {
+        let (wall_ms, host) = (self.now(node).wall_ms, &mut self.hosts[node.0 as usize]);
+        let Some(roster) = &mut host.roster else { return Ok(false) };
+        let before = roster.standing();
+        roster.set_wall_ms(wall_ms);
+        let accepted = roster.check_peer(self.now_us / MS, hello.node, hello).is_ok();
+        // An admitted disk is never an old copy, since only worlds with fixed nodes restore disks.
+        if roster.records().admission.is_some() && !roster.records().refused_by.is_empty() {
+            let message =
+                format!("node {node} is admitted, and refused by {:?}", roster.records().refused_by);
+            Err(Violation::liveness("moves_end", message)).unless_left_out()?;
+        }
+        let is_admitted = std::mem::replace(&mut host.replica, roster.replica()) != roster.replica();
+        if let Some(admitted) = roster.admitted().filter(|_| is_admitted) {
+            self.counts.add("disks_admitted", 1);
+            self.input_or_stop(node, admitted)?;
+        }
+        self.hosts[node.0 as usize].heed(self.now_us, before);
+        Ok(accepted)
     }
 
     /// Lets two processes exchange introductions, unless they have done so. Returns whether both accept each other,
     /// so that they exchange frames.
-    pub(crate) fn meet(&mut self, one: NodeId, other: NodeId) -> bool {
+    pub(crate) fn meet(&mut self, one: NodeId, other: NodeId) -> Result<bool, Violation> {
         let pair = (one.min(other), one.max(other));
         let [first, second] = [pair.0, pair.1].map(|node| node.0 as usize);
         let boots = (self.hosts[first].boot, self.hosts[second].boot);
         if self.met.get(&pair) == Some(&boots) {
-            return true;
+            return Ok(true);
         }
         if self.hosts[first].process.is_none() || self.hosts[second].process.is_none() {
-            return false;
+            return Ok(false);
         }
-        let Some(hello) = self.hosts[first].hello(pair.1) else { return false };
-        let there = self.hosts[second].hears(self.now_us, pair.0, &hello);
-        let Some(hello) = self.hosts[second].hello(pair.0) else { return false };
-        let here = self.hosts[first].hears(self.now_us, pair.1, &hello);
+        let Some(hello) = self.hosts[first].hello(pair.1) else { return Ok(false) };
+        let there = self.hears(pair.1, &hello)?;
+        let Some(hello) = self.hosts[second].hello(pair.0) else { return Ok(false) };
+        let here = self.hears(pair.0, &hello)?;
         if there && here {
             self.met.insert(pair, boots);
         } else {
             self.counts.add("meetings_refused", 1);
         }
-        there && here
+        Ok(there && here)
     }
 
     /// Whether all remaining nodes would reject a machine's disk. Such a machine may start at any time.
@@ -155,7 +183,8 @@ impl World {
         self.hosts.iter().filter(|other| other.id != node && !other.gone).all(|other| host.contradicts(other))
     }
 
-    /// Acts as the operator of a machine with an empty disk or an old copy, like `quorate node replace`.
+    /// Acts as the operator of a machine with an empty disk or an old copy, like `quorate node replace` in a
+    /// cluster below version 7.
     ///
     /// # Errors
     /// If an invariant is broken on the way.
@@ -167,7 +196,7 @@ impl World {
         // The reports of the other nodes are only about the machine's present process once they have met that
         // process.
         let met = |other: &NodeId| *other == node || self.has_been_checked(node, *other);
-        let members: Vec<NodeId> = (0..self.plan.nodes).map(NodeId).collect();
+        let members = self.plan.founders();
         if self.hosts[number].process.is_none() || !members.iter().all(met) {
             self.repair_later(node);
             return Ok(());
@@ -246,7 +275,6 @@ impl World {
             }
         }
         self.counts.add("disks_replaced", 1);
-        self.meet_all(node);
-        Ok(())
+        self.meet_all(node)
     }
 }

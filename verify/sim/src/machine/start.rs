@@ -1,7 +1,7 @@
 //! Starts the process of a machine, and checks how it treats a damaged disk.
 
 use node::NodeConfig;
-use types::NodeId;
+use types::{NodeId, ReplicaId};
 
 use super::{process::StopReason, releases};
 use crate::world::{
@@ -22,20 +22,22 @@ impl World {
             self.start_later(node, 100 * MS);
             return Ok(());
         }
-        let Some(members) = self.configured_members(node) else {
+        let Some(founders) = self.configured_members(node) else {
             self.start_later(node, 100 * MS);
             return Ok(());
         };
         let config = NodeConfig {
             cluster: self.cluster,
             node,
-            members,
+            replica: ReplicaId::of_founder(node),
+            founders,
             keyspaces: KEYSPACES[..self.plan.configured()].iter().map(|name| name.to_string()).collect(),
             timing: self.plan.timing,
             limits: self.plan.limits,
             lanes: if self.plan.threads { self.dice.between(2, 4) as usize } else { 1 },
             newest_version: self.hosts[number].release.newest,
-            finalize_after_s: releases::FINALIZE_AFTER_S,
+            // Changes of the nodes need the newest cluster version.
+            finalize_after_s: if self.changes_nodes() { 0 } else { releases::FINALIZE_AFTER_S },
             seed: self.dice.next(),
             #[cfg(feature = "planted")]
             planted: self.options.planted,
@@ -48,7 +50,7 @@ impl World {
             (Ok(()), None) => {
                 self.counts.add("starts", 1);
                 self.schedule(node, ProcessEvent::Tick, 0);
-                self.meet_all(node);
+                self.meet_all(node)?;
                 self.on_return(node)
             }
             (Err(stop), None) if damage => self.on_damage(node, &stop),

@@ -27,6 +27,8 @@ const KEYSPACE_BYTES_MAX: u64 = 1_200_000;
 const SEGMENT_PER_VALUE: u64 = 8;
 /// Smallest size of a log file that is drawn, in KiB.
 const SEGMENT_KIB: u64 = 32;
+/// Largest number of founders in a world whose nodes change. Its spare machines can then all become voters.
+const FOUNDERS_MAX: u64 = 5;
 
 /// A scenario that the simulator can run.
 #[derive(Clone, Debug, Default)]
@@ -66,7 +68,7 @@ impl Constraints {
         }
         let left_out = OmittedInvariants::all_but(&scenario.checkers.names)
             .map_err(|error| wrong(format!("checkers.names: {error}")))?;
-        fits(&scenario).map_err(wrong)?;
+        fits(&scenario).and_then(|()| fits_changing_nodes(&scenario)).map_err(wrong)?;
         Ok(Constraints { scenario, file: None, left_out })
     }
 
@@ -170,6 +172,10 @@ impl Constraints {
         if let Some(kib) = &disk.snapshot_chunk_kib {
             plan.limits.snapshot_chunk_bytes = (dice.pick(kib) * KIB) as usize;
         }
+        if plan.machines() > plan.nodes {
+            // At the lower rate, the copy of a stream outlasts the log cache.
+            plan.limits.move_bytes_per_s = dice.pick(&[64, 4_096]) * KIB;
+        }
     }
 
     fn apply_kinds(&self, plan: &mut Plan, dice: &mut Dice, kinds: &[Kind]) {
@@ -238,6 +244,32 @@ fn pick(dice: &mut Dice, list: &Option<Vec<u64>>, unit: u64, place: &mut u64) {
 fn within(dice: &mut Dice, span: Option<Span>, unit: u64, place: &mut u64) {
     if let Some(Span { from, to }) = span {
         *place = dice.between(from * unit, to * unit);
+    }
+}
+
+/// Checks that a scenario whose nodes change has nothing that assumes fixed nodes.
+fn fits_changing_nodes(scenario: &Scenario) -> Result<(), String> {
+    let faults = || scenario.faults.kinds.iter().flatten().copied();
+    let Some(change) = faults().find(|fault| kinds::changes_nodes(*fault)) else { return Ok(()) };
+    let needs_fixed_nodes = |fault: &Fault| {
+        kinds::may_forget(*fault) || matches!(fault, Fault::Release | Fault::EditedList | Fault::ForeignRow)
+    };
+    if let Some(fault) = faults().find(needs_fixed_nodes) {
+        return Err(format!("faults.kinds: \"{fault}\" needs fixed nodes, and \"{change}\" changes them"));
+    }
+    if scenario.workload.probe.is_some() {
+        return Err(format!("workload.probe needs fixed nodes, and \"{change}\" changes them"));
+    }
+    if scenario.cluster.nodes.iter().flatten().any(|nodes| *nodes > FOUNDERS_MAX) {
+        return Err(format!(
+            "cluster.nodes: a cluster whose nodes change begins with {FOUNDERS_MAX} at most"
+        ));
+    }
+    let loses_disk = |fault: &Fault| matches!(fault, Fault::RemoveLostNode | Fault::ReplaceDisk);
+    let is_leaderless = |kind: &Kind| matches!(kind, Kind::Leaderless | Kind::Increments);
+    match faults().find(loses_disk).filter(|_| scenario.workload.kinds.iter().flatten().any(is_leaderless)) {
+        Some(fault) => Err(format!("faults.kinds: \"{fault}\" loses writes that leaderless clients rely on")),
+        None => Ok(()),
     }
 }
 

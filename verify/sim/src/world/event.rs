@@ -63,6 +63,8 @@ pub enum Event {
     StreamTurn(usize, Option<Box<CallResult>>),
     /// The next turn of the probing client is due.
     ProbeTurn,
+    /// The next turn of the operators who change the cluster's nodes is due.
+    OperatorTurn,
     /// The time limit of a request has passed.
     Overdue {
         /// The node asked.

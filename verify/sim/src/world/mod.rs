@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use node::Request;
 use scenario::Fault;
-use types::{Applied, ClusterId, NodeId, versions};
+use types::{Applied, ClusterId, GroupId, NodeId, versions};
 
 use crate::{
     checks::{
@@ -32,7 +32,7 @@ use crate::{
         leaderless::LeaderlessClients, paxos::PaxosClients, probes::Prober, silence::Silence,
         streams::StreamClients, watches::Watchers,
     },
-    faults::{Injector, load::Load},
+    faults::{Injector, load::Load, topology::Operators},
     lab::ResponseLog,
     machine::{
         host::Host,
@@ -147,6 +147,9 @@ pub struct World {
     pub(crate) now_us: u64,
     pub(crate) queue: Queue,
     pub(crate) hosts: Vec<Host>,
+    /// The nodes that clients know, sorted.
+    pub(crate) endpoints: Vec<NodeId>,
+    pub(crate) operators: Operators,
     pub(crate) network: Network,
     /// Pairs of nodes whose present processes accepted each other's disks, with both boots.
     pub(crate) met: BTreeMap<(NodeId, NodeId), (u64, u64)>,
@@ -199,7 +202,10 @@ impl World {
 
     /// Returns the verdict for an invariant that is broken now.
     pub fn failed(&mut self, broken: Violation) -> Verdict {
-        let Violation { promise, invariant, message } = broken;
+        let Violation { promise, invariant, mut message } = broken;
+        if self.changes_nodes() {
+            message += &self.describe_nodes();
+        }
         let (step, time_us) = (self.counts.events, self.now_us);
         self.note(format_args!("BROKEN {invariant}: {message}"));
         Verdict::Failed(Failure { promise, invariant, message, step, time_us })
@@ -249,14 +255,16 @@ impl World {
         trace.line(0, format_args!("seed {seed} {plan:?}"));
         World {
             met: BTreeMap::new(),
-            hosts: (0..plan.nodes)
+            hosts: (0..plan.machines())
                 .map(|node| {
                     let host = Host::new(NodeId(node), &mut dice, plan.clock_drift_ppm);
                     let older = plan.faults.contains(&Fault::Release);
                     let newest = if older { versions::FIRST } else { versions::NEWEST };
-                    Host { release: Release::new(newest), ..host }
+                    Host { release: Release::new(newest), gone: node >= plan.nodes, ..host }
                 })
                 .collect(),
+            endpoints: plan.founders(),
+            operators: Operators::new(Dice::new(seed ^ 0x70b0)),
             network: Network::new(dice.fork(), plan.network, options.ignores_checksums()),
             clients: Clients::new(dice.fork(), &plan),
             paxos_clients: PaxosClients::new(Dice::new(seed ^ 0xdec1de), &plan),
@@ -309,6 +317,7 @@ impl World {
         self.start_degraders();
         self.start_stream_clients();
         self.start_prober();
+        self.start_operators();
         for watcher in 0..self.watchers.count() {
             self.wake_watcher(watcher);
         }
@@ -328,6 +337,10 @@ impl World {
                 return Ok(Verdict::Stopped);
             }
             self.happen(at_us, event).unless_left_out()?;
+        }
+        // The clients' histories end with the loss of the majority, without their last reads.
+        if self.operators.rescue.is_some() {
+            return Ok(Verdict::Passed);
         }
         self.counts
             .add("operations_judged", self.paxos_clients.operations() + self.leaderless_clients.operations());
@@ -390,6 +403,7 @@ impl World {
             }
             Event::StreamTurn(client, response) => self.on_stream_turn(client, response),
             Event::ProbeTurn => self.on_probe_turn(),
+            Event::OperatorTurn => self.on_operator_turn(),
             Event::Overdue { node, token } => self.on_overdue(node, token),
             Event::Fault => self.on_fault(),
             Event::Recover(recovery) => self.on_recover(recovery),
@@ -399,6 +413,26 @@ impl World {
 
     pub(crate) fn in_chaos(&self) -> bool {
         self.stage == Stage::Chaos
+    }
+
+    /// Returns the number of machines, including spare machines.
+    pub(crate) fn machines(&self) -> u64 {
+        self.hosts.len() as u64
+    }
+
+    /// Whether operators change the cluster's nodes in this world.
+    pub(crate) fn changes_nodes(&self) -> bool {
+        self.machines() > self.plan.nodes
+    }
+
+    /// Returns the nodes that clients know, and whose machines are not lost.
+    pub(crate) fn remaining_nodes(&self) -> Vec<NodeId> {
+        self.endpoints.iter().copied().filter(|node| !self.hosts[node.0 as usize].gone).collect()
+    }
+
+    /// Returns the group of a keyspace's first shard, if a running node knows the keyspace.
+    pub(crate) fn group_named(&self, name: &str) -> Option<GroupId> {
+        self.hosts.iter().find_map(|host| host.process.as_ref()?.node.known_keyspace_group(name))
     }
 
     fn on_frame(&mut self, frame: &Frame) -> Result<(), Violation> {
@@ -415,24 +449,25 @@ impl World {
             let message = format!("{frame:?} gave {messages:?}");
             Err(Violation::safety("damaged_frames_are_refused", message)).unless_left_out()?;
         }
-        if !self.meet(frame.from, frame.to) {
+        if !self.meet(frame.from, frame.to)? {
             return Ok(());
         }
         self.deliver(frame.to, frame.from, messages)
     }
 
     fn on_wake(&mut self, client: usize) {
-        let again = self.clients.invoke_again(client, self.now_us, self.plan.nodes);
+        let again = self.clients.invoke_again(client, self.now_us, &self.endpoints);
         let token = match self.stage {
             _ if again.is_some() => again,
             Stage::Chaos if self.clients.holders.has(client) => {
-                Some(self.clients.invoke_holder(client, self.now_us, self.plan.nodes, self.plan.threads))
+                Some(self.clients.invoke_holder(client, self.now_us, &self.endpoints, self.plan.threads))
             }
             _ if self.clients.tallies.has(client) => {
-                self.clients.invoke_tally(client, self.now_us, self.plan.nodes, self.in_chaos())
+                let in_chaos = self.in_chaos();
+                self.clients.invoke_tally(client, self.now_us, &self.endpoints, in_chaos)
             }
             Stage::Chaos if self.clients.have_work() => {
-                Some(self.clients.invoke_any(client, self.now_us, self.plan.nodes))
+                Some(self.clients.invoke_any(client, self.now_us, &self.endpoints))
             }
             _ => {
                 let hosts = &self.hosts;

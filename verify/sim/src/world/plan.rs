@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use node::Timing;
 use scenario::{Fault, Kind, Probe};
-use types::{Limits, limits::SNAPSHOT_CHUNK_BYTES};
+use types::{Limits, NodeId, limits::SNAPSHOT_CHUNK_BYTES};
 
 use crate::{
     faults::kinds,
@@ -41,7 +41,7 @@ pub const PROGRESS_US: u64 = 20 * SECOND;
 /// Kinds of fault that were added after the first seeds were recorded: see [`Plan::draw`].
 const LATER: [Fault; 2] = [Fault::VoterCrash, Fault::SnapshotCut];
 /// Kinds of fault that occur only if a scenario names them.
-pub const NAMED_FAULTS: [Fault; 8] = [
+pub const NAMED_FAULTS: [Fault; 17] = [
     Fault::SegmentDamage,
     Fault::PowerLossInCheckpoint,
     Fault::SplitInThree,
@@ -50,7 +50,18 @@ pub const NAMED_FAULTS: [Fault; 8] = [
     Fault::EditedList,
     Fault::DisksShort,
     Fault::ForeignRow,
+    Fault::AddNode,
+    Fault::AddLearner,
+    Fault::RemoveNode,
+    Fault::RemoveLostNode,
+    Fault::ReplaceNode,
+    Fault::ReplaceDisk,
+    Fault::TwoOperators,
+    Fault::RestartRemoved,
+    Fault::MajorityLoss,
 ];
+/// Number of spare machines in a world whose nodes change, beyond the founders or three machines.
+const SPARES: u64 = 2;
 /// Free space that puts require, in bytes. Every disk has more, except during faults.
 pub const DISK_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// Microseconds in a millisecond.
@@ -101,7 +112,7 @@ impl NetworkPlan {
 /// The parameters of a world, drawn before it starts.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Number of nodes.
+    /// Number of nodes that found the cluster.
     pub nodes: u64,
     /// Whether nodes work as on several threads. Only a scenario can demand it.
     pub threads: bool,
@@ -183,6 +194,17 @@ impl Plan {
             plan.paxos_clients = 0;
         }
         plan
+    }
+
+    /// Returns the nodes that found the cluster.
+    pub fn founders(&self) -> Vec<NodeId> {
+        (0..self.nodes).map(NodeId).collect()
+    }
+
+    /// Returns the number of machines. Only a world whose nodes change has spare machines.
+    pub fn machines(&self) -> u64 {
+        let has_spares = self.faults.iter().copied().any(kinds::changes_nodes);
+        if has_spares { self.nodes.max(3) + SPARES } else { self.nodes }
     }
 
     /// Whether the world has the [`KEYSPACES`]. It saves their cost if its only clients use streams, or the

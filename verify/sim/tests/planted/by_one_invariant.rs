@@ -8,7 +8,7 @@ use sim::{
 
 use super::passes_without;
 
-fn are_caught(bugs: &[(Planted, &str)]) {
+pub(super) fn are_caught(bugs: &[(Planted, &str)]) {
     for &(bug, by) in bugs {
         let left_out = OmittedInvariants::all_but(&[by.into()]).expect("there is one");
         let found = find(bug, 0..SEEDS_MAX, left_out).expect("there is such a scenario");

@@ -6,6 +6,7 @@
 
 mod by_one_invariant;
 mod probes;
+mod topology;
 
 use std::{path::Path, sync::Arc};
 
@@ -484,7 +485,7 @@ fn a_read_that_skips_the_index_is_caught() {
 }
 
 /// For each family of invariants, a bug that only this family finds in the given seeds.
-const ALONE: [(&str, Planted); 19] = [
+const ALONE: [(&str, Planted); 20] = [
     ("linearizability", Planted::ReadUnconfirmed),
     ("transactions", Planted::TxnAppliedInPart),
     ("sessions", Planted::SessionIgnored),
@@ -499,6 +500,7 @@ const ALONE: [(&str, Planted); 19] = [
     ("streams", Planted::DuplicateIsAGap),
     ("consensus", Planted::LeaseOutlastsRefusal),
     ("durability", Planted::VoteNotPersisted),
+    ("topology", Planted::BoundEndsWithRemoval),
     ("damage", Planted::RefusalLeavesNote),
     ("keyspaces", Planted::DeletionMissed),
     ("liveness", Planted::RoomNeverNoticed),

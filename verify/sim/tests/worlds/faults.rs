@@ -116,6 +116,20 @@ fn members_that_forget() {
 }
 
 #[test]
+fn changes_of_the_nodes() {
+    bite(&[
+        ("add_node", &["disks_admitted", "members_changed"]),
+        ("add_learner", &["disks_admitted"]),
+        ("remove_node", &["nodes_drained", "removed_nodes_exited"]),
+        ("remove_lost_node", &["members_changed"]),
+        ("replace_node", &["disks_admitted", "nodes_drained"]),
+        ("replace_disk", &["disks_admitted"]),
+        ("two_operators", &["topologies"]),
+        ("majority_loss", &["recoveries"]),
+    ]);
+}
+
+#[test]
 fn loads() {
     bite(&[
         ("leader_transfer", &["handed_over"]),

@@ -44,6 +44,11 @@ fn thread_scenarios_run() {
 }
 
 #[test]
+fn topology_scenarios_run() {
+    run_each("topology", 2_000);
+}
+
+#[test]
 fn slow_scenarios_run() {
     assert!(folder("slow").len() >= 6);
     run_each("slow", 1_000);
@@ -79,6 +84,9 @@ fn scenarios_that_cannot_be_simulated_are_refused() {
         ("[disk]\nidempotency_keys = [3]", "requires workload.kinds"),
         ("[cluster]\nclock_drift_ppm = [50000]", "list workload.kinds without \"locks\""),
         ("[cluster]\nclock_drift_ppm = [90000]", "50000 at most"),
+        ("[faults]\nkinds = [\"add_node\", \"disk_loss\"]", "\"disk_loss\" needs fixed nodes"),
+        ("[cluster]\nnodes = [7]\n[faults]\nkinds = [\"add_node\"]", "begins with 5 at most"),
+        ("[workload]\nkinds = [\"leaderless\"]\n[faults]\nkinds = [\"replace_disk\"]", "loses writes"),
     ];
     for (text, said) in refused {
         let read = scenario::parse("bad", &format!("about = \"x\"\n{text}")).expect("it can be read");

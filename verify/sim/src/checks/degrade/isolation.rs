@@ -1,7 +1,7 @@
 //! The times at which a replica is degraded, against true time and the true state of the links.
 
 use node::Participation;
-use types::{NodeId, contract::OnPartition};
+use types::{NodeId, contract::OnPartition, topology::NodeState};
 
 use super::require;
 use crate::{
@@ -46,7 +46,11 @@ impl World {
         let is_member = |host: &Host| {
             host.roster.as_ref().is_some_and(|roster| roster.standing() == Participation::Member)
         };
-        let runs = |peer: &&Host| peer.process.is_some() && !peer.paused;
+        let members = own.raft(group).map(|raft| raft.members());
+        let runs = |peer: &&Host| {
+            let is_known = members.is_none_or(|members| members.replica_of(peer.id) == Some(peer.replica));
+            peer.process.is_some() && !peer.paused && (is_known || peer.id == node)
+        };
         let side = self.hosts.iter().filter(runs).filter(|peer| !self.network.separates(node, peer.id));
         let is_beside_leader = side.clone().any(has_leader);
         let contact = shard.contacts.entry(node).or_default();
@@ -60,7 +64,12 @@ impl World {
         // Peers that respond one after another count as a majority for a moment.
         let reached: u64 = side.clone().map(|peer| 1 << peer.id.0).sum();
         let has_new_peer = reached & !std::mem::replace(&mut contact.side, reached) != 0;
-        if is_beside_leader || has_new_peer || side.count() > self.hosts.len() / 2 || !is_member(host) {
+        let has_quorum =
+            members.is_some_and(|members| members.is_quorum(|peer| reached & (1 << peer.0) != 0));
+        // A node that joins or leaves accepts no provisional writes.
+        let stays = members.is_some_and(|members| members.voters.contains(&own.own_replica()))
+            && own.topology().state_of(own.own_replica()) == Some(NodeState::Active);
+        if is_beside_leader || has_new_peer || has_quorum || !stays || !is_member(host) {
             contact.excused_us = now_us;
         }
         let is_degraded = own.degraded(group).is_some();

@@ -14,6 +14,7 @@ use node::Op;
 use types::{
     NodeId, WriteBatch,
     clock::{Dot, VersionVector},
+    topology::NodeState,
 };
 
 use super::{Shard, require};
@@ -131,6 +132,17 @@ impl World {
     }
 
     fn check_request(&self, node: NodeId, write: &Write) -> Result<(), Violation> {
+        // A node that leaves releases its reservations without a client.
+        let host = &self.hosts[node.0 as usize];
+        let state = host.process.as_ref().and_then(|process| process.node.topology().state_of(host.own()));
+        let is_release = matches!(write.command, Command::Provisional(ProvisionalCommand::Release { .. }));
+        if is_release
+            && write.request_id.is_empty()
+            && write.id.node == node
+            && state == Some(NodeState::Leaving)
+        {
+            return Ok(());
+        }
         let sent = write.request_id.parse().ok().and_then(|token: u64| self.degraders.sent.get(&token));
         let Some(sent) = sent.filter(|sent| sent.node == node && write.id.node == node) else {
             return require(false, || untrue(format!("no client asked node {node} for {write:?}")));

@@ -54,7 +54,9 @@ impl World {
     /// Records and checks a node's poll, before any other check sees the poll or its outputs.
     pub(crate) fn check_degradable(&mut self, node: NodeId, outputs: &[Output]) -> Result<(), Violation> {
         let process = self.hosts[node.0 as usize].process.as_ref();
-        let Some(process) = process.filter(|_| self.plan.degraders > 0) else { return Ok(()) };
+        // The replay cannot follow the jump of a recovery.
+        let is_checked = self.plan.degraders > 0 && self.operators.rescue.is_none();
+        let Some(process) = process.filter(|_| is_checked) else { return Ok(()) };
         if self.degradable.is_empty() {
             for group in process.node.keyspace_groups(NAME).unwrap_or_default() {
                 let replay = replay::Replay::above(process.node.group_revisions_from(group));

@@ -59,6 +59,21 @@ impl Shard {
         })
     }
 
+    /// Describes a provisional write or a reservation that a machine's removal would lose.
+    pub fn left_behind(&self, host: &Host) -> Option<String> {
+        let (index, last) =
+            (self.replay.next_index() - 1, self.replay.steps.last().filter(|_| !self.is_deleted)?);
+        let pending = self.pending(host, host.durable.last_index(self.group.provisional_log()), index);
+        if let Some(write) = pending.iter().find(|write| write.id.node == host.id) {
+            return Some(format!("{write:?} has no outcome"));
+        }
+        // The reservations of a lost disk stay subtracted.
+        let has_lost_disk = host.former.iter().any(|disk| !disk.is_drained);
+        let mut reserved = last.state.reserved.iter().filter(|_| !has_lost_disk);
+        let kept = reserved.find(|((_, node, _), amount)| *node == host.id && **amount > 0);
+        kept.map(|reservation| format!("the reservation {reservation:?} is not released"))
+    }
+
     /// Returns the invariant that is broken if a node and the replay disagree about the effect of an entry.
     pub(super) fn mismatch(&self, index: u64, message: String) -> Violation {
         let done = self.replay.steps.get(index as usize).and_then(|step| step.done.as_ref());

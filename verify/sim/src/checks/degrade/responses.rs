@@ -147,9 +147,11 @@ impl Response<'_> {
         }
         let disks =
             self.world.hosts.iter().filter(|host| host.held(self.shard.group, self.index, step.term)).count();
+        let committing = self.world.oracle.membership.committing(self.shard.group, self.index);
+        let quorum = committing.iter().map(|(_, members)| members.quorum_size()).min().unwrap_or(1);
         let is_linearizable = self.receipt.delivered == Guarantee::Linearizable
             && step.committed_us >= self.sent.sent_us
-            && (self.world.hosts.len() / 2 + 1..=disks).contains(&(self.receipt.acks.durable as usize));
+            && (quorum as usize..=disks).contains(&(self.receipt.acks.durable as usize));
         require(is_linearizable, || Violation::safety("named_levels_hold", self.against((disks, step))))?;
         let agrees = match &done {
             Some((command, replayed)) => {

@@ -177,7 +177,7 @@ impl DegradeClients {
     }
 
     /// Chooses a node: mostly one that is degraded or has a leader, since the others only let requests wait.
-    fn choose(&mut self, client: usize, hosts: &[Host]) -> (NodeId, bool) {
+    fn choose(&mut self, client: usize, hosts: &[Host], nodes: &[NodeId]) -> (NodeId, bool) {
         let (mut degraded, mut led) = (Vec::new(), Vec::new());
         for (id, node) in hosts.iter().filter_map(|host| Some((host.id, &host.process.as_ref()?.node))) {
             let Some(group) = node.known_keyspace_group(NAME) else { continue };
@@ -188,14 +188,20 @@ impl DegradeClients {
             (0..6, Some(last)) => last,
             (0..15, _) if !degraded.is_empty() => self.dice.pick(&degraded),
             (0..19, _) if !led.is_empty() => self.dice.pick(&led),
-            _ => NodeId(self.dice.below(hosts.len() as u64)),
+            _ => self.dice.pick(nodes),
         };
         (node, degraded.contains(&node))
     }
 
     /// Returns a client's next request with its node; `None` if the client has nothing to do.
-    fn next(&mut self, client: usize, now_us: u64, hosts: &[Host]) -> Option<(NodeId, Request)> {
-        let (node, is_degraded) = self.choose(client, hosts);
+    fn next(
+        &mut self,
+        client: usize,
+        now_us: u64,
+        hosts: &[Host],
+        nodes: &[NodeId],
+    ) -> Option<(NodeId, Request)> {
+        let (node, is_degraded) = self.choose(client, hosts, nodes);
         if is_degraded {
             self.busy_until_us = now_us + SECOND;
         }
@@ -289,7 +295,8 @@ impl World {
 
     /// Starts a client's next request.
     pub(crate) fn on_degrader_turn(&mut self, client: usize) {
-        let Some((node, request)) = self.degraders.next(client, self.now_us, &self.hosts) else {
+        let Some((node, request)) = self.degraders.next(client, self.now_us, &self.hosts, &self.endpoints)
+        else {
             return self.wake_degrader(client);
         };
         self.counts.operations += 1;

@@ -76,6 +76,7 @@ impl SentRequest {
                 Lookup::Reservations { key } => shard_of(key, shards as u32),
                 Lookup::Write(ProvisionalId { shard, .. })
                 | Lookup::Pending { shard, .. }
+                | Lookup::ReservationsOf { shard, .. }
                 | Lookup::Decisions { shard, .. }
                 | Lookup::Differences { shard, .. } => *shard,
             },

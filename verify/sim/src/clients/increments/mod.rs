@@ -222,7 +222,7 @@ impl World {
     pub(crate) fn on_increment_turn(&mut self, client: usize) {
         let in_chaos = self.in_chaos();
         let may_read = !in_chaos && !self.increment_clients.unread.is_empty() && self.sums_agree();
-        let nodes: Vec<NodeId> = self.hosts.iter().filter(|host| !host.gone).map(|host| host.id).collect();
+        let nodes = self.remaining_nodes();
         let clients = &mut self.increment_clients;
         let mut session = clients.sessions[client].clone();
         let client_op = if in_chaos {

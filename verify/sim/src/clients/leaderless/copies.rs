@@ -1,6 +1,6 @@
 //! Whether the copies of leaderless keyspaces agree.
 
-use types::{NodeId, placement::holders};
+use types::NodeId;
 
 use super::KEYSPACES;
 use crate::world::World;
@@ -11,23 +11,20 @@ impl World {
         KEYSPACES[..self.leaderless_clients.exist].iter().all(|(name, _)| self.copies_of_agree(name))
     }
 
-    /// The same for one keyspace.
+    /// The same for one keyspace. Copies do not agree while nodes still join or leave.
     pub(crate) fn copies_of_agree(&self, name: &str) -> bool {
-        let left = self.hosts.iter().filter(|host| !host.gone);
-        let status = left.filter(|host| self.has_copy(name, host.id)).map(|host| {
-            let node = &host.process.as_ref()?.node;
-            Some(node.leaderless_replica(node.known_keyspace_group(name)?)?.status())
-        });
+        let Some(group) = self.group_named(name).filter(|_| !self.awaits_moves()) else { return false };
+        let holders = self.oracle.membership.newest().holders(group, self.plan.copies);
+        let left = self.hosts.iter().filter(|host| !host.gone && holders.contains(host.id));
+        let status = left.map(|host| Some(host.process.as_ref()?.node.leaderless_replica(group)?.status()));
         let all: Option<Vec<_>> = status.collect();
         all.is_some_and(|all| all.iter().all(|own| own.missing.is_empty() && *own == all[0]))
     }
 
-    /// Whether a node has a copy of a keyspace.
-    pub(super) fn has_copy(&self, name: &str, node: NodeId) -> bool {
-        let Some(copies) = self.plan.copies else { return true };
-        let nodes: Vec<NodeId> = self.hosts.iter().map(|host| host.id).collect();
-        let running = self.hosts.iter().filter_map(|host| host.process.as_ref());
-        let group = running.filter_map(|process| process.node.known_keyspace_group(name)).next();
-        group.is_some_and(|group| holders(group, copies, &nodes).contains(&node))
+    /// Whether a node has a copy of a keyspace on its present disk, or on an earlier disk.
+    pub(super) fn has_had_copy(&self, name: &str, node: NodeId) -> bool {
+        let Some(group) = self.group_named(name) else { return false };
+        let mut topologies = self.oracle.membership.topologies().rev();
+        topologies.any(|topology| topology.holders(group, self.plan.copies).contains(node))
     }
 }

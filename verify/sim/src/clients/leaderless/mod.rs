@@ -175,8 +175,8 @@ impl LeaderlessClients {
     }
 
     /// Draws a client's next request, or takes one of the finale. `None` if the client has nothing to do.
-    fn next(&mut self, client: usize, nodes: u64, in_chaos: bool) -> Option<(NodeId, u64)> {
-        let any = NodeId(self.dice.below(nodes));
+    fn next(&mut self, client: usize, nodes: &[NodeId], in_chaos: bool) -> Option<(NodeId, u64)> {
+        let any = self.dice.pick(nodes);
         let (node, client_op) = match self.tasks.pop_front() {
             task if self.exist < KEYSPACES.len() => {
                 task.into_iter().for_each(|task| self.tasks.push_front(task));
@@ -353,7 +353,7 @@ impl World {
     /// Starts a client's next request.
     pub(crate) fn on_leaderless_turn(&mut self, client: usize) {
         let in_chaos = self.in_chaos();
-        match self.leaderless_clients.next(client, self.plan.nodes, in_chaos) {
+        match self.leaderless_clients.next(client, &self.endpoints, in_chaos) {
             Some((node, token)) => {
                 let delay = self.dice.delay_us(self.plan.network.latency_us);
                 self.queue.push(self.now_us + delay, Event::Request { node, token });
@@ -477,9 +477,7 @@ impl World {
                 self.leaderless_clients.exist = self.leaderless_clients.exist.max(number + 1);
             }
             (ClientOp::Set(key), ReplyBody::Outcome(Outcome::Put { .. })) => {
-                let nodes = self.hosts.iter().filter_map(|host| host.process.as_ref());
-                let group =
-                    nodes.filter_map(|process| process.node.known_keyspace_group(registers::NAME)).next();
+                let group = self.group_named(registers::NAME);
                 let seen = group.map(|group| reply.receipt.session.vector(group)).unwrap_or_default();
                 self.leaderless_clients.registers.set(token, *key, seen);
             }
@@ -514,7 +512,13 @@ impl World {
             (ClientOp::Add(mark), ReplyBody::Outcome(Outcome::Operated { .. })) => {
                 self.leaderless_clients.acknowledged.entry(mark.clone()).or_insert(self.now_us);
                 self.leaderless_clients.clients[client].known.insert(mark.clone());
-                if reply.receipt.acks.durable > self.plan.copies.unwrap_or(self.hosts.len() as u32) / 2 {
+                // While data moves, a number of copies does not show whether they are a majority of both sets.
+                let is_on_quorum = if self.changes_nodes() {
+                    asked.of_quorum || self.plan.by_majority
+                } else {
+                    reply.receipt.acks.durable > self.plan.copies.unwrap_or(self.plan.nodes as u32) / 2
+                };
+                if is_on_quorum {
                     self.leaderless_clients.on_quorum.insert(mark.clone());
                 }
             }
@@ -567,8 +571,8 @@ impl World {
         if !matches!(asked.client_op, ClientOp::Create(_)) {
             let served_by = reply.receipt.served_by;
             let is_true = match self.plan.copies {
-                None => served_by == asked.node,
-                Some(_) => self.has_copy(&reply.receipt.keyspace, served_by),
+                None if !self.changes_nodes() => served_by == asked.node,
+                _ => self.has_had_copy(&reply.receipt.keyspace, served_by),
             };
             if reply.receipt.delivered != Guarantee::Causal || !is_true {
                 let message = format!("{:?}: {:?}", asked.client_op, reply.receipt);

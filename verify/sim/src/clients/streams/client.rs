@@ -61,7 +61,7 @@ pub(super) struct ClientContext {
     pub leader: (u64, NodeId),
     /// The nodes that are not lost for good.
     pub nodes: Vec<NodeId>,
-    /// Whether all other clients have finished, and no request is pending.
+    /// Whether all other clients have finished, no request is pending, and no node joins or leaves.
     pub is_alone: bool,
     /// Whether the streams exist.
     pub is_created: bool,

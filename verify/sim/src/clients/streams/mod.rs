@@ -157,8 +157,9 @@ impl World {
         let mut shared = self.streams.shared.borrow_mut();
         shared.leader = leaders.fold(shared.leader, Ord::max);
         (shared.now_us, shared.wall_ms) = (self.now_us, self.now(shared.leader.1).wall_ms);
-        shared.nodes = self.hosts.iter().filter(|host| !host.gone).map(|host| host.id).collect();
-        shared.is_alone = self.streams.tasks.len() == 1 && self.streams.pending.is_empty();
+        shared.nodes = self.remaining_nodes();
+        shared.is_alone =
+            self.streams.tasks.len() == 1 && self.streams.pending.is_empty() && !self.awaits_moves();
         shared.response = response.map(|response| response.0);
     }
 

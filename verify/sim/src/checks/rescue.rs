@@ -1,0 +1,314 @@
+//! `recovery_loses_only_what_it_says`: the loss of a majority of the disks, and the checks of the recovery.
+//!
+//! All clients stop with the loss. An operator runs the product's recovery on the surviving disks. The plan is compared
+//! with the content of these disks, and with everything that the lost nodes had committed. The operator then reads and
+//! writes every key, and lets the cluster grow to three nodes. A lost node returns meanwhile, and must exit.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
+use node::{
+    Op, ReplyBody, Request,
+    recovery::{self, GroupPlan, Plan, PlanRequest, RecoveryError, StoppedNode},
+};
+use storage::{Files, Identity, Row, Store, StoreOptions};
+use types::{GroupId, LogPosition, Members, NodeId};
+
+use crate::{
+    checks::{healed::Stage, invariants::CheckOutcome},
+    clients::{paxos, sessions::place},
+    faults::{End, topology::Attempt},
+    world::{
+        World,
+        event::Queue,
+        failure::Violation,
+        plan::{KEYSPACES, MS, PLAIN, PROGRESS_US},
+    },
+};
+
+/// The result that a request after the recovery must have.
+#[derive(Clone, Debug)]
+enum Expectation {
+    /// A read finds this row, unless entries that were never committed have changed the key above `uncommitted_above`.
+    Row { row: Option<Row>, uncommitted_above: Option<u64> },
+    /// A write gets a higher revision than this one.
+    RevisionAbove(u64),
+}
+
+/// The remaining checks after a recovery.
+#[derive(Debug)]
+pub(crate) struct Rescue {
+    requests: VecDeque<(Request, Expectation)>,
+    attempt: Option<Attempt>,
+    /// Virtual time by which all requests must have succeeded, and the cluster must have grown.
+    by_us: u64,
+}
+
+fn untrue(message: String) -> Violation {
+    Violation::safety("recovery_loses_only_what_it_says", message)
+}
+
+fn put(keyspace: &str, key: &str) -> Request {
+    let value = b"after the recovery".to_vec();
+    Request::new(
+        keyspace,
+        Op::Command(Command::Put { key: key.into(), value, expect: Expect::Anything, lease: None }),
+    )
+}
+
+impl World {
+    /// Stops all nodes, and recovers the cluster from a minority of the voters. If these nodes need no recovery, all
+    /// nodes start again.
+    pub(crate) fn lose_majority(&mut self) -> Result<(), Violation> {
+        if !self.may_destroy() {
+            return Ok(());
+        }
+        let mut survivors = self.draw_survivors();
+        let machines: Vec<NodeId> = (0..self.machines()).map(NodeId).collect();
+        for node in &machines {
+            self.end(*node, End::Power);
+        }
+        let Some(plan) = self.plan_recovery(&mut survivors)? else {
+            machines.into_iter().for_each(|node| self.start_later(node, 100 * MS));
+            return Ok(());
+        };
+        self.note(format_args!("nodes {survivors:?} survive: {:?}", plan.raft_groups));
+        self.counts.add("recoveries", 1);
+        for (group, planned) in &plan.raft_groups {
+            self.check_plan(*group, planned, &survivors).unless_left_out()?;
+        }
+        let requests = self.requests_after(&plan);
+        for node in machines {
+            if survivors.contains(&node) {
+                self.apply_plan(node, &plan)?;
+            } else {
+                self.take_away(node);
+            }
+        }
+        self.continue_from(&plan, Rescue { requests, attempt: None, by_us: self.now_us + 2 * PROGRESS_US })
+    }
+
+    /// Draws at most half of the voters, and some of the other members.
+    fn draw_survivors(&mut self) -> Vec<NodeId> {
+        let (mut voters, mut others) = (self.unclaimed_members(true), self.unclaimed_members(false));
+        let most = self.oracle.membership.newest().goal_voters().len() as u64 / 2;
+        let dice = &mut self.operators.dice;
+        others.retain(|node| !voters.contains(node) && dice.chance(500));
+        let count = if dice.chance(700) { most } else { dice.between(1, most) };
+        while voters.len() as u64 > count {
+            voters.remove(dice.below(voters.len() as u64) as usize);
+        }
+        voters.into_iter().chain(others).filter(|node| self.hosts[node.0 as usize].rot.is_none()).collect()
+    }
+
+    /// Opens a survivor's disk, and records its content as the next start would.
+    fn open_disk(&mut self, node: NodeId) -> Result<StoppedNode, Violation> {
+        let (identity, host) = (Identity { cluster: self.cluster, node }, &mut self.hosts[node.0 as usize]);
+        // The crash also ends the faults that were waiting for a disk operation.
+        host.stop(&mut self.operators.dice, true, None);
+        host.files.set_capacity(None);
+        let files: Arc<dyn Files> = Arc::new(host.files.clone());
+        let log = storage::wal::read(&*files, &identity)
+            .map_err(|error| Violation::crash("log_opens", format!("node {node}: {error}")))?;
+        let store = Store::open(files, StoreOptions { cache_bytes: self.plan.limits.store_cache_bytes })
+            .map_err(|error| Violation::crash("store_opens", format!("node {node}: {error}")))?;
+        let kept = host.durable.recover(&std::mem::take(&mut host.interrupted), &log);
+        (host.durable, _) = kept.map_err(|message| Violation::safety("durable_log_survives", message))?;
+        for group in store.groups() {
+            let state = store.checkpointed(group);
+            host.durable.stored(group, LogPosition { index: state.applied_index, term: state.applied_term });
+        }
+        let start = host.labels.own.as_ref().expect("a member has started").starts.last();
+        Ok(StoppedNode { identity, replica: host.replica, founders: self.plan.founders(), start, log, store })
+    }
+
+    /// Inspects the survivors, and plans. A survivor that the others do not know yet counts as lost. Returns `None` if
+    /// no survivor is left, or if no recovery is needed.
+    fn plan_recovery(&mut self, survivors: &mut Vec<NodeId>) -> Result<Option<Plan>, Violation> {
+        loop {
+            let mut inspections = Vec::new();
+            for node in survivors.iter() {
+                let inspected = recovery::inspect(self.open_disk(*node)?, &mut |_| {});
+                inspections
+                    .push(inspected.map_err(|error| untrue(format!("inspecting node {node}: {error}")))?);
+            }
+            let request = PlanRequest {
+                lost: (0..self.machines()).map(NodeId).filter(|node| !survivors.contains(node)).collect(),
+                wall_ms: self.now(NodeId(0)).wall_ms,
+                #[cfg(feature = "planted")]
+                planted: self.options.planted,
+            };
+            match recovery::plan(&inspections, &request) {
+                Ok(plan) => return Ok(Some(plan)),
+                Err(RecoveryError::HasQuorum | RecoveryError::NoSurvivor) => return Ok(None),
+                Err(RecoveryError::NotMember(unknown)) => survivors.retain(|node| *node != unknown),
+                Err(error) => return Err(untrue(format!("planning for {survivors:?}: {error}"))),
+            }
+        }
+    }
+
+    /// Applies the plan to a survivor. Sometimes the power fails meanwhile, and the operator repeats the command.
+    fn apply_plan(&mut self, node: NodeId, plan: &Plan) -> Result<(), Violation> {
+        if self.operators.dice.chance(400) {
+            let disk = self.open_disk(node)?;
+            self.hosts[node.0 as usize].files.halt_after(self.operators.dice.below(30));
+            let is_interrupted = recovery::apply(disk, plan, &mut |_| {}).is_err();
+            self.counts.add("recoveries_interrupted", is_interrupted.into());
+        }
+        let applied = recovery::apply(self.open_disk(node)?, plan, &mut |_| {});
+        applied.map(|_| ()).map_err(|error| untrue(format!("applying to node {node}: {error}")))
+    }
+
+    /// Returns the highest committed index of a group that the source's disk has.
+    fn kept_index(&self, group: GroupId, planned: &GroupPlan) -> u64 {
+        let log = &self.hosts[planned.source.node.0 as usize].durable;
+        let is_kept = |index: &u64| {
+            self.oracle.committed_term(group, *index).is_some_and(|term| log.holds(group, *index, term))
+        };
+        (1..=planned.last_index).rev().find(is_kept).unwrap_or(0)
+    }
+
+    fn check_plan(&self, group: GroupId, planned: &GroupPlan, survivors: &[NodeId]) -> Result<(), Violation> {
+        let logs = || survivors.iter().map(|node| &self.hosts[node.0 as usize].durable);
+        let best = logs().map(|log| log.last_term_and_index(group)).max().unwrap_or_default();
+        let known =
+            logs().map(|log| log.hard_state(group).commit.min(log.last_index(group))).max().unwrap_or(0);
+        let committed = self.oracle.all_committed().get(&group).copied().unwrap_or(0);
+        let (kept, line) = (self.kept_index(group, planned), self.oracle.past.of(group));
+        let revision = line.map_or(0, |line| line.revision());
+        let last_revision =
+            line.filter(|_| kept == planned.last_index).and_then(|line| line.revision_after(kept));
+        let claims = [
+            ((planned.last_term, planned.last_index) == best, "the source has the best log"),
+            (kept >= known, "every entry is kept that a survivor knows to be committed"),
+            (!planned.has_quorum || kept == committed, "a quorum loses no committed entry"),
+            (planned.last_index - kept <= planned.unconfirmed_entries, "uncommitted entries are counted"),
+            (last_revision.is_none_or(|found| found == planned.last_revision), "the last revision is true"),
+            (planned.index > committed && planned.revision >= revision, "no index or revision is used again"),
+            (planned.term >= self.oracle.last_term(group), "no term is used again"),
+        ];
+        let Some((_, claim)) = claims.into_iter().find(|(holds, _)| !holds) else { return Ok(()) };
+        Err(untrue(format!(
+            "group {group}: it is false that {claim}: {planned:?}; the best log ends at {best:?}; of {committed} \
+             committed entries with revision {revision}, survivors know of {known} and the source has {kept}"
+        )))
+    }
+
+    /// Returns a read of every key, and then writes, each with its expected result.
+    fn requests_after(&self, plan: &Plan) -> VecDeque<(Request, Expectation)> {
+        let mut requests = VecDeque::new();
+        for (number, name) in KEYSPACES.into_iter().enumerate().take(PLAIN) {
+            let Some(first) = self.oracle.catalog.group(name) else { continue };
+            for key in self.clients.keys() {
+                let group = first.shard(place(number, &key).1);
+                let Some((planned, line)) = plan.raft_groups.get(&group).zip(self.oracle.past.of(group))
+                else {
+                    continue;
+                };
+                let kept = self.kept_index(group, planned);
+                let revision = line.revision_after(kept).unwrap_or(0);
+                let row = line.at(key.as_bytes(), revision).cloned();
+                let uncommitted_above = (kept < planned.last_index).then_some(revision);
+                requests.push_back((put(name, &key), Expectation::RevisionAbove(line.revision())));
+                let read = Request::new(name, Op::Query(Query::Get { key: key.into_bytes() }));
+                requests.push_front((read, Expectation::Row { row, uncommitted_above }));
+            }
+        }
+        if plan.keyspaces.iter().any(|keyspace| keyspace.name == paxos::NAME) {
+            for (key, revision) in self.paxos_clients.known() {
+                requests.push_back((put(paxos::NAME, key), Expectation::RevisionAbove(*revision)));
+            }
+        }
+        requests
+    }
+
+    /// Ends all clients and faults, and starts the survivors and one lost node.
+    fn continue_from(&mut self, plan: &Plan, rescue: Rescue) -> Result<(), Violation> {
+        let revision = plan.raft_groups[&GroupId::META].revision;
+        let topology = plan.topology.clone().at_revision(revision).map_err(|reason| untrue(reason.into()))?;
+        let members = |planned: &GroupPlan| Members {
+            index: planned.index,
+            topology_revision: revision,
+            voters: vec![planned.source],
+            outgoing: Vec::new(),
+            learners: topology.goal_voters().into_iter().filter(|other| *other != planned.source).collect(),
+        };
+        let groups: BTreeMap<_, _> =
+            plan.raft_groups.iter().map(|(group, planned)| (*group, members(planned))).collect();
+        self.oracle.membership.on_recovery(groups);
+        self.operators.cancel_orders();
+        self.operators.rescue = Some(rescue);
+        self.calm_all();
+        self.queue = Queue::default();
+        self.stage = Stage::Rescued;
+        self.on_newer_topology(Arc::new(topology))?;
+        self.repair_everything();
+        self.restart_removed();
+        self.start_operators();
+        Ok(())
+    }
+
+    /// Sends and checks the next request, and lets the cluster grow. The run ends once both are done.
+    pub(crate) fn continue_rescue(&mut self) -> Result<(), Violation> {
+        let Some(rescue) = &self.operators.rescue else { return Ok(()) };
+        let (mut attempt, by_us, next) = (rescue.attempt, rescue.by_us, rescue.requests.front().cloned());
+        if self.oracle.membership.newest().nodes.len() < 3
+            && self.operators.count() == 0
+            && let Some((_, add)) = self.addition(false)
+        {
+            self.order(vec![add]);
+        }
+        let Some((request, expectation)) = next else {
+            if self.complete_moves(by_us)? {
+                self.stage = Stage::Done;
+            }
+            return Ok(());
+        };
+        let result = attempt.and_then(|attempt| self.result_of(attempt));
+        if self.now_us > by_us {
+            self.stage = Stage::Done;
+            let message = format!("{request:?} does not succeed: {result:?}");
+            return Err(Violation::liveness("recovery_loses_only_what_it_says", message));
+        }
+        let mut is_done = false;
+        match result {
+            Some(Ok(reply)) => {
+                if !expectation.is_met_by(&reply.body) {
+                    Err(untrue(format!("{request:?} got {:?}, not {expectation:?}", reply.body)))
+                        .unless_left_out()?;
+                }
+                (attempt, is_done) = (None, true);
+            }
+            None if attempt.is_some() => {}
+            Some(Err(_)) | None => attempt = self.ask_any(request)?,
+        }
+        let rescue = self.operators.rescue.as_mut().expect("it was just found");
+        rescue.attempt = attempt;
+        if is_done {
+            rescue.requests.pop_front();
+        }
+        Ok(())
+    }
+}
+
+impl Expectation {
+    fn is_met_by(&self, body: &ReplyBody) -> bool {
+        match (self, body) {
+            (
+                Expectation::Row { row, uncommitted_above },
+                ReplyBody::Answer(QueryAnswer::Get { row: found, .. }),
+            ) => {
+                let is_later = |revision| found.as_ref().is_none_or(|found| found.mod_revision > revision);
+                found == row || uncommitted_above.is_some_and(is_later)
+            }
+            (Expectation::RevisionAbove(used), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
+                revision > used
+            }
+            (Expectation::RevisionAbove(_), ReplyBody::Outcome(Outcome::OverQuota { .. })) => true,
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Bugs in changes of the cluster's nodes. Each is caught by one named invariant, with all others left out.
+
+use raft_group::Planted;
+
+use super::{by_one_invariant::are_caught, is_caught};
+
+#[test]
+fn bugs_in_changes_of_raft_groups_are_caught() {
+    are_caught(&[
+        (Planted::JointSkipped, "members_follow_the_log"),
+        (Planted::LearnerCommits, "commit_is_durable"),
+        (Planted::ReplicaIdReused, "replica_ids_are_used_once"),
+        (Planted::LearnerConfirmsRead, "linearizable"),
+        (Planted::AcksOfLaterMembers, "receipt_is_true"),
+    ]);
+}
+
+#[test]
+fn bugs_in_changes_of_paxos_groups_are_caught() {
+    are_caught(&[
+        (Planted::KeysNotDecidedAnew, "linearizable"),
+        (Planted::FloorNotAdopted, "linearizable"),
+        (Planted::GenerationNotChecked, "linearizable"),
+    ]);
+}
+
+#[test]
+fn bugs_that_lose_the_data_of_a_removed_node_are_caught() {
+    are_caught(&[
+        (Planted::RetiredBeforeDrained, "drained_loses_nothing"),
+        (Planted::BoundEndsWithRemoval, "drained_loses_nothing"),
+        (Planted::LastBlockDeleted, "every_replica_serves_records"),
+    ]);
+}
+
+#[test]
+fn moves_that_never_end_are_caught() {
+    for bug in [Planted::JointNeverLeft, Planted::SnapshotLacksReceiver, Planted::LaggingPeerRefusesNewDisk] {
+        is_caught(bug, "moves_end");
+    }
+}
+
+#[test]
+fn founding_a_cluster_again_is_caught() {
+    is_caught(Planted::FirstNodeFoundsAgain, "one_cluster_per_id");
+}
+
+#[test]
+fn bugs_of_the_recovery_are_caught() {
+    for bug in [Planted::RecoveryReusesNumbers, Planted::RecoveryPicksShorterLog] {
+        is_caught(bug, "recovery_loses_only_what_it_says");
+    }
+}
