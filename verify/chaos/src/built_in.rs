@@ -2,13 +2,14 @@
 
 use scenario::{Problem, Scenario};
 
-const TEXTS: [(&str, &str); 7] = [
+const TEXTS: [(&str, &str); 8] = [
     ("quiet", include_str!("../scenarios/quiet.toml")),
     ("processes", include_str!("../scenarios/processes.toml")),
     ("partitions", include_str!("../scenarios/partitions.toml")),
     ("links", include_str!("../scenarios/links.toml")),
     ("machines", include_str!("../scenarios/machines.toml")),
     ("threads", include_str!("../scenarios/threads.toml")),
+    ("topology", include_str!("../scenarios/topology.toml")),
     ("all", include_str!("../scenarios/all.toml")),
 ];
 

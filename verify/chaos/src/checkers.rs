@@ -17,6 +17,8 @@ pub const PROGRESS: &str = "progress";
 pub const CONVERGENCE: &str = "convergence";
 /// Check that processes start, run and stop as they should.
 pub const PROCESSES: &str = "processes";
+/// Check that every change of the nodes ends.
+pub const CHANGES: &str = "changes";
 
 const FAMILIES: &[Family] = &[
     ("linearizability", &["linearizable", "linearizable-map", "revisions"]),
@@ -42,6 +44,7 @@ const FAMILIES: &[Family] = &[
     ),
     ("liveness", &[PROGRESS]),
     ("crash", &[PROCESSES]),
+    ("topology", &[CHANGES]),
 ];
 
 /// The checkers of a run.

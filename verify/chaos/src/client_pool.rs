@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    net::SocketAddr,
     path::PathBuf,
     sync::{
         Arc,
@@ -18,6 +17,7 @@ use tokio::{sync::watch, task::JoinSet, time::timeout};
 use crate::{
     ChaosError,
     clock::Clock,
+    cluster::Doors,
     door::{Door, Quorate},
     finale,
     measure::Measure,
@@ -43,7 +43,7 @@ pub struct ClientContext {
     /// The system's client. Each client of the run gets its own connections.
     pub door: Door,
     /// Addresses of the nodes.
-    pub doors: Vec<SocketAddr>,
+    pub doors: Doors,
     /// Behaviour of the clients.
     pub settings: ClientSettings,
     /// Directory of the histories.
@@ -205,7 +205,7 @@ impl ClientPool {
     pub async fn progress(&mut self, within: Duration) -> Result<Vec<String>, ChaosError> {
         let registers = self.history(name_of(Kind::Registers), 0)?;
         let mut asked = JoinSet::new();
-        for (number, node) in self.context.doors.clone().into_iter().enumerate() {
+        for (number, node) in self.context.doors.open() {
             let process = finale::LAST_PROCESSES + number as u64;
             if let Some(client) = self.client_of(Kind::Streams, process).and_then(Streams::new) {
                 asked.spawn(async move { (number, client.progress(node, within).await) });
@@ -245,7 +245,7 @@ impl ClientPool {
     pub async fn read_all(&mut self) -> Result<(), ChaosError> {
         let registers = self.history(name_of(Kind::Registers), 0)?;
         let mut reads = JoinSet::new();
-        for (number, node) in self.context.doors.clone().into_iter().enumerate() {
+        for (number, node) in self.context.doors.open() {
             let process = finale::LAST_PROCESSES + number as u64;
             let client = self.client(Kind::Registers, &registers, process);
             reads.spawn(finale::read_keys(client, node, self.register_keys()));

@@ -1,7 +1,7 @@
 //! Checks after the last fault: every node must make progress within a time limit. Then everything is read once
 //! more through every node, and all replicas must converge to one state.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use http::Method;
 use serde_json::{Value, json};
@@ -102,7 +102,7 @@ pub async fn read_lists(client: Client, node: SocketAddr, keys: Vec<String>) {
 /// its state against its files.
 pub async fn converge(
     http: &Http,
-    nodes: &[SocketAddr],
+    nodes: &BTreeMap<usize, SocketAddr>,
     keyspaces: &[&str],
     within: Duration,
 ) -> Result<Duration, String> {
@@ -115,7 +115,7 @@ pub async fn converge(
 
 async fn converge_keyspace(
     http: &Http,
-    nodes: &[SocketAddr],
+    nodes: &BTreeMap<usize, SocketAddr>,
     keyspace: &str,
     within: Duration,
 ) -> Result<Duration, String> {
@@ -123,18 +123,15 @@ async fn converge_keyspace(
     let path = format!("/v1/keyspaces/{keyspace}/hash?verify=true");
     loop {
         let mut said: Vec<Option<Value>> = Vec::new();
-        for node in nodes {
+        for node in nodes.values() {
             let asked = http.send(*node, Method::GET, &path, &[], "", Duration::from_secs(20)).await;
             said.push(asked.ok().filter(|answer| answer.status == 200).map(|answer| answer.json()));
         }
         let damaged = |answer: &Option<Value>| {
             answer.as_ref().is_some_and(|answer| answer["verified"]["matches"] == false)
         };
-        if let Some(node) = said.iter().position(damaged) {
-            return Err(format!(
-                "node {node}: the data on disk does not match the state hash: {:?}",
-                said[node]
-            ));
+        if let Some((node, answer)) = nodes.keys().zip(&said).find(|(_, answer)| damaged(answer)) {
+            return Err(format!("node {node}: the data on disk does not match the state hash: {answer:?}"));
         }
         let state = |answer: &Option<Value>| {
             let answer = answer.as_ref()?;
@@ -145,6 +142,7 @@ async fn converge_keyspace(
             return Ok(began.elapsed());
         }
         if began.elapsed() > within {
+            let states: BTreeMap<_, _> = nodes.keys().zip(states).collect();
             return Err(format!("after {within:?}, the replicas of {keyspace} still differ: {states:?}"));
         }
         sleep(Duration::from_millis(100)).await;

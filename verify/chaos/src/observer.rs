@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::{
     clock::Clock,
-    cluster::{Cluster, ProcessState},
+    cluster::{Cluster, Membership, ProcessState},
     door::{Etcd, Http},
     network::{DirectionState, Place},
 };
@@ -37,6 +37,8 @@ pub struct Sample {
     pub ms: u64,
     /// State of the process; `None` if this program did not start it.
     pub life: Option<ProcessState>,
+    /// The machine's part in the cluster.
+    pub membership: Membership,
     /// The node's own status, if it answered.
     pub said: Option<NodeReport>,
 }
@@ -122,8 +124,8 @@ impl Observer {
     async fn look(&self) {
         let ms = self.clock.ms();
         let mut asked = tokio::task::JoinSet::new();
-        for (number, address) in self.cluster.direct.iter().copied().enumerate() {
-            let looking = self.looking.clone();
+        for number in self.cluster.present() {
+            let (looking, address) = (self.looking.clone(), self.cluster.direct[number]);
             asked.spawn(async move { (number, said(&looking, address).await) });
         }
         let mut said = vec![None; self.cluster.size()];
@@ -133,7 +135,7 @@ impl Observer {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         for (number, said) in said.into_iter().enumerate() {
             let life = self.cluster.nodes.get(number).map(|node| node.life());
-            seen.samples[number].push(Sample { ms, life, said });
+            seen.samples[number].push(Sample { ms, life, membership: self.cluster.membership(number), said });
         }
         self.look_at_links(&mut seen, ms);
     }
@@ -163,10 +165,10 @@ impl Observer {
         last.max().map(|(_, node)| node)
     }
 
-    /// Waits until a node knows a leader and follows it, or until the time is over.
+    /// Waits until a node knows a leader and follows it, has left, or until the time is over.
     pub async fn wait_until_serving(&self, node: usize, within: Duration) {
         let deadline = Instant::now() + within;
-        while Instant::now() < deadline {
+        while Instant::now() < deadline && self.cluster.membership(node) != Membership::Spare {
             if is_ready(&self.looking, self.cluster.direct[node]).await {
                 return;
             }

@@ -4,12 +4,14 @@
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use scenario::{Fault, Kind, Scenario, Span};
+use types::limits::VOTERS_MAX;
 
 use crate::{
     ChaosError,
     checkers::Checkers,
     faults::{
         Palette,
+        changes::SPARES,
         kind::{self, Support},
     },
     network::Effect,
@@ -104,7 +106,7 @@ pub struct SkippedPart {
 /// Parameters of a run, with all random choices made.
 #[derive(Clone, Debug)]
 pub struct RunPlan {
-    /// Number of nodes.
+    /// Number of nodes that found the cluster.
     pub nodes: usize,
     /// Parameters of the faults, before it is known which ones the machine permits.
     pub palette: Palette,
@@ -176,6 +178,8 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     }
     let faults = of_links(faults, request.links, &mut skipped);
     let faults = of_target(faults, &request.target, &mut skipped);
+    let has_changes = faults.iter().any(|fault| kind::changes_nodes(*fault));
+    let faults = kept(faults, |fault| kind::not_beside_changes(fault).filter(|_| has_changes), &mut skipped);
     let every = scenario.faults.every_ms.unwrap_or(Span { from: 800, to: 4_000 });
     let gap = |ms: u64| Duration::from_millis(ms.max(GAP_MS_MIN));
     let palette = Palette {
@@ -184,7 +188,7 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
         lasting: scenario.faults.lasting_ms.map(|lasting| (gap(lasting.from), gap(lasting.to))),
         together: scenario.faults.together.unwrap_or(1).clamp(1, 8) as usize,
         total,
-        nodes,
+        nodes: if has_changes { nodes + SPARES } else { nodes },
     };
     let asked = scenario.workload.kinds.clone().unwrap_or_else(|| KINDS.to_vec());
     let has = |kind: &Kind| match request.target {
@@ -249,7 +253,7 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
 
 fn faults_of(scenario: &Scenario, nodes: usize) -> (Vec<Fault>, Vec<SkippedPart>) {
     let (mut faults, mut skipped) = (Vec::new(), Vec::new());
-    for named in scenario.faults.kinds.clone().unwrap_or_else(kind::injectable) {
+    for named in scenario.faults.kinds.clone().unwrap_or_else(kind::by_default) {
         let mut skip = |why: &str, instead| {
             skipped.push(SkippedPart { what: named.name().to_owned(), why: why.to_owned(), instead });
         };
@@ -266,6 +270,8 @@ fn faults_of(scenario: &Scenario, nodes: usize) -> (Vec<Fault>, Vec<SkippedPart>
         };
         if nodes < kind::nodes_min(fault) {
             skip(&format!("it needs at least {} nodes", kind::nodes_min(fault)), None);
+        } else if kind::changes_nodes(fault) && nodes > VOTERS_MAX {
+            skip(&format!("it needs at most {VOTERS_MAX} nodes"), None);
         } else if !faults.contains(&fault) {
             faults.push(fault);
         }
@@ -307,6 +313,7 @@ fn kept(
 fn of_target(faults: Vec<Fault>, target: &Target, skipped: &mut Vec<SkippedPart>) -> Vec<Fault> {
     let why_not = |fault: Fault| match target {
         Target::Quorate { .. } => None,
+        _ if kind::changes_nodes(fault) => Some("this command changes only the nodes of Quorate"),
         Target::StartEtcd { .. } if fault == Fault::Corruption => {
             Some("its peers use no TLS here, so they could not detect it")
         }
@@ -420,6 +427,24 @@ mod tests {
             let drawn = draw(&request).expect("drawn");
             assert_eq!(drawn.threads, has_threads);
             assert_eq!(drawn.skipped.iter().any(|skipped| skipped.what == "cluster: threads"), !has_threads);
+        }
+    }
+
+    #[test]
+    fn nodes_change_only_if_the_scenario_says_so_and_the_cluster_allows_it() {
+        let parse = |faults: &str| {
+            scenario::parse("test", &format!("about = 'a test'\n{faults}")).expect("it is one")
+        };
+        let usual = draw(&request(parse(""), Some(3))).expect("drawn").palette;
+        assert!(!usual.has_changes() && usual.nodes == 3);
+        let changing = || parse("faults.kinds = ['add_node', 'kill', 'disk_full']");
+        let palette = draw(&request(changing(), Some(3))).expect("drawn").palette;
+        assert_eq!((palette.faults, palette.nodes), (vec![Fault::AddNode, Fault::Kill], 3 + SPARES));
+        let target = Target::StartEtcd { binary: PathBuf::new() };
+        let etcd = RunRequest { target, ..request(changing(), Some(3)) };
+        for impossible in [request(changing(), Some(2)), request(changing(), Some(VOTERS_MAX + 1)), etcd] {
+            let drawn = draw(&impossible).expect("drawn");
+            assert!(!drawn.palette.has_changes() && drawn.skipped.iter().any(|part| part.what == "add_node"));
         }
     }
 

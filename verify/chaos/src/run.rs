@@ -18,12 +18,12 @@ use tokio::{
 
 use crate::{
     ChaosError,
-    checkers::{CONVERGENCE, PROCESSES, PROGRESS},
+    checkers::{CHANGES, CONVERGENCE, PROCESSES, PROGRESS},
     client_pool::{self, ClientContext, ClientPool, KEYSPACE},
     clock::Clock,
-    cluster::{self, Cluster, ClusterNeeds},
+    cluster::{self, Cluster, ClusterNeeds, Doors},
     door::{Door, Etcd, Http, Quorate},
-    faults::{self, FaultRecord, Injector, PlannedFault, kind},
+    faults::{self, CHANGE_WITHIN, FaultRecord, Injector, PlannedFault, kind},
     finale,
     measure::{Measure, SecondStats},
     network::{Effect, Place},
@@ -51,7 +51,7 @@ pub struct Outcome {
     pub about: String,
     /// Name of the tested system.
     pub system: String,
-    /// Number of nodes.
+    /// Number of nodes that founded the cluster.
     pub nodes: usize,
     /// Kind of the links between nodes; `None` if this program did not create them.
     pub links: Option<Links>,
@@ -71,7 +71,7 @@ pub struct Outcome {
     pub counts: BTreeMap<String, Counts>,
     /// Throughput and latency in each second.
     pub seconds: Vec<SecondStats>,
-    /// Observed states of each node.
+    /// Observed states of each machine.
     pub samples: Vec<Vec<Sample>>,
     /// Changes of the links.
     pub marks: Vec<LinkMark>,
@@ -146,6 +146,7 @@ async fn supervised(
         links: request.links,
         entrance: ClientApi::Http,
         threads: drawn.threads,
+        spares: drawn.palette.nodes - drawn.nodes,
     };
     let dir = scratch.to_owned();
     // The prefix is unique to this run, so its keys do not affect others.
@@ -215,7 +216,7 @@ async fn supervised(
     beside.spawn(injector.clone().watch_over_processes(all_is_done.clone()));
     let mut counting = JoinSet::new();
     if drawn.threads {
-        counting.spawn(threads::count_entries(cluster.direct.clone(), all_is_done.clone()));
+        counting.spawn(threads::count_entries(Arc::clone(&cluster), all_is_done.clone()));
     }
     let line = say.clone();
     beside.spawn(async move {
@@ -229,7 +230,7 @@ async fn supervised(
             true => Door::Quorate(Quorate::new(KEYSPACE)),
             false => Door::Etcd(etcd.clone()),
         },
-        doors: cluster.doors.clone(),
+        doors: Doors::new(cluster.doors.clone(), cluster.nodes.clone()),
         settings: drawn.settings.clone(),
         dir: histories_dir,
         clock,
@@ -240,21 +241,27 @@ async fn supervised(
     let mut pool = ClientPool::new(context, request.seed);
     pool.begin(&drawn.kinds, drawn.clients)?;
 
-    let all_ways = faults::pairs(drawn.nodes).flat_map(|(a, b)| {
+    let all_ways = faults::pairs(cluster.size()).flat_map(|(a, b)| {
         let ways = drawn.network.iter().map(move |effect| (Place::Node(a), Place::Node(b), *effect));
         ways.collect::<Vec<_>>()
     });
     let always = cluster.network.apply(all_ways.collect()).await;
-    let mut lanes = JoinSet::new();
+    let of_lane =
+        |lane: usize| planned.iter().filter(|planned| planned.lane == lane).cloned().collect::<Vec<_>>();
+    let (mut lanes, mut changing) = (JoinSet::new(), JoinSet::new());
     for lane in 0..drawn.palette.together {
-        let planned = planned.iter().filter(|planned| planned.lane == lane).cloned().collect();
-        lanes.spawn(injector.clone().run(planned));
+        lanes.spawn(injector.clone().run(of_lane(lane)));
     }
+    changing.spawn(injector.clone().run(of_lane(drawn.palette.lane_of_changes())));
     let interrupted = timeout(drawn.palette.total, stop.wait_for(|times| *times >= 1)).await.is_ok();
     let _ = faults_over.send(true);
     while lanes.join_next().await.is_some() {}
     cluster.network.lift(always).await;
     injector.heal().await;
+    if timeout(CHANGE_WITHIN, changing.join_next()).await.is_err() {
+        let _ = say.send(format!("a change of the nodes did not end within {CHANGE_WITHIN:?}"));
+        changing.shutdown().await;
+    }
     let healed_ms = clock.ms();
     let within = drawn.progress_within;
     let _ = say.send(format!(
@@ -269,19 +276,17 @@ async fn supervised(
     if checkers.has(PROGRESS) {
         verdicts.push(Verdict::of_findings(PROGRESS, asks, &findings));
     }
+    if checkers.has(CHANGES) && drawn.palette.has_changes() {
+        verdicts.push(injector.operator().verdict());
+    }
 
     pool.end().await;
     pool.read_all().await?;
     let converged = match is_quorate {
         _ if !checkers.has(CONVERGENCE) => Ok(Duration::ZERO),
         true => {
-            finale::converge(
-                &Http::default(),
-                &cluster.direct,
-                &client_pool::keyspaces(drawn.threads),
-                within,
-            )
-            .await
+            let nodes = cluster.present().into_iter().map(|node| (node, cluster.direct[node])).collect();
+            finale::converge(&Http::default(), &nodes, &client_pool::keyspaces(drawn.threads), within).await
         }
         false => {
             let keys = pool.register_keys();

@@ -3,12 +3,13 @@
 //! A node runs its lanes in parallel only if several keyspaces have work in the same round. The run therefore counts
 //! the entries that helper threads apply. Without such entries, the run has not tested the lanes, and is undecided.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use http::Method;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
+    cluster::Cluster,
     door::Http,
     verdict::{Validity, Verdict},
 };
@@ -22,17 +23,18 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// Reads the nodes' metrics until `done` becomes true. Returns a lower bound of the entries that helper threads have
 /// applied.
-pub async fn count_entries(nodes: Vec<SocketAddr>, mut done: watch::Receiver<bool>) -> u64 {
-    let (http, mut last, mut total) = (Http::default(), vec![0; nodes.len()], 0);
+pub async fn count_entries(cluster: Arc<Cluster>, mut done: watch::Receiver<bool>) -> u64 {
+    let (http, mut last, mut total) = (Http::default(), vec![0_u64; cluster.size()], 0);
     loop {
         let is_last = timeout(EVERY, done.wait_for(|done| *done)).await.is_ok();
-        for (node, last) in nodes.iter().zip(&mut last) {
-            let answer = http.send(*node, Method::GET, "/metrics", &[], "", ANSWER_WITHIN).await;
+        for node in cluster.present() {
+            let answer =
+                http.send(cluster.direct[node], Method::GET, "/metrics", &[], "", ANSWER_WITHIN).await;
             let Some(answer) = answer.ok().filter(|answer| answer.status == 200) else { continue };
             let count = entries_in(&String::from_utf8_lossy(&answer.body));
             // A lower count is from a new process.
-            total += count.checked_sub(*last).unwrap_or(count);
-            *last = count;
+            total += count.checked_sub(last[node]).unwrap_or(count);
+            last[node] = count;
         }
         if is_last {
             return total;

@@ -1,16 +1,15 @@
 //! Clusters of etcd: started here, with links between the peers, or run by somebody else.
-//!
-//! All members of an etcd cluster must know a peer by the same address, so each node has one link, which all others
-//! share. `/proc` shows which process owns the socket of a connection, and so which peer opened it.
 
 use std::{
-    fs,
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
 
-use super::{Addresses, Cluster, ClusterNeeds, Node, ProcessSpec, SmallDisks, at_home, network_of};
+use super::{
+    Addresses, Cluster, ClusterNeeds, Node, ProcessSpec, SmallDisks, at_home, network_of,
+    peer_links::{Dialers, link_peers},
+};
 use crate::{
     ChaosError,
     network::{Network, Place},
@@ -37,24 +36,12 @@ pub async fn start_etcd(
         false => Err("no fault of the scenario fills a disk".to_owned()),
     };
     let no_link = |error: std::io::Error| ChaosError::start(format!("no link can be made: {error}"));
-    let started: Arc<OnceLock<Vec<Arc<Node>>>> = Arc::default();
-    let (mut advertised, mut doors, mut direct) = (Vec::new(), Vec::new(), Vec::new());
+    let started = Dialers::default();
+    let advertised = link_peers(&mut network, &peers, &started).await.map_err(no_link)?;
+    let (mut doors, mut direct) = (Vec::new(), Vec::new());
     for node in 0..nodes {
         doors.push(network.link(Place::Clients, Place::Node(node), clients[node]).await.map_err(no_link)?);
         direct.push(network.look(clients[node]).await.map_err(no_link)?);
-        if network.namespaces().is_some() {
-            advertised.push(peers[node]);
-            continue;
-        }
-        let from: Vec<Place> = (0..nodes).filter(|other| *other != node).map(Place::Node).collect();
-        let nodes = Arc::clone(&started);
-        let who = move |dialer: SocketAddr| {
-            let inode = socket_inode(dialer)?;
-            let holds = |node: &Arc<Node>| node.process_id().is_some_and(|pid| holds_socket(pid, inode));
-            nodes.get()?.iter().position(holds).map(Place::Node)
-        };
-        let link = network.shared_link(&from, Place::Node(node), peers[node], who).await;
-        advertised.push(link.map_err(no_link)?);
     }
     let all: Vec<String> =
         advertised.iter().enumerate().map(|(node, peer)| format!("n{node}=http://{peer}")).collect();
@@ -85,7 +72,7 @@ pub async fn start_etcd(
         process.start().await.map_err(ChaosError::start)?;
     }
     let clocks = Err(NO_CLOCKS.to_owned());
-    Ok(Cluster { nodes: processes, direct, doors, network: Arc::new(network), clocks, disks })
+    Ok(Cluster { nodes: processes, direct, doors, network: Arc::new(network), clocks, disks, machines: None })
 }
 
 /// Connects to a running cluster. Clients get links to it, and `pids` names its processes, if faults may affect
@@ -107,43 +94,13 @@ pub async fn join_etcd(endpoints: &[SocketAddr], pids: &[u32]) -> Result<Cluster
     let nodes: Result<Vec<Node>, String> = pids.iter().map(|pid| Node::foreign(*pid)).collect();
     let nodes = nodes.map_err(ChaosError::usage)?.into_iter().map(Arc::new).collect();
     let (clocks, disks) = (Err(NOT_OURS.to_owned()), Err(NOT_OURS.to_owned()));
-    Ok(Cluster { nodes, direct: endpoints.to_vec(), doors, network: Arc::new(network), clocks, disks })
-}
-
-/// Returns the inode of the socket that is bound to this address.
-fn socket_inode(address: SocketAddr) -> Option<u64> {
-    // The kernel writes an IPv4 address as `0100007F:1F90`. In the table of IPv6 sockets this is the end of the
-    // address.
-    let SocketAddr::V4(v4) = address else { return None };
-    let ip = u32::from_ne_bytes(v4.ip().octets());
-    let wanted = format!("{ip:08X}:{:04X}", v4.port());
-    ["/proc/net/tcp", "/proc/net/tcp6"].iter().find_map(|table| {
-        let text = fs::read_to_string(table).ok()?;
-        text.lines().skip(1).find_map(|line| {
-            let mut fields = line.split_whitespace();
-            fields.nth(1)?.ends_with(&wanted).then_some(())?;
-            fields.nth(7)?.parse().ok().filter(|inode| *inode != 0)
-        })
+    Ok(Cluster {
+        nodes,
+        direct: endpoints.to_vec(),
+        doors,
+        network: Arc::new(network),
+        clocks,
+        disks,
+        machines: None,
     })
-}
-
-fn holds_socket(pid: u32, inode: u64) -> bool {
-    let wanted = format!("socket:[{inode}]");
-    let Ok(open) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
-    open.filter_map(Result::ok)
-        .any(|entry| fs::read_link(entry.path()).is_ok_and(|target| target.as_os_str() == wanted.as_str()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_socket_is_known_by_who_holds_it() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let dialer = std::net::TcpStream::connect(listener.local_addr().expect("bound")).expect("connected");
-        let inode = socket_inode(dialer.local_addr().expect("connected")).expect("it is in the table");
-        assert!(holds_socket(std::process::id(), inode));
-        assert!(!holds_socket(1, inode) || std::process::id() == 1);
-    }
 }

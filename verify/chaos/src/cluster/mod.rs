@@ -6,8 +6,11 @@
 mod child;
 mod clocks;
 mod disks;
+mod doors;
 mod etcd;
+mod machines;
 mod node;
+mod peer_links;
 mod ports;
 mod quorate;
 
@@ -24,8 +27,10 @@ use crate::{
 pub use child::{ProcessSpec, last_words};
 pub use clocks::FakeClocks;
 pub use disks::SmallDisks;
+pub use doors::Doors;
 pub use etcd::{join_etcd, start_etcd};
-pub use node::{Node, ProcessState};
+pub use machines::Machines;
+pub use node::{Membership, Node, ProcessState};
 pub use ports::free;
 pub use quorate::start;
 
@@ -42,6 +47,8 @@ pub struct ClusterNeeds {
     pub entrance: ClientApi,
     /// Whether the nodes have several lanes, and a keyspace for each history.
     pub threads: bool,
+    /// Number of machines on which further nodes can join.
+    pub spares: usize,
 }
 
 /// Addresses of each node.
@@ -82,7 +89,7 @@ fn at_home(network: &Network, node: usize, recipe: ProcessSpec) -> ProcessSpec {
     ProcessSpec { program: "ip".into(), arguments, ..recipe }
 }
 
-/// A running cluster.
+/// A running cluster. Its lists have an item for each machine, also for a spare machine.
 #[derive(Debug)]
 pub struct Cluster {
     /// The nodes' processes; empty if the cluster's processes are unknown.
@@ -97,12 +104,24 @@ pub struct Cluster {
     pub clocks: Result<FakeClocks, String>,
     /// The small disks, or the reason why there are none.
     pub disks: Result<SmallDisks, String>,
+    /// The nodes' files; `None` unless the nodes are Quorate's.
+    pub machines: Option<Machines>,
 }
 
 impl Cluster {
-    /// Returns the number of nodes that clients can reach.
+    /// Returns the number of machines.
     pub fn size(&self) -> usize {
         self.doors.len()
+    }
+
+    /// Returns a machine's part in the cluster.
+    pub fn membership(&self, node: usize) -> Membership {
+        self.nodes.get(node).map_or(Membership::Member, |node| node.membership())
+    }
+
+    /// Returns the machines that are not spare, in order.
+    pub fn present(&self) -> Vec<usize> {
+        (0..self.size()).filter(|node| self.membership(*node) != Membership::Spare).collect()
     }
 
     /// Waits until `ready` returns true for every node.
@@ -115,8 +134,8 @@ impl Cluster {
         R: Future<Output = bool>,
     {
         let deadline = Instant::now() + within;
-        for (number, address) in self.direct.iter().enumerate() {
-            while !ready(*address).await {
+        for number in self.present() {
+            while !ready(self.direct[number]).await {
                 let node = self.nodes.get(number);
                 if let Some(node) = node
                     && let Some(said) = node.ended_by_itself().await

@@ -1,5 +1,5 @@
 //! A node as faults see it. Several faults may stop or pause it at once, and it continues when the last of them has
-//! ended. If its process ends by itself, that is recorded as an error.
+//! ended. If its process ends by itself, that is recorded as an error, unless the node was removed.
 
 use std::{
     fs,
@@ -11,6 +11,23 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::child::{Process, ProcessSpec, last_words};
+
+/// Words in the error with which a removed node exits.
+const REMOVED: &str = "was removed from the cluster, and its data directory";
+
+/// A machine's part in the cluster, as the operator intends it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Membership {
+    /// The node is a voter.
+    #[default]
+    Member,
+    /// The node runs on a new disk, and its change has not ended.
+    Joining,
+    /// The node is being removed, and then exits.
+    Leaving,
+    /// The machine runs no node, and no fault starts one.
+    Spare,
+}
 
 /// State of a node's process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,6 +78,7 @@ pub struct Node {
     process_id: Mutex<Option<u32>>,
     state: AsyncMutex<State>,
     life: Mutex<ProcessState>,
+    membership: Mutex<Membership>,
 }
 
 #[derive(Debug, Default)]
@@ -75,8 +93,8 @@ struct State {
 impl Node {
     /// Creates a node that is not running.
     pub fn new(recipe: ProcessSpec) -> Node {
-        let (process_id, state, life) = Default::default();
-        Node { recipe, foreign: None, process_id, state, life }
+        let (process_id, state, life, membership) = Default::default();
+        Node { recipe, foreign: None, process_id, state, life, membership }
     }
 
     /// Creates a node whose process another program started. Faults may pause it.
@@ -110,12 +128,33 @@ impl Node {
         *self.life.lock().unwrap_or_else(PoisonError::into_inner) = life;
     }
 
+    /// Returns the machine's part in the cluster.
+    pub fn membership(&self) -> Membership {
+        *self.membership.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the machine's part in the cluster. No process starts or stops.
+    pub fn set_membership(&self, membership: Membership) {
+        *self.membership.lock().unwrap_or_else(PoisonError::into_inner) = membership;
+    }
+
+    /// Kills the process, and makes the machine spare.
+    pub async fn switch_off(&self) {
+        let mut state = self.state.lock().await;
+        self.set_membership(Membership::Spare);
+        self.set_life(ProcessState::Down);
+        state.pauses = 0;
+        if let Some(process) = state.process.take() {
+            process.kill().await;
+        }
+    }
+
     /// Returns the ID of the present process, or of the last one.
     pub fn process_id(&self) -> Option<u32> {
         *self.process_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts the node, unless it is running or a fault keeps it down.
+    /// Starts the node, unless it is running, its machine is spare, or a fault keeps it down.
     ///
     /// # Errors
     /// If the process cannot be started.
@@ -125,7 +164,8 @@ impl Node {
     }
 
     fn start_locked(&self, state: &mut State) -> Result<(), String> {
-        if state.downs > 0 || state.process.is_some() || self.foreign.is_some() {
+        let stays_down = state.downs > 0 || self.membership() == Membership::Spare;
+        if stays_down || state.process.is_some() || self.foreign.is_some() {
             return Ok(());
         }
         let process = Process::start(&self.recipe)
@@ -193,7 +233,8 @@ impl Node {
         self.set_life(ProcessState::Up);
     }
 
-    /// If the process has ended by itself, starts it again and returns its exit status with the end of its log.
+    /// If the process has ended by itself, starts it again and returns its exit status with the end of its log. A
+    /// leaving node that exits because it was removed leaves a spare machine instead.
     pub async fn ended_by_itself(&self) -> Option<String> {
         let mut state = self.state.lock().await;
         if self.foreign.is_some_and(|foreign| !foreign.is_there()) {
@@ -203,7 +244,13 @@ impl Node {
         let status = state.process.as_mut()?.ended()?;
         state.process = None;
         self.set_life(ProcessState::Down);
-        let said = format!("it ended by itself, {status}; its last output: {}", last_words(self.log()));
+        let words = last_words(self.log());
+        if self.membership() == Membership::Leaving && words.contains(REMOVED) {
+            state.pauses = 0;
+            self.set_membership(Membership::Spare);
+            return None;
+        }
+        let said = format!("it ended by itself, {status}; its last output: {words}");
         match self.start_locked(&mut state) {
             Ok(()) => Some(said),
             Err(error) => Some(format!("{said}\n{error}")),
@@ -243,5 +290,37 @@ impl Node {
     /// Returns how often the node was started.
     pub async fn starts(&self) -> u32 {
         self.state.lock().await.starts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs a process that prints these words and exits. Returns the reported problem, and the node's membership.
+    async fn after_exit(membership: Membership, words: &str) -> (Option<String>, Membership) {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (arguments, log) = (vec![words.to_owned()], dir.path().join("log"));
+        let node = Node::new(ProcessSpec { program: "echo".into(), arguments, environment: Vec::new(), log });
+        node.set_membership(membership);
+        node.start().await.expect("echo exists");
+        loop {
+            let problem = node.ended_by_itself().await;
+            if problem.is_some() || node.life() == ProcessState::Down {
+                node.end(false).await;
+                return (problem, node.membership());
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_leaving_node_may_exit_and_only_because_it_was_removed() {
+        assert_eq!(after_exit(Membership::Leaving, REMOVED).await, (None, Membership::Spare));
+        for (membership, words) in [(Membership::Leaving, "panicked"), (Membership::Member, REMOVED)] {
+            let (problem, after) = after_exit(membership, words).await;
+            assert!(problem.is_some_and(|problem| problem.contains(words)));
+            assert_eq!(after, membership);
+        }
     }
 }

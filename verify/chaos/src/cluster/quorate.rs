@@ -1,8 +1,7 @@
-//! A cluster of `quorate server` processes. Each has the configuration that `quorate dev` would write, but with a
-//! link of its own to every other node.
+//! A cluster of `quorate server` processes. Each has the configuration that `quorate dev` would write, but announces
+//! the address of its relay to the other nodes.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -14,7 +13,11 @@ use server::{
 use types::{ClusterId, NodeId};
 
 use super::{
-    Addresses, Cluster, ClusterNeeds, FakeClocks, Node, ProcessSpec, SmallDisks, at_home, network_of,
+    Addresses, Cluster, ClusterNeeds, FakeClocks, Machines, Membership, Node, ProcessSpec, SmallDisks,
+    at_home,
+    machines::config_path,
+    network_of,
+    peer_links::{Dialers, link_peers},
 };
 use crate::{ChaosError, client_pool, network::Place, plan::ClientApi, threads};
 
@@ -26,17 +29,18 @@ const MEMTABLE_BYTES: u64 = 1024 * 1024;
 /// Appends to streams need four times as much free space, which the small disks must have.
 const DISK_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
-/// Creates and starts a cluster with this `quorate` binary.
+/// Creates and starts a cluster with this `quorate` binary. The spare machines stay switched off.
 ///
 /// # Errors
 /// If files, ports or processes cannot be created. Then nothing is left running.
 pub async fn start(
     binary: &Path,
     dir: PathBuf,
-    nodes: usize,
+    founders: usize,
     seed: u64,
     wanted: ClusterNeeds,
 ) -> Result<Cluster, ChaosError> {
+    let nodes = founders + wanted.spares;
     let (mut network, addresses) = network_of(wanted.links, nodes)?;
     let Addresses { clients: http, peers, etcd } = addresses;
     let has_etcd = wanted.entrance == ClientApi::Etcd;
@@ -57,7 +61,10 @@ pub async fn start(
     };
 
     let no_link = |error: std::io::Error| ChaosError::start(format!("no link can be made: {error}"));
-    let (mut processes, mut doors, mut direct) = (Vec::new(), Vec::new(), Vec::new());
+    let dialers = Dialers::default();
+    let announced = link_peers(&mut network, &peers, &dialers).await.map_err(no_link)?;
+    let (mut configs, mut processes) = (Vec::new(), Vec::new());
+    let (mut doors, mut direct) = (Vec::new(), Vec::new());
     for node in 0..nodes {
         let mut config = ServerConfig::single(cluster, homes[node].join("data"));
         config.node = node as u64;
@@ -73,13 +80,7 @@ pub async fn start(
             config.limits.lanes = Some(threads::LANES);
             config.keyspaces = client_pool::keyspaces(true).into_iter().map(str::to_owned).collect();
         }
-        for member in 0..nodes {
-            let peer = if member == node || nodes == 1 {
-                peers[member]
-            } else {
-                let link = network.link(Place::Node(node), Place::Node(member), peers[member]).await;
-                link.map_err(no_link)?
-            };
+        for (member, peer) in announced.iter().enumerate() {
             let (peer, http) = (Some(peer.to_string()), Some(http[member].to_string()));
             let etcd = has_etcd.then(|| etcd[member].to_string());
             config.members.push(Member { node: member as u64, peer, http, etcd, kafka: None, zone: None });
@@ -87,9 +88,8 @@ pub async fn start(
         let files = authority.issue(cluster, NodeId(node as u64)).map_err(tls)?;
         config.tls =
             Some(TlsFiles { authority: files.authority, certificate: files.certificate, key: files.key });
-        let path = dir.join(format!("node-{node}.toml"));
-        let text = toml::to_string(&config).map_err(|error| ChaosError::start(error.to_string()))?;
-        fs::write(&path, text).map_err(ChaosError::file(&path))?;
+        configs.push(config);
+        let path = config_path(&dir, node);
         let door = if has_etcd { etcd[node] } else { http[node] };
         doors.push(network.link(Place::Clients, Place::Node(node), door).await.map_err(no_link)?);
         direct.push(network.look(http[node]).await.map_err(no_link)?);
@@ -103,9 +103,14 @@ pub async fn start(
         };
         processes.push(Arc::new(Node::new(at_home(&network, node, recipe))));
     }
+    let machines = Some(Machines::found(dir, configs, founders)?);
+    let processes = dialers.get_or_init(|| processes).clone();
+    for spare in &processes[founders..] {
+        spare.set_membership(Membership::Spare);
+    }
     for process in &processes {
         process.start().await.map_err(ChaosError::start)?;
     }
     let network = Arc::new(network);
-    Ok(Cluster { nodes: processes, direct, doors, network, clocks, disks })
+    Ok(Cluster { nodes: processes, direct, doors, network, clocks, disks, machines })
 }

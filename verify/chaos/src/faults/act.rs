@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::{
-    PlannedFault, Victim, pairs,
+    Operator, PlannedFault, Victim, changes, kind, pairs,
     partitions::{self, LossMode},
 };
 use crate::{
@@ -42,6 +42,7 @@ pub struct FaultRecord {
 pub struct Injector {
     cluster: Arc<Cluster>,
     observer: Arc<Observer>,
+    operator: Arc<Operator>,
     clock: Clock,
     /// Becomes true when all faults must end.
     over: watch::Receiver<bool>,
@@ -60,7 +61,13 @@ impl Injector {
         said: mpsc::UnboundedSender<String>,
     ) -> Injector {
         let (happened, problems) = Default::default();
-        Injector { cluster, observer, clock, over, happened, problems, said }
+        let operator = Arc::new(Operator::new(Arc::clone(&cluster)));
+        Injector { cluster, observer, operator, clock, over, happened, problems, said }
+    }
+
+    /// Returns the operator who changes the nodes.
+    pub fn operator(&self) -> &Operator {
+        &self.operator
     }
 
     /// Returns the faults that have happened so far.
@@ -99,6 +106,8 @@ impl Injector {
             Victim::Node(node) => node,
             Victim::Leader(node) => self.observer.leader().unwrap_or(node),
         };
+        let present = self.cluster.present();
+        let victim = if present.contains(&victim) { victim } else { present[victim % present.len()] };
         let mut dice = fastrand::Rng::with_seed(planned.dice);
         let index = self.begin(planned);
         let words = self.suffer(planned, victim, index, &mut dice).await;
@@ -149,6 +158,7 @@ impl Injector {
                 self.clock(planned, victim, index, dice).await
             }
             Fault::Flapping => self.flap(planned, victim, index, dice).await,
+            fault if kind::changes_nodes(fault) => self.change_nodes(fault, victim, index, dice).await,
             _ => {
                 let (hurts, words) = self.hurts(planned.fault, victim, dice);
                 self.tell(index, &words);
@@ -158,6 +168,24 @@ impl Injector {
                 words
             }
         }
+    }
+
+    /// Changes the nodes. Unlike other faults, a change continues until it has ended.
+    async fn change_nodes(
+        &self,
+        fault: Fault,
+        victim: usize,
+        index: usize,
+        dice: &mut fastrand::Rng,
+    ) -> String {
+        let changes = changes::of(fault, victim, &self.cluster.present(), self.cluster.size(), dice);
+        let words = changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", then ");
+        self.tell(index, &words);
+        for change in changes {
+            self.operator.carry_out(change).await;
+            let _ = self.said.send(format!("ended: {change}"));
+        }
+        words
     }
 
     /// Returns the disturbed links of a fault that does not change while it is active, with a description.
@@ -209,7 +237,7 @@ impl Injector {
                 let per_mille = dice.u16(5..=100);
                 (everywhere(Effect::Corrupt { per_mille }), format!("all peers, {per_mille} of 1000 chunks"))
             }
-            fault => partitions::of(fault, victim, nodes, self.loses(), dice),
+            fault => partitions::of(fault, victim, &self.cluster.present(), self.loses(), dice),
         }
     }
 
@@ -229,7 +257,8 @@ impl Injector {
         dice: &mut fastrand::Rng,
     ) -> String {
         let end = self.clock.elapsed() + planned.lasts;
-        let (hurts, words) = partitions::of(Fault::Flapping, victim, self.cluster.size(), self.loses(), dice);
+        let (hurts, words) =
+            partitions::of(Fault::Flapping, victim, &self.cluster.present(), self.loses(), dice);
         self.tell(index, &words);
         let mut times = 0;
         while self.clock.elapsed() < end {
@@ -297,8 +326,8 @@ impl Injector {
     }
 
     async fn all_processes(&self, planned: &PlannedFault, index: usize) -> String {
-        let nodes = self.cluster.size();
-        let words = format!("all {nodes} nodes");
+        let present = self.cluster.present();
+        let words = format!("all {} nodes", present.len());
         self.tell(index, &words);
         if planned.fault == Fault::KillEverywhere {
             let mut kills = tokio::task::JoinSet::new();
@@ -308,12 +337,12 @@ impl Injector {
             }
             while kills.join_next().await.is_some() {}
             self.rest(planned.lasts).await;
-            for node in 0..nodes {
+            for node in 0..self.cluster.size() {
                 self.released(node).await;
             }
             return words;
         }
-        for node in 0..nodes {
+        for node in present.iter().copied() {
             if !self.cluster.nodes[node].take_down(true).await {
                 self.problem(format!("node {node} did not stop within 60 s of SIGTERM and was killed"));
             }
@@ -324,7 +353,7 @@ impl Injector {
                 () = back => true,
                 continues = self.rest(Duration::from_secs(20)) => continues,
             };
-            if !continues || !self.rest(planned.lasts / (4 * nodes as u32)).await {
+            if !continues || !self.rest(planned.lasts / (4 * present.len() as u32)).await {
                 break;
             }
         }

@@ -3,6 +3,8 @@
 
 use scenario::Fault;
 
+use super::changes::VOTERS_MIN;
+
 /// The way in which real processes can have a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
@@ -17,7 +19,7 @@ pub enum Support {
 macro_rules! support {
     (direct { $($fault:ident: $about:literal,)+ } $($($other:ident)|+ => $support:expr,)+) => {
         /// The faults that can be injected into real processes, each with a description in one line. A scenario
-        /// without a list of faults draws them in this order.
+        /// without a list of faults draws them in this order, except for changes of the nodes.
         pub const FAULTS: &[(Fault, &str)] = &[$((Fault::$fault, $about),)+];
 
         /// Returns the way in which real processes can have a fault.
@@ -65,6 +67,13 @@ support! {
         WallJump: "a node's wall clock jumps by up to an hour, and comes back",
         ClockSkew: "a node's wall clock is off by up to 5 s for a while",
         ClockStrobe: "a node's wall clock jumps back and forth",
+        AddNode: "a node is invited, and starts with its token on a spare machine",
+        AddLearner: "a node joins as a learner, and is promoted when it has caught up",
+        RemoveNode: "a running node is removed, hands over its data, and exits",
+        RemoveLostNode: "a node's machine is lost, and the node is removed",
+        ReplaceNode: "a node on a spare machine takes the place of a running node",
+        ReplaceDisk: "a node loses its disk, and an empty disk takes its place",
+        RestartRemoved: "a node is removed, starts again on its old data directory, and must exit",
     }
     PowerLoss | PowerLossInWrite | PowerLossInCheckpoint => Nearest(Fault::Kill, PAGE_CACHE),
     PowerLossInRecovery => Nearest(Fault::CrashLoop, PAGE_CACHE),
@@ -75,6 +84,8 @@ support! {
         | MisdirectedWrite | LostTail | StaleRestore | DiskLoss | ForeignRow | SegmentDamage
         => Never("needs a disk that fails on demand; the simulator has one"),
     EditedList => Never("needs an operator who removes members from a node's configuration; the simulator has one"),
+    TwoOperators => Never("one operator changes the nodes here; the simulator has several"),
+    MajorityLoss => Never("a recovery may lose acknowledged writes, which no checker of histories accepts"),
     Release => Never("needs the binary of another release; use verify/process/upgrade.py"),
     LeaderTransfer | SnapshotCrash | CompactionUnderLoad | HotKey | HugeValue | RetryStorm | SlowConsumer
         => Never("only the simulator creates this load; here, clients follow the workload"),
@@ -86,6 +97,34 @@ support! {
 /// Returns the faults of [`FAULTS`].
 pub fn injectable() -> Vec<Fault> {
     FAULTS.iter().map(|(fault, _)| *fault).collect()
+}
+
+/// Returns the faults of a scenario that names none.
+pub fn by_default() -> Vec<Fault> {
+    injectable().into_iter().filter(|fault| !changes_nodes(*fault)).collect()
+}
+
+/// Whether the fault is a change of the cluster's nodes that can be injected.
+pub fn changes_nodes(fault: Fault) -> bool {
+    matches!(
+        fault,
+        Fault::AddNode
+            | Fault::AddLearner
+            | Fault::RemoveNode
+            | Fault::RemoveLostNode
+            | Fault::ReplaceNode
+            | Fault::ReplaceDisk
+            | Fault::RestartRemoved
+    )
+}
+
+/// Returns the reason why the fault cannot happen while nodes join, if it cannot.
+pub fn not_beside_changes(fault: Fault) -> Option<&'static str> {
+    if sets_clocks_far(fault) {
+        return Some("the scenario changes the nodes, and such a clock could let a join token expire");
+    }
+    (fault == Fault::DiskFull)
+        .then_some("the scenario changes the nodes, and a new node cannot start on a full disk")
 }
 
 /// Describes a fault of [`FAULTS`] in one line.
@@ -106,6 +145,7 @@ pub fn needs_processes(fault: Fault) -> bool {
     processes.contains(&fault)
         || matches!(fault, Fault::RollingRestart | Fault::DiskFull)
         || needs_clocks(fault)
+        || changes_nodes(fault)
 }
 
 /// Whether the fault sets wall clocks.
@@ -145,6 +185,7 @@ pub fn nodes_min(fault: Fault) -> usize {
     match fault {
         Fault::SplitInThree | Fault::MajorityRing | Fault::Bridge => 5,
         Fault::Partial => 3,
+        _ if changes_nodes(fault) => VOTERS_MIN,
         Fault::ClientCut | Fault::LostAnswers => 1,
         _ if !needs_processes(fault) => 2,
         _ => 1,

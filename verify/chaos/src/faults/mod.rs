@@ -1,10 +1,13 @@
 //! Faults on real processes: their kinds, their schedule and their injection.
 
 mod act;
+pub mod changes;
 pub mod kind;
+mod operator;
 mod partitions;
 mod schedule;
 
 pub use act::{FaultRecord, Injector};
+pub use operator::{CHANGE_WITHIN, Operator};
 pub use partitions::pairs;
 pub use schedule::{Palette, PlannedFault, Victim, draw};

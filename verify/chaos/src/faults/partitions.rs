@@ -13,11 +13,11 @@ pub enum LossMode {
     Packets,
 }
 
-/// Returns the disturbed links for a partition around the node `victim`, with a description.
+/// Returns the disturbed links for a partition of the nodes `present` around the node `victim`, with a description.
 pub fn of(
     fault: Fault,
     victim: usize,
-    nodes: usize,
+    present: &[usize],
     loses: LossMode,
     dice: &mut fastrand::Rng,
 ) -> (Vec<Disturbance>, String) {
@@ -29,7 +29,9 @@ pub fn of(
         LossMode::ByChance if lost => "lost",
         LossMode::ByChance => "late",
     };
-    let others: Vec<usize> = (0..nodes).filter(|node| *node != victim).collect();
+    let nodes = present.len();
+    let numbers = |(a, b): (usize, usize)| (present[a], present[b]);
+    let others: Vec<usize> = present.iter().copied().filter(|node| *node != victim).collect();
     match fault {
         Fault::Split | Fault::Flapping => {
             let mut side = others;
@@ -37,7 +39,7 @@ pub fn of(
             side.truncate(dice.usize(0..=nodes.saturating_sub(3) / 2));
             side.push(victim);
             side.sort_unstable();
-            let rest: Vec<usize> = (0..nodes).filter(|node| !side.contains(node)).collect();
+            let rest: Vec<usize> = present.iter().copied().filter(|node| !side.contains(node)).collect();
             let words = format!("{} | {}, {gone}", list(&side), list(&rest));
             (between(&side, &rest, silent), words)
         }
@@ -68,9 +70,9 @@ pub fn of(
             (between(&[victim], &[other], silent), format!("node {victim} x node {other}, {gone}"))
         }
         Fault::Partial => {
-            let mut links: Vec<(usize, usize)> = pairs(nodes).filter(|(a, b)| a < b).collect();
+            let mut links: Vec<(usize, usize)> = pairs(nodes).filter(|(a, b)| a < b).map(numbers).collect();
             dice.shuffle(&mut links);
-            links.truncate(dice.usize(1..=links.len() / 2));
+            links.truncate(dice.usize(1..=(links.len() / 2).max(1)));
             let shown: Vec<String> = links.iter().map(|(a, b)| format!("{a} x {b}")).collect();
             let hurts = links.iter().flat_map(|(a, b)| between(&[*a], &[*b], silent)).collect();
             (hurts, format!("nodes {}, {gone}", shown.join(", ")))
@@ -83,7 +85,7 @@ pub fn of(
                 let apart = a.abs_diff(b);
                 apart.min(nodes - apart) > reach
             };
-            let hurts = pairs(nodes).filter(|(a, b)| far(*a, *b));
+            let hurts = pairs(nodes).filter(|(a, b)| far(*a, *b)).map(numbers);
             let hurts = hurts.map(|(a, b)| (Place::Node(a), Place::Node(b), silent)).collect();
             (hurts, format!("each of {nodes} hears {} neighbours, {gone}", 2 * reach))
         }
@@ -118,6 +120,8 @@ mod tests {
 
     use super::*;
 
+    const FIVE: [usize; 5] = [0, 1, 2, 3, 4];
+
     fn heard(hurts: &[Disturbance], nodes: usize, node: usize) -> BTreeSet<usize> {
         let cut = |from: usize, to: usize| {
             hurts.iter().any(|(a, b, _)| (*a, *b) == (Place::Node(from), Place::Node(to)))
@@ -127,7 +131,8 @@ mod tests {
 
     #[test]
     fn in_a_ring_every_node_hears_a_majority_and_no_two_the_same() {
-        let (hurts, _) = of(Fault::MajorityRing, 0, 5, LossMode::Packets, &mut fastrand::Rng::with_seed(1));
+        let (hurts, _) =
+            of(Fault::MajorityRing, 0, &FIVE, LossMode::Packets, &mut fastrand::Rng::with_seed(1));
         let sets: BTreeSet<BTreeSet<usize>> = (0..5).map(|node| heard(&hurts, 5, node)).collect();
         assert_eq!(sets.len(), 5);
         assert!(sets.iter().all(|set| set.len() == 3), "{sets:?}");
@@ -135,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_bridge_hears_all_and_each_half_does_not_hear_the_other() {
-        let (hurts, _) = of(Fault::Bridge, 2, 5, LossMode::ByChance, &mut fastrand::Rng::with_seed(1));
+        let (hurts, _) = of(Fault::Bridge, 2, &FIVE, LossMode::ByChance, &mut fastrand::Rng::with_seed(1));
         assert_eq!(heard(&hurts, 5, 2).len(), 5);
         assert!([0, 1, 3, 4].iter().all(|node| heard(&hurts, 5, *node).len() == 3));
     }
@@ -143,7 +148,7 @@ mod tests {
     #[test]
     fn split_in_three_nobody_has_a_majority() {
         let (hurts, words) =
-            of(Fault::SplitInThree, 3, 5, LossMode::Packets, &mut fastrand::Rng::with_seed(1));
+            of(Fault::SplitInThree, 3, &FIVE, LossMode::Packets, &mut fastrand::Rng::with_seed(1));
         let mut sides: Vec<usize> = (0..5).map(|node| heard(&hurts, 5, node).len()).collect();
         sides.sort_unstable();
         assert_eq!((sides, heard(&hurts, 5, 3).len()), (vec![1, 2, 2, 2, 2], 1), "{words}");
@@ -153,8 +158,13 @@ mod tests {
     fn a_split_leaves_a_majority_on_one_side() {
         for seed in 0..100 {
             for nodes in [3, 5] {
-                let (hurts, words) =
-                    of(Fault::Split, 1, nodes, LossMode::ByChance, &mut fastrand::Rng::with_seed(seed));
+                let (hurts, words) = of(
+                    Fault::Split,
+                    1,
+                    &FIVE[..nodes],
+                    LossMode::ByChance,
+                    &mut fastrand::Rng::with_seed(seed),
+                );
                 let largest = (0..nodes).map(|node| heard(&hurts, nodes, node).len()).max();
                 assert!(largest > Some(nodes / 2) && !hurts.is_empty(), "{words}");
             }
@@ -162,8 +172,24 @@ mod tests {
     }
 
     #[test]
+    fn a_partition_cuts_only_links_between_present_nodes() {
+        let is_present = |place: &Place| matches!(place, Place::Node(1 | 4 | 6));
+        for fault in
+            [Fault::Split, Fault::IsolateLeader, Fault::LostLink, Fault::Partial, Fault::MajorityRing]
+        {
+            let (hurts, words) =
+                of(fault, 4, &[1, 4, 6], LossMode::Packets, &mut fastrand::Rng::with_seed(1));
+            assert!(
+                !hurts.is_empty() && hurts.iter().all(|(a, b, _)| is_present(a) && is_present(b)),
+                "{words}"
+            );
+        }
+    }
+
+    #[test]
     fn one_way_leaves_the_other_way() {
-        let (hurts, _) = of(Fault::OneWay, 0, 3, LossMode::ByChance, &mut fastrand::Rng::with_seed(1));
+        let (hurts, _) =
+            of(Fault::OneWay, 0, &FIVE[..3], LossMode::ByChance, &mut fastrand::Rng::with_seed(1));
         assert_eq!(hurts.len(), 2);
         assert!(hurts.iter().all(|(a, b, _)| !hurts.iter().any(|(c, d, _)| (a, b) == (d, c))));
     }

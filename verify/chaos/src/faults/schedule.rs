@@ -5,6 +5,8 @@ use std::{fmt, time::Duration};
 
 use scenario::Fault;
 
+use super::kind::changes_nodes;
+
 /// Target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Victim {
@@ -53,12 +55,25 @@ pub struct Palette {
     pub gap: (Duration, Duration),
     /// Range of a fault's duration. `None`: each kind has its own range.
     pub lasting: Option<(Duration, Duration)>,
-    /// Number of lanes: faults that may be active at the same time.
+    /// Number of faults that may be active at the same time, beside a change of the nodes.
     pub together: usize,
     /// Time during which faults happen.
     pub total: Duration,
-    /// Number of nodes.
+    /// Number of machines, including the spare ones.
     pub nodes: usize,
+}
+
+impl Palette {
+    /// Whether some faults change the nodes.
+    pub fn has_changes(&self) -> bool {
+        self.faults.iter().any(|fault| changes_nodes(*fault))
+    }
+
+    /// Returns the lane of all changes of the nodes, which is the last lane. A change takes as long as the cluster
+    /// needs, so it would delay other faults in its lane.
+    pub fn lane_of_changes(&self) -> usize {
+        self.together
+    }
 }
 
 /// Time before the first fault, in which the clients start.
@@ -69,17 +84,21 @@ const FAULTS_MAX: usize = 10_000;
 /// Draws a schedule, in order of time.
 pub fn draw(palette: &Palette, seed: u64) -> Vec<PlannedFault> {
     let mut planned = Vec::new();
-    if palette.faults.is_empty() {
-        return planned;
-    }
-    for lane in 0..palette.together {
-        let mut dice = fastrand::Rng::with_seed(seed.wrapping_add(lane as u64 * 0x9e37_79b9_7f4a_7c15));
+    let (changes, others): (Vec<Fault>, Vec<Fault>) =
+        palette.faults.iter().partition(|fault| changes_nodes(**fault));
+    for lane in 0..=palette.lane_of_changes() {
+        let kinds = if lane == palette.lane_of_changes() { &changes } else { &others };
+        if kinds.is_empty() {
+            continue;
+        }
+        let mut dice =
+            fastrand::Rng::with_seed(seed.wrapping_add((lane as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)));
         let mut at = FIRST_AFTER + between(&mut dice, (Duration::ZERO, palette.gap.1));
         // Every kind happens once before a kind happens twice, so that a short run has many kinds.
         let mut bag = Vec::new();
         while at < palette.total && planned.len() < FAULTS_MAX {
             if bag.is_empty() {
-                bag.clone_from(&palette.faults);
+                bag.clone_from(kinds);
                 dice.shuffle(&mut bag);
             }
             let fault = bag.pop().expect("it was just filled");
@@ -165,6 +184,18 @@ mod tests {
         let first: std::collections::BTreeSet<Fault> =
             planned[..3].iter().map(|planned| planned.fault).collect();
         assert_eq!(first.len(), 3);
+    }
+
+    #[test]
+    fn changes_of_the_nodes_have_their_own_lane_and_leave_the_other_faults_as_they_are() {
+        let mut changing = palette(2);
+        changing.faults.extend([Fault::AddNode, Fault::ReplaceDisk]);
+        let (changes, others): (Vec<PlannedFault>, Vec<PlannedFault>) =
+            draw(&changing, 7).into_iter().partition(|planned| planned.lane == changing.lane_of_changes());
+        assert!(changes.len() > 2 && changes.iter().all(|planned| changes_nodes(planned.fault)));
+        let drawn =
+            |planned: Vec<PlannedFault>| -> Vec<u64> { planned.iter().map(|planned| planned.dice).collect() };
+        assert_eq!(drawn(others), drawn(draw(&palette(2), 7)));
     }
 
     #[test]

@@ -96,32 +96,27 @@ impl Link {
     /// # Errors
     /// If there is no free port.
     pub async fn listen(target: impl Into<Target>) -> io::Result<Link> {
-        let links = Link::listen_for(1, target.into(), |_| Some(0)).await?;
+        let links = Link::listen_for(1, target.into(), |_, _| Some(0)).await?;
         Ok(links.into_iter().next().expect("one was asked for"))
     }
 
-    /// Listens on one free port of 127.0.0.1 for several links. `which` returns the link of a dialer from its
-    /// address. Connections of unknown dialers are never disturbed.
+    /// Listens on one free port of 127.0.0.1 for several links. `which` returns the link of a connection from the
+    /// addresses of its dialer and of the listener. Connections of unknown dialers are closed, since they would escape
+    /// the faults.
     ///
     /// # Errors
     /// If there is no free port.
     pub async fn listen_for(
         count: usize,
         target: Target,
-        which: impl Fn(SocketAddr) -> Option<usize> + Send + 'static,
+        which: impl Fn(SocketAddr, SocketAddr) -> Option<usize> + Send + 'static,
     ) -> io::Result<Vec<Link>> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let orders: Vec<_> = (0..count).map(|_| watch::channel(LinkState::default())).collect();
-        let (whole, always) = watch::channel(LinkState::default());
-        let seen: Vec<_> = orders.iter().map(|(_, seen)| seen.clone()).collect();
-        let accepting = tokio::spawn(async move {
-            let orders_of =
-                move |dialer| which(dialer).and_then(|number| seen.get(number)).unwrap_or(&always).clone();
-            accept(listener, target, orders_of).await;
-            drop(whole);
-        });
-        let accepting = Arc::new(AcceptTask(accepting));
+        let seen: Vec<watch::Receiver<LinkState>> = orders.iter().map(|(_, seen)| seen.clone()).collect();
+        let orders_of = move |dialer| seen.get(which(dialer, address)?).cloned();
+        let accepting = Arc::new(AcceptTask(tokio::spawn(accept(listener, target, orders_of))));
         let link = |orders| Link { address, orders, _accepting: Arc::clone(&accepting) };
         Ok(orders.into_iter().map(|(orders, _)| link(orders)).collect())
     }
@@ -160,7 +155,7 @@ impl Drop for AcceptTask {
 async fn accept(
     listener: TcpListener,
     target: Target,
-    orders_of: impl Fn(SocketAddr) -> watch::Receiver<LinkState>,
+    orders_of: impl Fn(SocketAddr) -> Option<watch::Receiver<LinkState>>,
 ) {
     // When this task is dropped, all connections end with it.
     let mut connections = JoinSet::new();
@@ -168,7 +163,9 @@ async fn accept(
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((near, dialer)) => {
-                    connections.spawn(serve(near, target.clone(), orders_of(dialer)));
+                    if let Some(orders) = orders_of(dialer) {
+                        connections.spawn(serve(near, target.clone(), orders));
+                    }
                 }
                 // No file descriptor is free. Connections that end release theirs.
                 Err(_) => sleep(Duration::from_millis(20)).await,

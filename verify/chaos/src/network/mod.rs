@@ -117,7 +117,7 @@ impl Network {
     }
 
     /// Creates links from several places to a target with a common address, and returns the address. `who` returns
-    /// the place of a dialer.
+    /// the place of a dialer, from its address and the common address.
     ///
     /// # Errors
     /// If no port is free.
@@ -126,11 +126,11 @@ impl Network {
         from: &[Place],
         to: Place,
         target: SocketAddr,
-        who: impl Fn(SocketAddr) -> Option<Place> + Send + 'static,
+        who: impl Fn(SocketAddr, SocketAddr) -> Option<Place> + Send + 'static,
     ) -> io::Result<SocketAddr> {
         let places = from.to_vec();
-        let which = move |dialer| {
-            let dials = who(dialer)?;
+        let which = move |dialer, relay| {
+            let dials = who(dialer, relay)?;
             places.iter().position(|place| *place == dials)
         };
         let links = Link::listen_for(from.len(), target.into(), which).await?;

@@ -30,24 +30,30 @@ fn at(node: usize, nodes: usize) -> (f64, f64) {
 /// Draws the map of nodes and links, with its time slider.
 pub fn draw(outcome: &Outcome) -> String {
     let moment = worst_moment(&outcome.marks, outcome.ended_ms);
-    let mut svg = String::new();
-    for (from, to) in pairs(outcome.nodes) {
-        let ((x1, y1), (x2, y2)) = (at(from, outcome.nodes), at(to, outcome.nodes));
+    let (mut svg, machines) = (String::new(), outcome.samples.len());
+    let state =
+        |node: usize| sample_at(&outcome.samples[node], moment).map_or(("mute", "no answer"), state_of);
+    for (from, to) in pairs(machines) {
+        let ((x1, y1), (x2, y2)) = (at(from, machines), at(to, machines));
         let length = (x2 - x1).hypot(y2 - y1).max(1.0);
         let (dx, dy) = ((x2 - x1) / length, (y2 - y1) / length);
         // Each direction has its own line, which ends before the node. The two lines are next to each other.
         let (x1, y1) = (x1 + dx * (NODE + 4.0) - dy * 5.0, y1 + dy * (NODE + 4.0) + dx * 5.0);
         let (x2, y2) = (x2 - dx * (NODE + 9.0) - dy * 5.0, y2 - dy * (NODE + 9.0) + dx * 5.0);
-        let class = link_class(outcome, Place::Node(from), Place::Node(to), moment);
+        let is_unused = [from, to].iter().any(|node| state(*node).0 == "spare");
+        let class = if is_unused {
+            "unused"
+        } else {
+            link_class(outcome, Place::Node(from), Place::Node(to), moment)
+        };
         let _ = write!(
             svg,
             r#"<line id="l{from}-{to}" class="link {class}" x1="{x1:.1}" y1="{y1:.1}" x2="{x2:.1}" y2="{y2:.1}" marker-end="url(#arrow)"/>"#
         );
     }
-    for node in 0..outcome.nodes {
-        let (x, y) = at(node, outcome.nodes);
-        let class = outcome.samples.get(node).and_then(|samples| sample_at(samples, moment)).map(state_of);
-        let (class, words) = class.unwrap_or(("mute", "no answer"));
+    for node in 0..machines {
+        let (x, y) = at(node, machines);
+        let (class, words) = state(node);
         let _ = write!(
             svg,
             r#"<g><circle id="n{node}" class="node {class}" cx="{x:.1}" cy="{y:.1}" r="{NODE}"/><text class="nodename on-{class}" id="t{node}" x="{x:.1}" y="{:.1}" text-anchor="middle">{node}</text><text class="tick" id="w{node}" x="{x:.1}" y="{:.1}" text-anchor="middle">{words}</text></g>"#,

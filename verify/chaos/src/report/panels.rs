@@ -9,7 +9,7 @@ use super::{
     text::{escape, seconds},
 };
 use crate::{
-    cluster::ProcessState,
+    cluster::{Membership, ProcessState},
     faults::{FaultRecord, kind},
     network::{DirectionState, Place},
     observer::Sample,
@@ -103,7 +103,9 @@ fn ended(fault: &FaultRecord, outcome: &Outcome) -> u64 {
 
 /// Returns the CSS class for the family of a fault.
 pub fn family(fault: Fault) -> &'static str {
-    if kind::needs_clocks(fault) || fault == Fault::DiskFull {
+    if kind::changes_nodes(fault) {
+        "change"
+    } else if kind::needs_clocks(fault) || fault == Fault::DiskFull {
         "machine"
     } else if kind::needs_processes(fault) {
         "process"
@@ -115,7 +117,12 @@ pub fn family(fault: Fault) -> &'static str {
 fn faults(page: &mut Page, outcome: &Outcome) {
     page.title(
         "Faults",
-        &[("process", "processes"), ("network", "network"), ("machine", "disks and clocks")],
+        &[
+            ("process", "processes"),
+            ("network", "network"),
+            ("machine", "disks and clocks"),
+            ("change", "changes of the nodes"),
+        ],
     );
     let lanes = outcome.happened.iter().map(|fault| fault.lane + 1).max().unwrap_or(1);
     for lane in 0..lanes {
@@ -216,6 +223,7 @@ fn latency(page: &mut Page, outcome: &Outcome) {
 /// Returns the state of a node at a sample, as a CSS class and in words.
 pub fn state_of(sample: &Sample) -> (&'static str, &'static str) {
     match (sample.life, sample.said) {
+        _ if sample.membership == Membership::Spare => ("spare", "no member"),
         (Some(ProcessState::Down), _) => ("down", "down"),
         (Some(ProcessState::Paused), _) => ("paused", "paused"),
         (_, None) => ("mute", "no answer"),
@@ -233,6 +241,9 @@ fn nodes(page: &mut Page, outcome: &Outcome) {
         ("mute", "runs, no answer"),
         ("paused", "paused"),
         ("down", "down"),
+        ("joining", "joins"),
+        ("leaving", "leaves"),
+        ("spare", "no member"),
     ];
     page.title("Nodes, with terms", &legend);
     for (number, samples) in outcome.samples.iter().enumerate() {
@@ -267,13 +278,30 @@ fn nodes(page: &mut Page, outcome: &Outcome) {
             }
             at += run;
         }
+        changes(page, number, samples, y, outcome.ended_ms);
     }
     page.y += outcome.samples.len() as f64 * (LANE + 4.0);
 }
 
+/// Underlines a node's bar while the node joins or leaves.
+fn changes(page: &mut Page, number: usize, samples: &[Sample], y: f64, ended_ms: u64) {
+    let mut end = 0;
+    for run in samples.chunk_by(|a, b| a.membership == b.membership) {
+        end += run.len();
+        let (class, words) = match run[0].membership {
+            Membership::Joining => ("joining", "joins"),
+            Membership::Leaving => ("leaving", "leaves"),
+            Membership::Member | Membership::Spare => continue,
+        };
+        let (from, to) = (run[0].ms, samples.get(end).map_or(ended_ms, |next| next.ms));
+        let tip = format!("node {number} {words} ({} to {})", seconds(from), seconds(to));
+        page.bar(class, from, to, y + LANE - 4.0, 6.0, &tip);
+    }
+}
+
 fn lag(page: &mut Page, outcome: &Outcome) {
-    let names: Vec<String> = (0..outcome.nodes).map(|node| format!("node {node}")).collect();
-    let classes: Vec<String> = (0..outcome.nodes).map(|node| format!("n{node}")).collect();
+    let names: Vec<String> = (0..outcome.samples.len()).map(|node| format!("node {node}")).collect();
+    let classes: Vec<String> = (0..outcome.samples.len()).map(|node| format!("n{node}")).collect();
     let legend: Vec<(&str, &str)> =
         classes.iter().zip(&names).map(|(class, name)| (class.as_str(), name.as_str())).collect();
     page.title("Entries behind", &legend);

@@ -26,8 +26,10 @@
 
   function showMap(ms) {
     document.getElementById("now").textContent = (ms / 1000).toFixed(1) + " s";
+    var spare = [];
     data.nodes.forEach(function (samples, node) {
       var sample = lastBefore(samples, ms) || [0, "mute", "no answer", null];
+      spare[node] = sample[1] === "spare";
       var circle = document.getElementById("n" + node);
       var name = document.getElementById("t" + node);
       if (!circle) return;
@@ -42,6 +44,10 @@
     data.links.forEach(function (mark) {
       var line = mark[0] <= ms && document.getElementById("l" + mark[1] + "-" + mark[2]);
       if (line) line.setAttribute("class", "link " + mark[3]);
+    });
+    drawn.forEach(function (line) {
+      var ends = line.id.slice(1).split("-");
+      if (spare[ends[0]] || spare[ends[1]]) line.setAttribute("class", "link unused");
     });
     var second = data.seconds[Math.floor(ms / 1000)];
     var lines = underWay(ms).map(function (fault) {

@@ -6,7 +6,11 @@ use super::{
     panels::{family, lags},
     text::{escape, number, seconds},
 };
-use crate::{cluster::ProcessState, faults::kind, run::Outcome};
+use crate::{
+    cluster::{Membership, ProcessState},
+    faults::kind,
+    run::Outcome,
+};
 
 fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut html = String::from("<div class=\"wide\"><table><tr>");
@@ -113,8 +117,9 @@ pub fn nodes(outcome: &Outcome) -> String {
     let lags = lags(outcome);
     let rows = outcome.samples.iter().enumerate().map(|(node, samples)| {
         let share = |wanted: &dyn Fn(&crate::observer::Sample) -> bool| {
-            let count = samples.iter().filter(|sample| wanted(sample)).count();
-            format!("{:.0} %", 100.0 * count as f64 / samples.len().max(1) as f64)
+            let present = || samples.iter().filter(|sample| sample.membership != Membership::Spare);
+            let count = present().filter(|sample| wanted(sample)).count();
+            format!("{:.0} %", 100.0 * count as f64 / present().count().max(1) as f64)
         };
         let term = samples.iter().rev().find_map(|sample| sample.said).map_or(0, |said| said.term);
         let most = lags.get(node).and_then(|lags| lags.iter().map(|(_, behind)| *behind).max());

@@ -6,7 +6,7 @@ use scenario::Fault;
 
 use super::html;
 use crate::{
-    cluster::ProcessState,
+    cluster::{Membership, ProcessState},
     faults::FaultRecord,
     measure::SecondStats,
     network::{DirectionState, Place},
@@ -20,7 +20,7 @@ use crate::{
 
 fn outcome(word: Validity, words: &str) -> Outcome {
     let said = NodeReport { leads: true, stands: false, term: 3, commit: 9, applied: 7 };
-    let sample = |ms, life, said| Sample { ms, life: Some(life), said };
+    let sample = |ms, life, said| Sample { ms, life: Some(life), membership: Membership::Member, said };
     let samples = vec![sample(500, ProcessState::Up, Some(said)), sample(1_000, ProcessState::Down, None)];
     let silent = DirectionState { silent: true, ..DirectionState::default() };
     let mark = |ms, way| LinkMark { ms, from: Place::Node(0), to: Place::Node(1), way };
@@ -94,6 +94,26 @@ fn an_unknown_verdict_is_no_pass() {
     let page = html(&outcome(Validity::Unknown, "the search was given up"));
     assert!(page.contains("not a pass") && page.contains("the search was given up"));
     assert!(!page.contains("badge valid"));
+}
+
+#[test]
+fn a_node_that_joins_and_leaves_has_both_changes_on_its_bar() {
+    let mut outcome = outcome(Validity::Valid, "");
+    let sample = |ms, membership| Sample { ms, life: Some(ProcessState::Up), membership, said: None };
+    let life =
+        [Membership::Spare, Membership::Joining, Membership::Member, Membership::Leaving, Membership::Spare];
+    outcome
+        .samples
+        .push((0..).zip(life).map(|(round, membership)| sample(500 * round, membership)).collect());
+    let page = html(&outcome);
+    for tip in [
+        "node 2 joins (0.5 s to 1.0 s)",
+        "node 2 leaves (1.5 s to 2.0 s)",
+        "node 2: no member (2.0 s to 2.5 s)",
+    ] {
+        assert!(page.contains(tip), "{tip}");
+    }
+    assert!(page.contains(r#"<circle id="n2""#), "the map has the new node");
 }
 
 #[test]

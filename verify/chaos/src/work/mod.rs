@@ -19,6 +19,7 @@ use tokio::{
 
 use crate::{
     clock::Clock,
+    cluster::Doors,
     door::Door,
     measure::Measure,
     record::{Kind, Recorder},
@@ -57,7 +58,7 @@ pub struct Client {
     /// The system's client.
     pub door: Door,
     /// Addresses of the nodes.
-    pub nodes: Vec<SocketAddr>,
+    pub nodes: Doors,
     /// Behaviour of the client.
     pub settings: ClientSettings,
     /// The client's history.
@@ -75,7 +76,7 @@ pub struct Client {
 impl Client {
     /// Returns a random node.
     pub fn any_node(&mut self) -> SocketAddr {
-        self.nodes[self.dice.usize(0..self.nodes.len())]
+        self.dice.choice(self.nodes.open().into_values()).expect("a cluster always has a node")
     }
 
     /// Returns a random key of those in use now.

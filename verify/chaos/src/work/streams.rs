@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Client;
 use crate::{
+    cluster::Doors,
     door::{Door, MALFORMED, OpOutcome, Quorate},
     record::{Kind, Recorder},
 };
@@ -68,7 +69,7 @@ impl Streams {
     /// Waits until every stream has accepted a record through a node. A history without records would prove nothing.
     pub async fn progress(mut self, node: SocketAddr, within: Duration) -> Result<Duration, String> {
         let began = Instant::now();
-        self.client.nodes = vec![node];
+        self.client.nodes = Doors::only(node);
         for stream in DELIVERIES {
             while !(self.create(node, stream).await && self.append(stream, 0).await) {
                 if began.elapsed() > within {
