@@ -114,6 +114,10 @@ fn describe(loss: &Loss) -> String {
         Loss::More { writes, term, leader } => {
             format!("{writes} more writes of term {term} by node {leader}, not listed individually")
         }
+        Loss::Recovery { nodes, risks, .. } => {
+            let nodes: Vec<types::NodeId> = nodes.iter().copied().map(types::NodeId).collect();
+            format!("recovery from the loss of {}: {}", server::offline::name_nodes(&nodes), risks.join("; "))
+        }
         Loss::Other => "an item that only a newer release knows".to_owned(),
     }
 }

@@ -32,6 +32,7 @@ mod output;
 mod pipeline;
 mod plan;
 mod provisional;
+mod recover;
 mod server_command;
 mod server_log;
 mod status;
@@ -149,6 +150,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Defragment(args) => erased(defragment::run(&args.connection, json)).await,
         Command::LostWrites(args) => erased(lost::run(args, json)).await,
         Command::Node(args) => erased(nodes::run(args.command, json)).await,
+        Command::Recover(args) => recover::run(args.command, json),
         Command::Conflicts(args) => erased(conflicts::run(args, json)).await,
         Command::Provisional(args) => erased(provisional::writes::run(args, json)).await,
         Command::Differences(args) => erased(provisional::differences::run(args, json)).await,

@@ -8,7 +8,7 @@ use serde_json::json;
 use types::{
     Contract, ErrorCode, NodeId, Timing,
     contract::{OnPartition, Replication},
-    plan::{Answer, Case, FaultError, Faults, NodePlan, Outcome, Plan},
+    plan::{Answer, Case, FaultError, Faults, NodePlan, Outcome, Plan, Resize, ResizePlan},
 };
 
 use crate::{
@@ -23,7 +23,10 @@ use crate::{
 /// The cluster that the faults are applied to, running or described.
 #[derive(Debug, Default)]
 struct Cluster {
+    /// The voters.
     nodes: BTreeSet<NodeId>,
+    /// The other members, which count for no quorum.
+    learners: BTreeSet<NodeId>,
     contracts: BTreeMap<String, Contract>,
     /// The leader of each keyspace. A keyspace is missing if its leader is unknown or its shards have several
     /// leaders.
@@ -40,6 +43,13 @@ struct Cluster {
 pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     let mut faults = faults(&args).map_err(wrong)?;
     let mut cluster = cluster(&args, json).await?;
+    let silent = cluster.silent.iter().copied().filter(|node| !faults.is_down(*node));
+    faults.lost.extend(silent.collect::<Vec<_>>());
+    faults.slow.retain(|node, _| !cluster.silent.contains(node));
+    let resized = resize(&args, &mut cluster, &faults)?;
+    if resized.is_some() || !cluster.learners.is_empty() {
+        faults = faults.among(&cluster.nodes);
+    }
     if let Some(name) = args.only.as_deref().or(args.connection.named_keyspace()) {
         cluster.contracts.retain(|known, _| known == name);
         if cluster.contracts.is_empty() {
@@ -70,9 +80,6 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         ))
         .next(format!("quorate status --keyspace {name} shows its replicas and their state")));
     }
-    let silent = cluster.silent.iter().copied().filter(|node| !faults.is_down(*node));
-    faults.lost.extend(silent.collect::<Vec<_>>());
-    faults.slow.retain(|node, _| !cluster.silent.contains(node));
     let mut plans = Vec::new();
     for (name, contract) in &cluster.contracts {
         plans.push((name.as_str(), plan(&cluster, name, contract, &faults)?));
@@ -80,9 +87,15 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     if json {
         let shown = plans.iter().map(|(name, plan)| json!({ "keyspace": name, "plan": plan }));
         let shown = shown.collect::<Vec<_>>();
-        let all = json!({ "nodes": cluster.nodes, "faults": faults, "keyspaces": shown, "not_planned": not_planned });
+        let mut all = json!({ "nodes": cluster.nodes, "faults": faults, "keyspaces": shown, "not_planned": not_planned });
+        if let Some(resized) = &resized {
+            all["change"] = json!(resized);
+        }
         say!("{all}");
         return Ok(());
+    }
+    if let Some(resized) = &resized {
+        say!("{}\n", resized.says.join("\n"));
     }
     say!("{}", heading(&cluster, &faults));
     for (name, plan) in &plans {
@@ -110,6 +123,35 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+/// Predicts the change that `--add` and `--remove` describe, and applies it to the cluster if it would be accepted.
+fn resize(args: &args::Plan, cluster: &mut Cluster, faults: &Faults) -> Result<Option<ResizePlan>, Failure> {
+    let distinct =
+        |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>().into_iter().collect();
+    let resize = Resize { add: distinct(&args.add), remove: distinct(&args.remove) };
+    let all: BTreeSet<NodeId> =
+        cluster.nodes.iter().chain(&cluster.learners).chain(&resize.add).copied().collect();
+    faults.check(&all).map_err(wrong)?;
+    if resize == Resize::default() {
+        return Ok(None);
+    }
+    // A running cluster shows `replicas = all` as the number of its voters.
+    let (size, is_resolved) = (cluster.nodes.len() as u32, args.contracts.is_none());
+    for contract in cluster.contracts.values_mut() {
+        if contract.replicas == Some(size) && (is_resolved || contract.replication != Replication::Leaderless)
+        {
+            contract.replicas = None;
+        }
+    }
+    let fixed =
+        cluster.contracts.iter().filter_map(|(name, contract)| Some((name.clone(), contract.replicas?)));
+    let plan =
+        resize.plan(&cluster.nodes, faults, fixed.max_by_key(|(_, replicas)| *replicas)).map_err(wrong)?;
+    cluster.nodes.clone_from(&plan.voters);
+    cluster.leaders.retain(|_, leader| plan.voters.contains(leader));
+    cluster.silent.retain(|node| plan.voters.contains(node));
+    Ok(Some(plan))
 }
 
 fn faults(args: &args::Plan) -> Result<Faults, FaultError> {
@@ -144,7 +186,14 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
     let Some(any) = statuses.first() else {
         return Err(Failure::new(Exit::Unavailable, "no endpoint answers").next(or_describe));
     };
-    let nodes: BTreeSet<NodeId> = any.members.iter().map(|member| NodeId(member.node)).collect();
+    let members = any.members.iter().map(|member| NodeId(member.node));
+    let voters =
+        status::newest_meta(statuses.iter()).map(|meta| &meta.voters).filter(|voters| !voters.is_empty());
+    let nodes: BTreeSet<NodeId> = match voters {
+        Some(voters) => voters.iter().copied().map(NodeId).collect(),
+        None => members.clone().collect(),
+    };
+    let learners = members.filter(|node| !nodes.contains(node)).collect();
     let api::status::Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = any.timing;
     let timing = Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms };
     let contracts = match contracts {
@@ -173,9 +222,10 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
             .copied()
             .filter(|node| statuses.iter().all(|status| status::suspects(status, node.0)))
             .collect(),
-        false => silent.filter(|node| !leads(node)).collect(),
+        false => silent.filter(|node| nodes.contains(node) && !leads(node)).collect(),
     };
-    Ok(Cluster { nodes, contracts, leaders: leaders.into_iter().filter_map(one).collect(), timing, silent })
+    let leaders = leaders.into_iter().filter_map(one).filter(|(_, leader)| nodes.contains(leader)).collect();
+    Ok(Cluster { nodes, learners, contracts, leaders, timing, silent })
 }
 
 /// A group, as its leader describes it.

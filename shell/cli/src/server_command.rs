@@ -2,11 +2,16 @@
 
 use std::{
     io::{self, Read, Write},
+    path::Path,
     thread,
 };
 
 use serde_json::json;
-use server::config::{Member, RedisDoor, ServerConfig, TlsFiles};
+use server::{
+    Mismatch, ServerError,
+    config::{Member, RedisDoor, ServerConfig, TlsFiles},
+    disk::JOIN_TOKEN_FILE,
+};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::oneshot,
@@ -80,7 +85,11 @@ async fn serve(args: Server) -> Result<(), Failure> {
             let _ = writeln!(io::stdout(), "{event}");
         }
     };
-    server::run(config, shutdown, ready).await.map_err(|error| Failure::error(error.to_string()))
+    let served = server::run(config, shutdown, ready).await;
+    if ready_json && matches!(served, Err(ServerError::Rejected(Mismatch::Removed { .. }))) {
+        let _ = writeln!(io::stdout(), "{}", json!({ "event": "removed", "node": node }));
+    }
+    served.map_err(|error| Failure::error(error.to_string()))
 }
 
 /// Runs `quorate server --check`.
@@ -101,8 +110,12 @@ async fn check(config: &ServerConfig, json: bool) -> Result<(), Failure> {
 /// Reads the configuration file and overrides it with the flags.
 fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
     let failure = |error: server::config::ConfigError| Failure::usage(error.to_string());
+    let token = args.join_token.as_deref();
+    let has_token = |data_dir: &Path| token.is_some() || data_dir.join(JOIN_TOKEN_FILE).is_file();
+    let from_sources = || ServerConfig::from_sources(args.config.as_deref(), args.data_dir.as_deref(), token);
     let mut config = match (&args.config, &args.data_dir, args.cluster_id) {
-        (Some(path), _, _) => ServerConfig::from_file(path).map_err(failure)?,
+        (Some(_), _, _) => from_sources().map_err(failure)?,
+        (None, Some(data_dir), _) if has_token(data_dir) => from_sources().map_err(failure)?,
         (None, Some(data_dir), Some(cluster)) => ServerConfig::single(cluster, data_dir.clone()),
         (None, None, _) => {
             return Err(Failure::usage("neither --config nor --data-dir is given")
@@ -123,8 +136,8 @@ fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
     if let Some(node) = args.node {
         config.node = node;
     }
-    if let Some(data_dir) = &args.data_dir {
-        config.data_dir.clone_from(data_dir);
+    if args.join.is_some() {
+        config.join.clone_from(&args.join);
     }
     if let Some(http) = args.http {
         config.http = http.to_string();
@@ -171,6 +184,7 @@ fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
             );
         }
     }
+    let config = config.completed().map_err(failure)?;
     config.check().map_err(failure)?;
     Ok(config)
 }
@@ -226,6 +240,16 @@ mod tests {
         let failure = parse("quorate server --data-dir d").expect_err("no id");
         assert!(failure.next_step.expect("advice").contains("use the same ID on all nodes"));
         assert!(parse("quorate server").is_err());
+    }
+
+    #[test]
+    fn a_prepared_node_needs_no_file() {
+        let single = format!("quorate server --cluster-id {CLUSTER} --data-dir d");
+        let peers = "--member 0=a:1 --tls-ca ca --tls-cert c --tls-key k";
+        assert_eq!(parse(&format!("{single} --join {peers}")).expect("valid").join, Some(Vec::new()));
+        let two = parse(&format!("{single} --join b:1,c:1 {peers}")).expect("valid").join;
+        assert_eq!(two, Some(vec!["b:1".to_owned(), "c:1".to_owned()]));
+        assert_eq!(parse(&single).expect("valid").join, None);
     }
 
     #[test]

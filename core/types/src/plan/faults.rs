@@ -33,7 +33,7 @@ pub struct FaultError {
 }
 
 impl FaultError {
-    fn new(message: impl Into<String>, next_step: impl Into<String>) -> FaultError {
+    pub(super) fn new(message: impl Into<String>, next_step: impl Into<String>) -> FaultError {
         FaultError { message: message.into(), next_step: next_step.into() }
     }
 }
@@ -122,6 +122,15 @@ impl Faults {
     /// Whether a node is down.
     pub fn is_down(&self, node: NodeId) -> bool {
         self.lost.contains(&node) || self.destroyed.contains(&node)
+    }
+
+    /// The faults that concern only these nodes.
+    pub fn among(mut self, nodes: &BTreeSet<NodeId>) -> Faults {
+        self.lost.retain(|node| nodes.contains(node));
+        self.destroyed.retain(|node| nodes.contains(node));
+        self.cut.retain(|(one, other)| nodes.contains(one) && nodes.contains(other));
+        self.slow.retain(|node, _| nodes.contains(node));
+        self
     }
 
     /// Checks that these faults are possible for these nodes.

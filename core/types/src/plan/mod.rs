@@ -9,7 +9,7 @@
 //! operations requested after the faults began; `wait_ms` and `within_ms` say how much longer they take at first.
 //! Latencies are in addition to those of the healthy cluster.
 //!
-//! Today the replica set is always all nodes, but the functions take any set.
+//! The replicas are the voters. [`Resize`] predicts whether the cluster accepts a change of them.
 
 mod degrade;
 mod faults;
@@ -17,6 +17,7 @@ mod losses;
 mod operation;
 mod outcome;
 mod reach;
+mod resize;
 mod unled;
 pub(crate) mod words;
 
@@ -33,6 +34,7 @@ pub use outcome::{Outcome, Staleness};
 use reach::Leaders;
 pub(crate) use reach::Reachability;
 pub use reach::UNEVEN_NODES_MAX;
+pub use resize::{Resize, ResizePlan};
 
 use crate::{Contract, NodeId, Timing, contract::Ack};
 

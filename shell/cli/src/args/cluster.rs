@@ -2,12 +2,14 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
-use clap::{ArgAction, Args};
+use clap::{ArgAction, Args, Subcommand};
 
-use super::connection::DEV_HTTP_PORT;
+use super::{connection::DEV_HTTP_PORT, node::DiskLoss};
 
 /// Maximum number of nodes in a cluster on one machine. With more, HTTP ports and peer ports would overlap.
 pub const DEV_NODES_MAX: u16 = 99;
+/// Highest HTTP port of node 0. With a higher port, the Redis API of the last node would have no port.
+pub const DEV_HTTP_PORT_MAX: u16 = 65_136;
 /// Distance of a node's peer port from its HTTP port.
 pub const PEER_PORT_OFFSET: u16 = 100;
 /// Distance of a node's etcd API port from its HTTP port.
@@ -25,6 +27,8 @@ Examples:
   quorate dev --nodes 1                     one node, no replication
   quorate dev --data-dir /tmp/q --http-port 9000
   quorate dev --json                        one JSON object per event
+  quorate dev add                           in another terminal: start a further node
+  quorate dev remove 0                      in another terminal: retire node 0
 
 Node i (from 0) serves HTTP on 127.0.0.1:(BASE + i), etcd's API on BASE + 200 + i, Redis' clients on
 BASE + 300 + i, Kafka's clients on BASE + 400 + i, and listens for peers on BASE + 100 + i.
@@ -33,14 +37,22 @@ and its log in node-i.log. Run the command again with the same directory to rest
 A node that dies is restarted, unless it has failed to start 5 times in a row.
 Ctrl-C stops all nodes; their data stays. A second Ctrl-C kills them.")]
 pub struct Dev {
+    /// A change of the running cluster.
+    #[command(subcommand)]
+    pub command: Option<DevCommand>,
     /// Number of nodes [default: as many as the directory has; 3 in a new one]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(DEV_NODES_MAX)))]
     pub nodes: Option<u16>,
     /// Directory of the cluster; created if it does not exist
-    #[arg(long, value_name = "DIR", default_value = "quorate-data")]
+    #[arg(long, global = true, value_name = "DIR", default_value = "quorate-data")]
     pub data_dir: PathBuf,
     /// HTTP port of node 0
-    #[arg(long, value_name = "BASE", default_value_t = DEV_HTTP_PORT, value_parser = clap::value_parser!(u16).range(1..=65_136))]
+    #[arg(
+        long,
+        value_name = "BASE",
+        default_value_t = DEV_HTTP_PORT,
+        value_parser = clap::value_parser!(u16).range(1..=i64::from(DEV_HTTP_PORT_MAX))
+    )]
     pub http_port: u16,
     /// Keyspace of a Redis database; repeat for each [default: 0=default]
     #[arg(long = "redis-database", value_name = "N=KEYSPACE", action = ArgAction::Append, value_parser = parse_database)]
@@ -57,6 +69,42 @@ pub struct Dev {
     pub no_restart: bool,
 }
 
+/// Subcommands of `quorate dev`, which change the cluster that `quorate dev` runs in the same directory.
+#[derive(Clone, Debug, Subcommand)]
+pub enum DevCommand {
+    /// Start a further node in the running cluster, and wait until it has joined.
+    #[command(after_help = "\
+Examples:
+  quorate dev add
+  quorate dev add --data-dir /tmp/q
+
+The running `quorate dev` invites the next number, issues its certificate, and starts the node. A single node is first
+prepared and restarted. A second node stays a learner until you add a third node.")]
+    Add,
+    /// Retire a node of the running cluster, and wait until it has handed over its data.
+    Remove(DevRemove),
+}
+
+/// `quorate dev remove`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  quorate dev remove 0
+  quorate dev remove 1 --below-three --data-dir /tmp/q
+
+The rules are those of `quorate node remove`. The node's directory stays, and the node is not started again.")]
+pub struct DevRemove {
+    /// The node's number
+    #[arg(value_name = "NODE")]
+    pub node: u16,
+    /// Statements about the node's disk.
+    #[command(flatten)]
+    pub loss: DiskLoss,
+    /// Allow fewer than three voters to remain; such a cluster survives no failure
+    #[arg(long)]
+    pub below_three: bool,
+}
+
 /// `quorate server`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
@@ -64,6 +112,7 @@ Examples:
   quorate server --config /etc/quorate/server.toml
   quorate server --config /etc/quorate/server.toml --check               check the file
   quorate server --data-dir /var/lib/quorate --http 127.0.0.1:7400       a single node
+  quorate server --data-dir /var/lib/quorate --join-token 3.token        a node that `quorate node add` invited
 
   quorate server --node 0 --data-dir /var/lib/quorate --http 10.0.0.1:7400 \\
       --peer-listen 10.0.0.1:7500 --member 0=10.0.0.1:7500 --member 1=10.0.0.2:7500 \\
@@ -76,6 +125,12 @@ pub struct Server {
     /// Configuration file (TOML); limits and timing can be set only there
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// File with the token from `quorate node add`, with which an empty data directory joins its cluster
+    #[arg(long, value_name = "FILE")]
+    pub join_token: Option<PathBuf>,
+    /// Never found a cluster: on an empty directory, wait for an invitation, and dial any members at these addresses
+    #[arg(long, value_name = "HOST:PORT,HOST:PORT", num_args = 0..=1, value_delimiter = ',')]
+    pub join: Option<Vec<String>>,
     /// Number of this node, from 0; fixed for the life of its data directory
     #[arg(long, value_name = "ID")]
     pub node: Option<u64>,
@@ -125,7 +180,7 @@ pub struct Server {
     /// Filter for the log, such as `info` or `server=debug,warn`
     #[arg(long, value_name = "FILTER", env = "QUORATE_LOG", default_value = "info")]
     pub log: String,
-    /// Print one JSON object on standard output when ready, or when the node fails.
+    /// Print one JSON object on standard output when ready, and when the node was removed.
     #[arg(long, hide = true)]
     pub ready_json: bool,
     /// Stop when standard input ends, because the process that started this one has exited.

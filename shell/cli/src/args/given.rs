@@ -49,19 +49,19 @@ fn rule(ids: &'static [&'static str], reason: &str) -> Vec<Rule> {
 }
 
 impl GivenOptions {
-    /// The options of the innermost command.
+    /// The options of a command and its subcommands.
     pub fn of(mut matches: &ArgMatches) -> GivenOptions {
-        while let Some((_, inner)) = matches.subcommand() {
+        let mut ids = BTreeSet::new();
+        loop {
+            let is_given = |id: &&str| matches.value_source(id) == Some(ValueSource::CommandLine);
+            ids.extend(matches.ids().map(|id| id.as_str()).filter(is_given).map(str::to_owned));
+            let Some((_, inner)) = matches.subcommand() else { break };
             matches = inner;
         }
-        let ids = || matches.ids().map(|id| id.as_str());
-        let is_given = |id: &&str| matches.value_source(id) == Some(ValueSource::CommandLine);
         // The time limit has a default, so every command with a connection has a value for it.
-        let connection = ids().any(|id| id == "timeout_ms").then(|| Connection::from_arg_matches(matches));
-        GivenOptions {
-            ids: ids().filter(is_given).map(str::to_owned).collect(),
-            connection: connection.and_then(Result::ok),
-        }
+        let has_connection = matches.ids().any(|id| id == "timeout_ms");
+        let connection = has_connection.then(|| Connection::from_arg_matches(matches));
+        GivenOptions { ids, connection: connection.and_then(Result::ok) }
     }
 
     /// Whether the command line has the option with this field name.
@@ -145,11 +145,11 @@ impl GivenOptions {
             Command::Defragment(_) | Command::Ledger(_) | Command::Kafka(_) | Command::Upgrade(_) => {
                 whole_cluster()
             }
-            Command::Node(args) => match args.command {
-                NodeCommand::List(_) => whole_cluster(),
-                NodeCommand::Replace(_) => [whole_cluster(), self.waits(nodes::REPLACE_TIMEOUT)].concat(),
-                NodeCommand::Rebuild(_) => Vec::new(),
-            },
+            Command::Node(args) if matches!(args.command, NodeCommand::Rebuild(_)) => Vec::new(),
+            Command::Node(args) => [whole_cluster(), self.of_node_command(&args.command)].concat(),
+            Command::Dev(args) if args.command.is_some() => {
+                rule(&["nodes", "http_port", "kafka", "no_restart"], "the running `quorate dev` decides this")
+            }
             Command::Status(_) => rule(&TIMEOUT, "the command asks each node once, with a fixed time limit"),
             Command::Plan(args) if args.nodes.is_some() => rule(&HTTP, "a plan with --nodes asks no cluster"),
             Command::Backup(args) if args.check => {
@@ -176,6 +176,27 @@ impl GivenOptions {
             }
             Command::Completions(_) => rule(&["json"], "the output is a script"),
             _ => Vec::new(),
+        }
+    }
+
+    fn of_node_command(&self, command: &NodeCommand) -> Vec<Rule> {
+        let own = match command {
+            NodeCommand::List(args) if args.dry_run => return rule(&["dry_run"], "a list changes nothing"),
+            NodeCommand::Replace(args) if args.new_disk => self.waits(nodes::REPLACE_TIMEOUT),
+            NodeCommand::Replace(args) if args.peer.is_none() => {
+                rule(&["zone", "http", "etcd", "kafka"], "only --peer invites the new node")
+            }
+            NodeCommand::Prepare(args) if args.config.is_some() && !args.options.waits() => {
+                rule(&HTTP, "with --config, the command asks no node")
+            }
+            NodeCommand::Certificate(args) if args.cluster_id.is_some() => {
+                rule(&HTTP, "with --cluster-id, the command asks no cluster")
+            }
+            _ => Vec::new(),
+        };
+        match self.has("dry_run") {
+            true => [own, rule(&["wait"], "a dry run has nothing to wait for")].concat(),
+            false => own,
         }
     }
 

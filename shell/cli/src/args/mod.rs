@@ -19,6 +19,7 @@ mod migrate;
 mod node;
 mod plan;
 pub mod provisional;
+mod recover;
 pub mod stream;
 mod style;
 mod txn;
@@ -34,7 +35,8 @@ pub use bench::{Bench, BenchCommand, Failover, Target, Workload};
 pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun};
 pub use check::Check;
 pub use cluster::{
-    DEV_NODES_MAX, Dev, ETCD_PORT_OFFSET, KAFKA_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, Server,
+    DEV_HTTP_PORT_MAX, DEV_NODES_MAX, Dev, DevCommand, DevRemove, ETCD_PORT_OFFSET, KAFKA_PORT_OFFSET,
+    PEER_PORT_OFFSET, REDIS_PORT_OFFSET, Server,
 };
 pub use conflicts::Conflicts;
 pub use connection::{Connection, DEV_HTTP_PORT, dev_endpoint};
@@ -50,8 +52,12 @@ pub use lease::{
 pub use lost::LostWrites;
 pub use mcp::Mcp;
 pub use migrate::{EtcdConnection, Migrate};
-pub use node::{ListNodes, NodeArgs, NodeCommand, Rebuild, ReplaceNode};
+pub use node::{
+    AddNode, Certificates, ChangeOptions, ClientAddresses, ListNodes, NodeArgs, NodeCommand, PrepareNode,
+    PromoteNode, Rebuild, RemoveNode, ReplaceNode, UpdateNode,
+};
 pub use plan::Plan;
+pub use recover::{RecoverArgs, RecoverCommand};
 pub use txn::{Pipeline, Txn};
 pub use upgrade::{UpgradeArgs, UpgradeCommand};
 pub use value::ValueArgs;
@@ -110,7 +116,7 @@ pub enum Command {
     Keyspace(KeyspaceArgs),
     /// Create the keyspaces in a file of contracts.
     Apply(Apply),
-    /// Predict the effects of lost, partitioned or slow nodes, and the remaining fault tolerance.
+    /// Predict the effects of lost, partitioned, slow, added or removed nodes, and the remaining fault tolerance.
     Plan(Plan),
     /// Run a transaction: compare keys, then apply one of two lists of operations atomically.
     Txn(Txn),
@@ -131,8 +137,10 @@ space until their history is compacted: see `quorate compact`.")]
     Defragment(StatusArgs),
     /// List writes that were acknowledged early and did not survive a failover.
     LostWrites(LostWrites),
-    /// List the cluster's nodes, and replace a node's lost disk.
+    /// List, add, remove and replace the cluster's nodes.
     Node(NodeArgs),
+    /// Continue with the surviving nodes after a majority of the disks is lost.
+    Recover(RecoverArgs),
     /// List superseded writes of a leaderless keyspace, which reads do not return.
     Conflicts(Conflicts),
     /// Show, list, watch and decide writes that were accepted without a majority.

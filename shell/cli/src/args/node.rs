@@ -1,11 +1,24 @@
 //! Flags of `quorate node`.
 
-use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, Subcommand};
 
 use super::Connection;
 
+/// Default directory of the certificate authority.
+const TLS_DIR_DEFAULT: &str = "quorate-tls";
+
 /// `quorate node`.
 #[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+A new machine needs one token and one command:
+  quorate node add 3 --peer 10.0.0.4:7500 --ca-key ca.key > 3.token
+  quorate server --data-dir /var/lib/quorate --join-token 3.token        on the new machine
+
+A node is invited, copies the data as a learner, becomes a voter, hands over its data when it leaves, and is removed.
+The cluster takes these steps in the background, and no other node restarts. Every change is safe to repeat, and a
+change that would cost a quorum is refused with the reason. `quorate plan --add N --remove N` predicts the result.")]
 pub struct NodeArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -15,10 +28,22 @@ pub struct NodeArgs {
 /// Subcommands of `quorate node`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum NodeCommand {
-    /// List the nodes with their state, disk, release and address.
+    /// List the nodes with their state, disk, release, address and membership.
     List(ListNodes),
-    /// Replace a node's lost disk with the empty one on which it runs now.
+    /// Invite a new node, and print the token with which it joins.
+    Add(AddNode),
+    /// Make a learner a voter.
+    Promote(PromoteNode),
+    /// Let a node hand over its data and leave, or withdraw its invitation.
+    Remove(RemoveNode),
+    /// Let another node take a node's place, or replace its lost disk.
     Replace(ReplaceNode),
+    /// Change the addresses of a node.
+    Update(UpdateNode),
+    /// Give a single node the certificate that it needs before other nodes can join.
+    Prepare(PrepareNode),
+    /// Issue nodes' certificates into files, from the cluster's certificate authority or from a new authority.
+    Certificate(Certificates),
     /// Replace a node's replica of a keyspace with a snapshot from its leader.
     Rebuild(Rebuild),
 }
@@ -41,15 +66,156 @@ pub struct Rebuild {
     pub connection: Connection,
 }
 
+/// Options of every change of the nodes.
+#[derive(Clone, Debug, Args)]
+pub struct ChangeOptions {
+    /// Check the change and describe its result, but change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Wait until the change is complete, and show its progress; the change continues if you interrupt the wait
+    #[arg(long)]
+    pub wait: bool,
+}
+
+impl ChangeOptions {
+    /// Whether the command waits. A dry run has nothing to wait for.
+    pub fn waits(&self) -> bool {
+        self.wait && !self.dry_run
+    }
+}
+
+/// A node's zone, and the addresses at which clients reach it.
+#[derive(Clone, Debug, Default, Args)]
+pub struct ClientAddresses {
+    /// Zone of the node, such as eu-west-1a
+    #[arg(long, value_name = "ZONE")]
+    pub zone: Option<String>,
+    /// Address at which clients reach the node's HTTP API
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub http: Option<String>,
+    /// Address at which clients reach the node's etcd API
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub etcd: Option<String>,
+    /// Address at which clients reach the node's Kafka API
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub kafka: Option<String>,
+}
+
+/// An operator's statements about the disk of a node that leaves.
+#[derive(Clone, Debug, Args)]
+pub struct DiskLoss {
+    /// State that the node's disk is lost; the node then hands over nothing, and can never return with that disk
+    #[arg(long)]
+    pub lost: bool,
+    /// With --lost, accept the loss of writes that only this disk had
+    #[arg(long, requires = "lost")]
+    pub accept_data_loss: bool,
+}
+
 /// `quorate node list`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
   quorate node list
+  quorate node list --wait        first wait for all changes that are under way
   quorate node list --json
 
-The list is the view of one node, and other nodes may see different states.")]
+STATE says whether a node runs and is accepted. MEMBERSHIP says whether it is invited, a learner, a voter, leaving or
+lost. The list is the view of one node and needs no majority, so other nodes may see different states.")]
 pub struct ListNodes {
+    /// Wait until no change is under way, and show the progress; an unused invitation is no such change
+    #[arg(long)]
+    pub wait: bool,
+    /// Has no effect, because a list changes nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `quorate node add`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  quorate node add 3 --peer 10.0.0.4:7500 --ca-key ca.key > 3.token
+  quorate server --data-dir /var/lib/quorate --join-token 3.token        on the new machine
+  quorate node add 3 --peer 10.0.0.4:7500 --wait > /dev/null             wait until node 3 votes
+
+Standard output has only the token, which admits one empty disk within an hour. With --ca-key, the token also holds the
+node's certificate and key: keep it secret. Without it, the node needs a certificate in its configuration's [tls].
+With --wait, the token is printed first, and the command then waits for the node that you start with it.
+
+The node copies the data as a learner, and becomes a voter when it has caught up. A second node waits for a third node,
+because two voters survive no failure. A single node needs `quorate node prepare` before others can join.")]
+pub struct AddNode {
+    /// Number of the new node; the number of a removed node may be used again
+    #[arg(value_name = "NODE")]
+    pub node: u64,
+    /// Address at which the other nodes reach the new node
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub peer: String,
+    /// Further addresses of the new node.
+    #[command(flatten)]
+    pub addresses: ClientAddresses,
+    /// Private key of the cluster's certificate authority, with which to issue the node's certificate into the token
+    #[arg(long, value_name = "FILE")]
+    pub ca_key: Option<PathBuf>,
+    /// Keep the node a learner until `quorate node promote`
+    #[arg(long)]
+    pub learner: bool,
+    /// Options of the change.
+    #[command(flatten)]
+    pub options: ChangeOptions,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `quorate node promote`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Example:
+  quorate node promote 3 --wait
+
+Promotion is automatic, except for a node that was added with --learner, and for the second node of a cluster. A learner
+that has not caught up is refused with exit code 5. With --wait, the command waits for it to catch up first.")]
+pub struct PromoteNode {
+    /// The learner's number
+    #[arg(value_name = "NODE")]
+    pub node: u64,
+    /// Options of the change.
+    #[command(flatten)]
+    pub options: ChangeOptions,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `quorate node remove`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  quorate node remove 2 --dry-run
+  quorate node remove 2 --wait
+  quorate node remove 2 --lost --wait        the machine will never return
+
+Keep the node running: it gives up its votes, hands over the data that only it has, and then exits by itself. Its data
+directory is refused from then on, and you can delete it. A removal is refused if the remaining nodes that run would be
+no majority, or fewer than a keyspace's fixed number of replicas.")]
+pub struct RemoveNode {
+    /// The node's number
+    #[arg(value_name = "NODE")]
+    pub node: u64,
+    /// Statements about the node's disk.
+    #[command(flatten)]
+    pub loss: DiskLoss,
+    /// Allow fewer than three voters to remain; such a cluster survives no failure
+    #[arg(long)]
+    pub below_three: bool,
+    /// Options of the change.
+    #[command(flatten)]
+    pub options: ChangeOptions,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,
@@ -57,21 +223,150 @@ pub struct ListNodes {
 
 /// `quorate node replace`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "\
-Example:
-  quorate node replace 2 --new-disk
+#[command(
+    group = ArgGroup::new("successor").required(true).args(["with", "new_disk"]),
+    after_help = "\
+Examples:
+  quorate node replace 2 --with 3 --peer 10.0.0.4:7500 --ca-key ca.key > 3.token
+  quorate node replace 2 --with 3 --wait               node 3 is invited or a learner already
+  quorate node replace 2 --with 3 --lost --wait        the old machine will never return
+  quorate node replace 2 --new-disk --wait
+
+With --with, the old node votes until the new node has caught up, so the cluster keeps its fault tolerance. With --peer,
+the new node is invited first, and standard output has only its token, as for `quorate node add`.
 
 A node whose data directory was emptied or lost has forgotten its votes, so the others refuse it. Start it with an empty
-data directory, then run this command. All other nodes must run. If a condition is not met, the command names it and
-changes nothing. It is safe to repeat.")]
+data directory, then run this command with --new-disk. A majority of the nodes must run; below cluster version 7, all
+nodes must. If a condition is not met, the command names it."
+)]
 pub struct ReplaceNode {
     /// The node's number
     #[arg(value_name = "NODE")]
     pub node: u64,
+    /// Number of the node that takes its place
+    #[arg(long, value_name = "NODE")]
+    pub with: Option<u64>,
     /// Confirm that the node now runs on an empty data directory
-    #[arg(long, required = true)]
+    #[arg(long, conflicts_with_all = ["peer", "ca_key", "zone", "http", "etcd", "kafka", "lost", "accept_data_loss"])]
     pub new_disk: bool,
+    /// Invite the node of --with, which the other nodes reach at this address
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub peer: Option<String>,
+    /// Further addresses of the new node.
+    #[command(flatten)]
+    pub addresses: ClientAddresses,
+    /// Private key of the cluster's certificate authority, with which to issue the certificate into the token
+    #[arg(long, value_name = "FILE", requires = "peer")]
+    pub ca_key: Option<PathBuf>,
+    /// Statements about the old node's disk.
+    #[command(flatten)]
+    pub loss: DiskLoss,
+    /// Options of the change.
+    #[command(flatten)]
+    pub options: ChangeOptions,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,
+}
+
+/// `quorate node update`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    group = ArgGroup::new("changed").required(true).multiple(true).args(["peer", "zone", "http", "etcd", "kafka"]),
+    after_help = "\
+Examples:
+  quorate node update 2 --peer 10.0.1.3:7500
+  quorate node update 2 --http node2.example.org:7400 --zone eu-west-1b
+
+The command records where the others reach the node. It does not change where the node listens: restart the node with
+its new configuration. An address that you do not give keeps its value."
+)]
+pub struct UpdateNode {
+    /// The node's number
+    #[arg(value_name = "NODE")]
+    pub node: u64,
+    /// Address at which the other nodes reach the node
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub peer: Option<String>,
+    /// Further addresses of the node.
+    #[command(flatten)]
+    pub addresses: ClientAddresses,
+    /// Options of the change.
+    #[command(flatten)]
+    pub options: ChangeOptions,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `quorate node prepare`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  quorate node prepare --peer 10.0.0.1:7500 --tls-dir /etc/quorate/tls                  asks the running node
+  quorate node prepare --peer 10.0.0.1:7500 --config /etc/quorate/server.toml           reads the node's file
+
+A single node has no certificate and no peer port. Run this command on its machine. It creates a certificate authority
+and the node's certificate, unless they exist, and prints lines of configuration on standard output. Put the lines at
+the top of the node's file, restart the node, and invite two more nodes with `quorate node add`.
+
+The lines include `join`: the node then never founds a second cluster if it finds its data directory empty.
+With --wait, the command ends when the node has restarted with the lines.")]
+pub struct PrepareNode {
+    /// Address at which other nodes will reach this node
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    pub peer: String,
+    /// Directory for the authority (ca.pem, ca.key) and the node's certificate; created if it does not exist
+    #[arg(long, value_name = "DIR", default_value = TLS_DIR_DEFAULT)]
+    pub tls_dir: PathBuf,
+    /// The node's configuration file, which is only read; without it, the running node is asked for its identity
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Options of the change.
+    #[command(flatten)]
+    pub options: ChangeOptions,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `quorate node certificate`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  quorate node certificate 3 --tls-dir tls                           for a node that joins without a key in its token
+  quorate node certificate 0 1 2 --tls-dir new-tls --new-authority   to replace the authority
+  quorate node certificate 0 1 2 --tls-dir tls --new-authority --cluster-id $(openssl rand -hex 16)     a new cluster
+
+The directory has the authority in ca.pem and ca.key. Each node gets node-N.pem and node-N.key, which are valid for a
+year. Existing files stay while they are valid for 30 more days. Nodes find changed files without a restart.
+
+To replace the authority, take each step on all nodes before the next step: append the new ca.pem to the file of
+`tls.authority`, install the new certificate and key, and remove the old authority from the file.")]
+pub struct Certificates {
+    /// Numbers of the nodes
+    #[arg(value_name = "NODE", required = true)]
+    pub nodes: Vec<u64>,
+    /// Directory of the authority, into which the certificates are written
+    #[arg(long, value_name = "DIR", default_value = TLS_DIR_DEFAULT)]
+    pub tls_dir: PathBuf,
+    /// Create an authority if the directory has none
+    #[arg(long)]
+    pub new_authority: bool,
+    /// ID of the cluster; without it, the running cluster is asked
+    #[arg(long, value_name = "HEX")]
+    pub cluster_id: Option<types::ClusterId>,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// Parses `HOST:PORT`.
+fn address(text: &str) -> Result<String, String> {
+    let is_host =
+        |host: &str| !host.is_empty() && host.chars().all(|char| char.is_ascii_graphic() && char != '/');
+    match text.rsplit_once(':') {
+        Some((host, port)) if is_host(host) && port.parse::<u16>().is_ok() => Ok(text.to_owned()),
+        _ => Err("an address is HOST:PORT without a scheme, for example 10.0.0.4:7500".to_owned()),
+    }
 }

@@ -17,10 +17,15 @@ Examples:
   quorate plan --nodes 5 --lose 3,4 --slow 1=200ms      no cluster needed
   quorate plan --nodes 3 --contracts contracts.toml --destroy 0,1
   quorate plan --nodes 3 --cut 0/1                the link between 0 and 1 alone: node 2 reaches both
+  quorate plan --remove 2 --lose 1                would this removal cost the quorum while node 1 is down?
+  quorate plan --add 3,4 --lose 0,1               the cluster after it has grown to five nodes
 
 For every keyspace, the plan shows how each node responds to each operation, which acknowledged writes may be lost, and
 how many more nodes may fail, with and without a slow node. Flags for faults can be repeated; all faults begin at the
 same time. Nothing is changed.
+
+With --add and --remove, the plan first says whether the cluster would accept the change during these faults, and then
+shows the cluster after the change. Give both for a replacement. The exit code is 0 also if the change would be refused.
 
 Lost nodes keep their disks, destroyed nodes do not. A slow node responds to the others with the given additional delay.
 Operations marked * are those that the contract selects by default. With on_partition = degrade, a further column
@@ -38,6 +43,12 @@ pub struct Plan {
     /// Delay responses of this node to other nodes by this time, such as 200ms
     #[arg(long, value_name = "NODE=TIME", value_parser = slow_node)]
     pub slow: Vec<String>,
+    /// Add these nodes, as `quorate node add` does
+    #[arg(long, value_name = "NODE,NODE", value_delimiter = ',')]
+    pub add: Vec<u64>,
+    /// Remove these nodes after any additions, as `quorate node remove` does
+    #[arg(long, value_name = "NODE,NODE", value_delimiter = ',')]
+    pub remove: Vec<u64>,
     /// Plan for a hypothetical cluster with this many nodes, numbered from 0
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=NODES_MAX))]
     pub nodes: Option<u64>,

@@ -9,6 +9,7 @@ mod output;
 mod parts;
 mod restore;
 mod target;
+mod voters;
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -95,6 +96,10 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     let mut contents = Contents::default();
     let mut parts = ShardCopier::new(&client, &progress).await;
     for keyspace in &known {
+        if keyspace.contract.replication == Replication::Leaderless {
+            // A learner's copy may be incomplete.
+            parts.use_voters().await?;
+        }
         for shard in 0..keyspace.contract.shards {
             if keyspace.contract.replication == Replication::Paxos {
                 parts.of_majority(&keyspace.name, shard, &mut output, &mut contents).await?;

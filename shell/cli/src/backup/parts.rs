@@ -15,9 +15,9 @@ use quorate::{
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{PATIENCE, output::Output};
+use super::{PATIENCE, output::Output, voters::Voters};
 use crate::{
-    client::{CallError, is_temporary, pause},
+    client::{CallError, is_temporary, over, pause},
     failure::Failure,
     status,
     tree::progress::Progress,
@@ -25,6 +25,9 @@ use crate::{
 
 /// Silence after which a connection counts as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
+
+/// Number of times that the copy of a Paxos shard may begin because its acceptors have changed.
+const ROUNDS_MAX: u32 = 5;
 
 /// Copies shards from the nodes.
 pub struct ShardCopier<'a> {
@@ -56,21 +59,49 @@ impl<'a> ShardCopier<'a> {
     /// Copies from the nodes of a client, and from those that they know, since a single node may have no replica of
     /// a keyspace.
     pub async fn new(client: &'a Client, progress: &'a Progress) -> ShardCopier<'a> {
-        let mut endpoints = client.endpoints().to_vec();
+        let mut copier = ShardCopier { client, progress, endpoints: client.endpoints().to_vec() };
         for endpoint in client.endpoints() {
             let Ok(report) = status::ask_one(client, endpoint).await else { continue };
-            let scheme = if endpoint.is_https() { "https" } else { "http" };
-            let members = report.status.members.iter();
-            let named =
-                members.filter_map(|member| format!("{scheme}://{}", member.http.as_ref()?).parse().ok());
-            for member in named.collect::<Vec<Endpoint>>() {
-                if !endpoints.iter().any(|known| known.to_string() == member.to_string()) {
-                    endpoints.push(member);
-                }
-            }
+            copier.learn(
+                endpoint.is_https(),
+                report.status.members.iter().filter_map(|member| member.http.as_ref()),
+            );
             break;
         }
-        ShardCopier { client, progress, endpoints }
+        copier
+    }
+
+    fn learn<'b>(&mut self, is_https: bool, addresses: impl Iterator<Item = &'b String>) {
+        let scheme = if is_https { "https" } else { "http" };
+        for endpoint in
+            addresses.filter_map(|address| format!("{scheme}://{address}").parse::<Endpoint>().ok())
+        {
+            if !self.endpoints.iter().any(|known| known.to_string() == endpoint.to_string()) {
+                self.endpoints.push(endpoint);
+            }
+        }
+    }
+
+    /// Waits until the voters do not change, and copies only from them from now on.
+    ///
+    /// # Errors
+    /// If the voters cannot be read, or keep changing, or the address of no voter is known.
+    pub async fn use_voters(&mut self) -> Result<Voters, Failure> {
+        let voters = Voters::settled(&over(self.client, &self.endpoints)).await?;
+        if !voters.have_changed {
+            return Ok(voters);
+        }
+        let is_https = self.endpoints.iter().any(Endpoint::is_https);
+        self.learn(is_https, voters.nodes.iter().filter_map(|voter| voter.http.as_ref()));
+        let mut answers = status::ask(self.client, &self.endpoints).await.into_iter();
+        self.endpoints.retain(|_| {
+            answers.next().and_then(Result::ok).is_none_or(|report| voters.contains(report.status.node))
+        });
+        if self.endpoints.is_empty() {
+            return Err(Failure::error("no endpoint is a voter, and the voters' addresses are unknown")
+                .next("name the voters with --endpoints; `quorate node list` shows them"));
+        }
+        Ok(voters)
     }
 
     /// Writes a shard from any node that has it. That node is asked first for the next shard.
@@ -115,24 +146,49 @@ impl<'a> ShardCopier<'a> {
     }
 
     /// Writes a shard of a Paxos keyspace: each key that any node of a majority has. These include every
-    /// acknowledged key.
+    /// acknowledged key. If the acceptors change meanwhile, the copy begins again with the new acceptors, and adds the
+    /// keys that it lacks.
     ///
     /// # Errors
     /// If no majority sends its keys.
     pub async fn of_majority(
-        &self,
+        &mut self,
         keyspace: &str,
         shard: u32,
         output: &mut Output,
         contents: &mut Contents,
     ) -> Result<(), Failure> {
-        let (mut keys, mut asked, mut last) = (BTreeSet::new(), BTreeSet::new(), None);
+        let (mut keys, mut voters) = (BTreeSet::new(), self.use_voters().await?);
+        for _ in 0..ROUNDS_MAX {
+            let outcome = self.of_acceptors(keyspace, shard, &voters, &mut keys, output, contents).await?;
+            let before = std::mem::replace(&mut voters, self.use_voters().await?);
+            if voters.equal(&before) {
+                return outcome.map_or(Ok(()), Err);
+            }
+        }
+        let message =
+            format!("the nodes of keyspace {keyspace:?} changed {ROUNDS_MAX} times during its backup");
+        Err(Failure::error(message).next("run `quorate node list --wait`, and repeat this command"))
+    }
+
+    /// Writes the keys of a majority of these voters, except those in `keys`. Returns the failure to report if too few
+    /// voters responded; the output is then intact.
+    async fn of_acceptors(
+        &self,
+        keyspace: &str,
+        shard: u32,
+        voters: &Voters,
+        keys: &mut BTreeSet<u128>,
+        output: &mut Output,
+        contents: &mut Contents,
+    ) -> Result<Option<Failure>, Failure> {
+        let (mut asked, mut last, mut is_intact) = (BTreeSet::new(), None, true);
         for endpoint in &self.endpoints {
             let (mark, before, known) = (output.mark(), contents.clone(), keys.clone());
-            match self.part(endpoint, keyspace, shard, output, contents, Some(&mut keys)).await {
-                Ok(head) if asked.insert(head.node) => {
-                    if asked.len() as u32 > head.nodes / 2 {
-                        return Ok(());
+            match self.part(endpoint, keyspace, shard, output, contents, Some(&mut *keys)).await {
+                Ok(head) if voters.contains(head.node) && asked.insert(head.node) => {
+                    if asked.len() > voters.nodes.len() / 2 {
+                        return Ok(None);
                     }
                     continue;
                 }
@@ -142,9 +198,10 @@ impl<'a> ShardCopier<'a> {
                     last = Some(Failure::from(CallError::of_read_at(endpoint, error)))
                 }
             }
-            keys = known;
+            *keys = known;
             contents.clone_from(&before);
-            if !output.rewind(&mark)? {
+            is_intact = output.rewind(&mark)?;
+            if !is_intact {
                 break;
             }
         }
@@ -153,8 +210,9 @@ impl<'a> ShardCopier<'a> {
             asked.len(),
             last.map_or_else(String::new, |last| format!(" ({last})"))
         );
-        Err(Failure::error(what)
-            .next("name the other nodes with --endpoints, or wait until a majority responds"))
+        let failure = Failure::error(what)
+            .next("name the other nodes with --endpoints, or wait until a majority responds");
+        if is_intact { Ok(Some(failure)) } else { Err(failure) }
     }
 
     /// Writes the part of a shard that one node sends. With `known`, keys that are already in it are omitted.

@@ -20,7 +20,7 @@ use tokio::{
 use crate::{
     args::{Failover, PEER_PORT_OFFSET, dev_endpoint},
     client::{Call, connect},
-    dev::{Apis, Event, EventKind, Layout, Ports, Supervisor},
+    dev::{Apis, DevNodes, Event, EventKind, Layout, Ports, Supervisor},
     failure::{Exit, Failure},
     output::say,
     status::{self, Overview},
@@ -48,11 +48,15 @@ pub async fn run(args: Failover, json: bool) -> Result<(), Failure> {
     let temporary = temporary.transpose()?;
     let dir = args.data_dir.clone().or_else(|| temporary.as_ref().map(|dir| dir.path().to_owned()));
     let layout = Layout::open(&dir.expect("one or the other"), Some(args.nodes))?;
+    if layout.nodes()?.numbers != DevNodes::founders(args.nodes).numbers {
+        return Err(Failure::usage("the nodes of the cluster in this directory have changed")
+            .next("name another --data-dir, or leave it out"));
+    }
     let ports = match args.http_port {
         Some(base) => Ports::new(base),
         None => free_ports(args.nodes)?,
     };
-    let (mut supervisor, events) = Supervisor::start(layout, ports, true, &Apis::default()).await?;
+    let (mut supervisor, events) = Supervisor::start(layout, ports, true, Apis::default()).await?;
     let result = tokio::select! {
         result = measure(&args, &supervisor, events, json) => result,
         _ = interrupt.recv() => Err(Failure::error("interrupted")),
@@ -66,7 +70,7 @@ pub async fn run(args: Failover, json: bool) -> Result<(), Failure> {
 
 fn free_ports(nodes: u16) -> Result<Ports, Failure> {
     let bases = (PORT_FIRST..u16::MAX - 3 * PEER_PORT_OFFSET).step_by(usize::from(3 * PEER_PORT_OFFSET));
-    let free = bases.map(Ports::new).find(|ports| ports.free(nodes).is_ok());
+    let free = bases.map(Ports::new).find(|ports| ports.free(&DevNodes::founders(nodes)).is_ok());
     free.ok_or_else(|| Failure::error("no free ports from 17400 up").next("name one with --http-port"))
 }
 

@@ -34,14 +34,22 @@ pub fn connect(transport: Transport, endpoints: &[Endpoint], timeout: Duration) 
 
 /// A client of a single endpoint, which shares connections.
 pub fn only(client: &Client, endpoint: &Endpoint) -> Client {
-    with_settings(client.transport().clone(), std::slice::from_ref(endpoint), client.settings()).explicit()
+    over(client, std::slice::from_ref(endpoint))
+}
+
+/// A client of other endpoints, which shares connections.
+///
+/// # Panics
+/// If `endpoints` is empty.
+pub fn over(client: &Client, endpoints: &[Endpoint]) -> Client {
+    with_settings(client.transport().clone(), endpoints, client.settings()).explicit()
 }
 
 /// A client that tries the endpoints from this position on, and then the earlier ones. It shares connections.
 pub fn beginning_at(client: &Client, place: usize) -> Client {
     let mut endpoints = client.endpoints().to_vec();
     endpoints.rotate_left(place % client.endpoints().len());
-    with_settings(client.transport().clone(), &endpoints, client.settings()).explicit()
+    over(client, &endpoints)
 }
 
 /// A client for requests that take long, and whose retry starts their work again. It shares connections.

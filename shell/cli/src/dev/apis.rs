@@ -36,6 +36,7 @@ impl Apis {
         config.http = ports.http(node).to_string();
         config.allowed_hosts = Some(self.allowed_hosts.clone());
         config.etcd = Some(ports.etcd(node).to_string());
+        config.etcd_member_changes = true;
         let mut redis = RedisDoor::new(ports.redis(node).to_string());
         redis
             .databases

@@ -43,6 +43,8 @@ pub enum EventKind {
     Stopping,
     /// The process has stopped as requested.
     Stopped,
+    /// The cluster has removed the node, and its process has ended.
+    Removed,
 }
 
 /// An event of one node.
@@ -83,7 +85,7 @@ impl Event {
                 json["restart_in_ms"] = json!(restart_in.map(|delay| delay.as_millis() as u64));
             }
             EventKind::GaveUp { failures } => json["failures"] = json!(failures),
-            EventKind::Starting | EventKind::Stopping | EventKind::Stopped => {}
+            EventKind::Starting | EventKind::Stopping | EventKind::Stopped | EventKind::Removed => {}
         }
         json
     }
@@ -97,6 +99,7 @@ impl Event {
             EventKind::GaveUp { .. } => "gave_up",
             EventKind::Stopping => "stopping",
             EventKind::Stopped => "stopped",
+            EventKind::Removed => "removed",
         }
     }
 
@@ -128,6 +131,7 @@ impl Event {
                 self.command()
             )),
             EventKind::Stopped => Some(format!("node {node} stopped")),
+            EventKind::Removed => Some(format!("node {node} was removed from the cluster")),
             EventKind::Starting | EventKind::Stopping => None,
         }
     }
@@ -167,6 +171,7 @@ mod tests {
             EventKind::GaveUp { failures: 5 },
             EventKind::Stopping,
             EventKind::Stopped,
+            EventKind::Removed,
         ] {
             let event = Event {
                 node: 1,

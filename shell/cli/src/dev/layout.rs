@@ -1,28 +1,34 @@
 //! The directory of a development cluster, created by the first start and reused by later ones.
 //!
 //! ```text
-//! DIR/cluster.toml      which cluster this is, how many nodes; locked while it runs
+//! DIR/cluster.toml      which cluster this is, and how many nodes founded it
 //! DIR/tls/              the certificate authority and each node's certificate (two nodes or more)
 //! DIR/node-0/ ...       each node's data
 //! DIR/node-0.log ...    each node's log
+//! DIR/node-3.token      the join token of a node that was added
+//! DIR/node-0.removed    marks a node that was removed
 //! ```
 
 use std::{
     fs::{self, File, TryLockError},
     io::{self, Write},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use serde::{Deserialize, Serialize};
 use server::tls::{CertificateAuthority, NodeFiles};
 use types::{ClusterId, NodeId};
 
+use super::directory::{DevNodes, Directory};
 use crate::failure::{Exit, Failure};
 
 /// The version of `cluster.toml` that this build writes and reads.
 const LAYOUT_VERSION: u32 = 1;
 /// Default number of nodes in a new cluster.
 const NODES_DEFAULT: u16 = 3;
+const CLUSTER_FILE: &str = "cluster.toml";
+/// The file that is locked while the cluster runs.
+const LOCK_FILE: &str = "cluster.lock";
 const HEADER: &str = "# Written by `quorate dev`. The nodes' data belongs to this cluster: do not edit.\n";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,16 +42,15 @@ struct ClusterFile {
 /// An opened directory. It is locked until this is dropped.
 #[derive(Debug)]
 pub struct Layout {
-    dir: PathBuf,
+    directory: Directory,
     cluster: ClusterId,
-    nodes: u16,
-    certificates: Vec<NodeFiles>,
     /// The open file that holds the lock.
     _lock: File,
 }
 
 impl Layout {
-    /// Opens the cluster in `dir`, or creates one with `nodes` nodes (default 3).
+    /// Opens the cluster in `dir`, or creates one with `nodes` nodes (default 3). For a cluster whose nodes have
+    /// changed, `nodes` may be its first size or its present size.
     ///
     /// # Errors
     /// If the directory has a cluster of another size or version, is in use, or cannot be written. Existing data is
@@ -55,25 +60,29 @@ impl Layout {
         // The nodes' processes and logs need absolute paths.
         let dir = fs::canonicalize(dir).map_err(|error| unusable(dir, &error))?;
         let lock = lock(&dir)?;
-        let path = dir.join("cluster.toml");
+        let path = dir.join(CLUSTER_FILE);
         let file = match spelling::read_text(&path) {
             Ok(text) => read_cluster_file(&path, &text)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => create(&dir, &path, nodes)?,
             Err(error) => return Err(unusable(&path, &error)),
         };
-        if nodes.is_some_and(|nodes| nodes != file.nodes) {
-            let message = format!("the cluster in {} has {} nodes", dir.display(), file.nodes);
-            return Err(Failure::usage(message)
-                .next("leave out --nodes, or name another --data-dir for a cluster of another size"));
-        }
         let cluster = file.cluster_id.parse().map_err(|error| damaged(&path, &format!("{error}")))?;
-        let certificates = certificates(&dir, cluster, file.nodes)?;
-        Ok(Layout { dir, cluster, nodes: file.nodes, certificates, _lock: lock })
+        let layout =
+            Layout { directory: Directory { path: dir, founders: file.nodes }, cluster, _lock: lock };
+        let size = layout.nodes()?.numbers.len();
+        if nodes.is_some_and(|nodes| nodes != file.nodes && usize::from(nodes) != size) {
+            let message = format!("the cluster in {} has {size} nodes", layout.directory.path.display());
+            return Err(Failure::usage(message).next(
+                "leave out --nodes, and change the running cluster with `quorate dev add` or `quorate dev remove`; or \
+                 name another --data-dir",
+            ));
+        }
+        Ok(layout)
     }
 
-    /// The absolute path of the directory.
-    pub fn dir(&self) -> &Path {
-        &self.dir
+    /// The paths in the directory.
+    pub fn directory(&self) -> &Directory {
+        &self.directory
     }
 
     /// The cluster's id.
@@ -81,29 +90,43 @@ impl Layout {
         self.cluster
     }
 
-    /// The number of nodes.
-    pub fn nodes(&self) -> u16 {
-        self.nodes
+    /// The nodes now.
+    ///
+    /// # Errors
+    /// If the directory cannot be read.
+    pub fn nodes(&self) -> Result<DevNodes, Failure> {
+        self.directory.nodes().map_err(|error| unusable(&self.directory.path, &error))
     }
 
-    /// A node's certificate; `None` for a single node, which has no peers.
-    pub fn certificate(&self, node: u16) -> Option<&NodeFiles> {
-        self.certificates.get(usize::from(node))
-    }
-
-    /// The data directory of a node.
-    pub fn node_dir(&self, node: u16) -> PathBuf {
-        self.dir.join(format!("node-{node}"))
-    }
-
-    /// The log file of a node.
-    pub fn log_file(&self, node: u16) -> PathBuf {
-        self.dir.join(format!("node-{node}.log"))
+    /// A node's certificate, which is issued unless a valid certificate exists.
+    ///
+    /// # Errors
+    /// If the authority's files cannot be used.
+    pub fn certificate(&self, node: u16) -> Result<NodeFiles, Failure> {
+        let authority = CertificateAuthority::open_or_create(&self.directory.tls());
+        let files = authority.and_then(|authority| authority.issue(self.cluster, NodeId(u64::from(node))));
+        files.map_err(|error| Failure::error(error.to_string()))
     }
 }
 
+/// The directory of a cluster that another process runs.
+///
+/// # Errors
+/// If no `quorate dev` runs in `dir`.
+pub fn running(dir: &Path) -> Result<Directory, Failure> {
+    let is_locked = |file: File| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    if !File::open(dir.join(LOCK_FILE)).is_ok_and(is_locked) {
+        let message = format!("no `quorate dev` runs a cluster in {}; nothing was done", dir.display());
+        return Err(Failure::error(message).next("start it in another terminal, or name its --data-dir"));
+    }
+    let dir = fs::canonicalize(dir).map_err(|error| unusable(dir, &error))?;
+    let path = dir.join(CLUSTER_FILE);
+    let text = spelling::read_text(&path).map_err(|error| unusable(&path, &error))?;
+    Ok(Directory { path: dir, founders: read_cluster_file(&path, &text)?.nodes })
+}
+
 fn lock(dir: &Path) -> Result<File, Failure> {
-    let path = dir.join("cluster.lock");
+    let path = dir.join(LOCK_FILE);
     let file =
         File::options().create(true).append(true).open(&path).map_err(|error| unusable(&path, &error))?;
     match file.try_lock() {
@@ -154,15 +177,6 @@ fn read_cluster_file(path: &Path, text: &str) -> Result<ClusterFile, Failure> {
     Ok(file)
 }
 
-fn certificates(dir: &Path, cluster: ClusterId, nodes: u16) -> Result<Vec<NodeFiles>, Failure> {
-    if nodes == 1 {
-        return Ok(Vec::new());
-    }
-    let failure = |error: server::tls::TlsError| Failure::error(error.to_string());
-    let authority = CertificateAuthority::open_or_create(&dir.join("tls")).map_err(failure)?;
-    (0..nodes).map(|node| authority.issue(cluster, NodeId(u64::from(node))).map_err(failure)).collect()
-}
-
 fn unusable(path: &Path, error: &io::Error) -> Failure {
     Failure::new(Exit::Error, format!("cannot use {}: {error}", path.display()))
         .next("check its owner and permissions, or name another --data-dir")
@@ -185,7 +199,7 @@ mod tests {
         assert!(Layout::open(dir.path(), None).is_err(), "it is locked");
         drop(first);
         let again = Layout::open(dir.path(), None).expect("recovered");
-        assert_eq!((again.cluster(), again.nodes()), (id, 1));
+        assert_eq!((again.cluster(), again.nodes().expect("readable")), (id, DevNodes::founders(1)));
     }
 
     #[test]

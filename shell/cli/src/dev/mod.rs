@@ -4,6 +4,8 @@
 //! When the command is killed, its pipe to each node closes, and the node stops.
 
 mod apis;
+mod change;
+mod directory;
 mod events;
 mod layout;
 mod patience;
@@ -12,42 +14,69 @@ mod process;
 mod supervisor;
 
 pub use apis::Apis;
+pub use directory::DevNodes;
 pub use events::{Event, EventKind};
 pub use layout::Layout;
 pub use ports::Ports;
 pub use supervisor::Supervisor;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    time::{MissedTickBehavior, interval},
+};
 
 use crate::{
-    args::Dev,
-    failure::Failure,
+    args::{DEV_HTTP_PORT, Dev},
+    failure::{Failure, note},
     output::{coloured_line, say},
 };
+
+/// Interval at which the directory is checked for added and removed nodes.
+const FOLLOW_EVERY: Duration = Duration::from_millis(100);
 
 /// Runs `quorate dev` until it is stopped.
 ///
 /// # Errors
 /// If the directory or a port cannot be used, or no node remains.
 pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
+    if let Some(command) = args.command {
+        return change::run(command, &args.data_dir, json).await;
+    }
     // Installed before anything starts, so that a signal always stops the nodes in order.
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let apis = Apis::of(&args)?;
     let layout = Layout::open(&args.data_dir, args.nodes)?;
+    let (directory, first_nodes) = (layout.directory().clone(), layout.nodes()?.numbers);
     if !json {
-        let nodes =
-            if layout.nodes() == 1 { "one node".to_owned() } else { format!("{} nodes", layout.nodes()) };
-        say!("quorate dev: {nodes}, data in {}", layout.dir().display());
+        let nodes = if first_nodes.len() == 1 {
+            "one node".to_owned()
+        } else {
+            format!("{} nodes", first_nodes.len())
+        };
+        say!("quorate dev: {nodes}, data in {}", directory.path.display());
     }
     let (mut supervisor, mut events) =
-        Supervisor::start(layout, Ports::new(args.http_port), !args.no_restart, &apis).await?;
-    let mut unsettled: BTreeSet<u16> = (0..supervisor.layout().nodes()).collect();
-    let mut stopping = false;
+        Supervisor::start(layout, Ports::new(args.http_port), !args.no_restart, apis).await?;
+    let mut unsettled = first_nodes.clone();
+    let (mut stopping, mut last_failure) = (false, None);
+    let mut ticks = interval(FOLLOW_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let event = tokio::select! {
-            event = events.recv() => event,
+            Some(event) = events.recv() => event,
+            _ = ticks.tick() => {
+                // A node that has just stopped for its restart is idle only until the directory is followed.
+                let was_idle = supervisor.is_idle();
+                if !stopping {
+                    follow(&mut supervisor, &mut last_failure);
+                }
+                if was_idle && supervisor.is_idle() && events.is_empty() {
+                    break;
+                }
+                continue;
+            }
             () = either(&mut interrupt, &mut terminate) => {
                 if stopping {
                     supervisor.kill();
@@ -61,24 +90,32 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
                 continue;
             }
         };
-        // The channel closes when the last node's task has ended.
-        let Some(event) = event else { break };
         show(&event, json);
         if matches!(event.what, EventKind::Ready { .. })
             && unsettled.remove(&event.node)
             && unsettled.is_empty()
             && !json
         {
-            say!("{}", how_to_try(&supervisor, args.http_port));
+            say!("{}", how_to_try(supervisor.ports(), &first_nodes));
         }
     }
     supervisor.finished().await;
     if stopping {
         return Ok(());
     }
-    let log = supervisor.layout().log_file(0);
+    let log = directory.log(first_nodes.first().copied().unwrap_or(0));
     Err(Failure::error("no node is running any more")
         .next(format!("look at the logs, for example {}", log.display())))
+}
+
+/// Follows the directory. A failure does not stop the running nodes, and is reported once.
+fn follow(supervisor: &mut Supervisor, last_failure: &mut Option<String>) {
+    let failure = supervisor.follow_directory().err();
+    if let Some(failure) = failure.as_ref().filter(|failure| last_failure.as_ref() != Some(&failure.message))
+    {
+        note(&failure.message, failure.next_step.as_deref());
+    }
+    *last_failure = failure.map(|failure| failure.message);
 }
 
 async fn either(interrupt: &mut Signal, terminate: &mut Signal) {
@@ -96,21 +133,27 @@ fn show(event: &Event, json: bool) {
     }
 }
 
-fn how_to_try(supervisor: &Supervisor, base: u16) -> String {
-    let nodes = supervisor.layout().nodes();
-    let endpoints: Vec<_> =
-        (0..nodes).map(|node| format!("http://{}", supervisor.ports().http(node))).collect();
+/// The shell command that names the nodes to other commands; `None` if the default endpoints reach them.
+fn endpoints_advice(ports: Ports, nodes: &BTreeSet<u16>) -> Option<String> {
+    let is_default =
+        ports.http(0).port() == DEV_HTTP_PORT && nodes.iter().take(3).copied().eq((0..3).take(nodes.len()));
+    let endpoints: Vec<_> = nodes.iter().map(|node| format!("http://{}", ports.http(*node))).collect();
+    (!is_default).then(|| format!("export QUORATE_ENDPOINTS={}", endpoints.join(",")))
+}
+
+fn how_to_try(ports: Ports, nodes: &BTreeSet<u16>) -> String {
+    let first = nodes.first().copied().unwrap_or(0);
     let mut text = "\nTry it, in another terminal:\n".to_owned();
-    if base != crate::args::DEV_HTTP_PORT {
-        text += &format!("  export QUORATE_ENDPOINTS={}\n", endpoints.join(","));
+    if let Some(advice) = endpoints_advice(ports, nodes) {
+        text += &format!("  {advice}\n");
     }
     text += "  quorate put greeting hello\n  quorate get greeting\n  quorate status\n";
-    let port = supervisor.ports().redis(0).port();
+    let port = ports.redis(first).port();
     text += &format!("  redis-cli -p {port}     Redis and etcd clients work, too (see --help)\n");
-    if let Some(kafka) = supervisor.ports().kafka(0) {
+    if let Some(kafka) = ports.kafka(first) {
         text += &format!("  kcat -b {kafka} -L     Kafka clients use this bootstrap server\n");
     }
-    if nodes >= 3 {
+    if nodes.len() >= 3 {
         text += "  kill -9 PID        of any node above: reads and writes continue\n";
     }
     if cfg!(debug_assertions) {

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use super::DevNodes;
 use crate::{
     args::{DEV_NODES_MAX, ETCD_PORT_OFFSET, KAFKA_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET},
     failure::Failure,
@@ -54,12 +55,17 @@ impl Ports {
         self.has_kafka.then(|| (Ipv4Addr::LOCALHOST, self.base + KAFKA_PORT_OFFSET + node).into())
     }
 
-    /// Checks that all ports of `nodes` nodes are free, and waits for them for a moment. Returns the ports to use: a
+    /// The same ports without those of the Kafka API.
+    pub fn without_kafka(self) -> Ports {
+        Ports { has_kafka: false, ..self }
+    }
+
+    /// Checks that all ports of these nodes are free, and waits for them for a moment. Returns the ports to use: a
     /// cluster starts without the Kafka API if only those ports are taken.
     ///
     /// # Errors
     /// The first port in use.
-    pub async fn check(self, nodes: u16) -> Result<Ports, Failure> {
+    pub async fn check(self, nodes: &DevNodes) -> Result<Ports, Failure> {
         let until = Instant::now() + GOING_AWAY;
         while let Err((address, error)) = self.free(nodes) {
             if error.kind() != ErrorKind::AddrInUse {
@@ -67,7 +73,7 @@ impl Ports {
                     .next("choose other ports, for example --http-port 17400"));
             }
             if Instant::now() >= until {
-                let without_kafka = Ports { has_kafka: false, ..self };
+                let without_kafka = self.without_kafka();
                 if without_kafka.free(nodes).is_ok() {
                     tell!(
                         "warning: port {} is in use, so the Kafka API is off; free it, or change --http-port",
@@ -87,13 +93,12 @@ impl Ports {
     ///
     /// # Errors
     /// The first address that cannot be bound, with the reason.
-    pub fn free(self, nodes: u16) -> Result<(), (SocketAddr, io::Error)> {
-        let peers = if nodes > 1 { nodes } else { 0 };
-        let doors = (0..nodes).flat_map(|node| {
+    pub fn free(self, nodes: &DevNodes) -> Result<(), (SocketAddr, io::Error)> {
+        let peers = nodes.numbers.iter().filter(|_| nodes.has_peers).map(|node| self.peer(*node));
+        let doors = nodes.numbers.iter().flat_map(|&node| {
             [self.http(node), self.etcd(node), self.redis(node)].into_iter().chain(self.kafka(node))
         });
-        let addresses = doors.chain((0..peers).map(|node| self.peer(node)));
-        for address in addresses {
+        for address in doors.chain(peers) {
             TcpListener::bind(address).map_err(|error| (address, error))?;
         }
         Ok(())
@@ -119,7 +124,7 @@ mod tests {
     fn a_taken_port_is_named() {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let port = taken.local_addr().expect("bound").port();
-        let (address, error) = Ports::new(port).free(1).expect_err("it is taken");
+        let (address, error) = Ports::new(port).free(&DevNodes::founders(1)).expect_err("it is taken");
         assert_eq!((address.port(), error.kind()), (port, ErrorKind::AddrInUse));
     }
 }

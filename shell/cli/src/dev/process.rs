@@ -10,7 +10,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
-    io::{AsyncBufReadExt, BufReader},
+    io::{AsyncBufReadExt, BufReader, Lines},
     process::{Child, ChildStdin, ChildStdout, Command},
 };
 
@@ -63,8 +63,11 @@ impl NodeProcess {
     }
 
     /// The node's standard output, for the first caller.
-    pub fn take_stdout(&mut self) -> Option<ChildStdout> {
-        self.child.stdout.take()
+    pub fn take_output(&mut self) -> NodeOutput {
+        NodeOutput {
+            lines: self.child.stdout.take().map(|stdout| BufReader::new(stdout).lines()),
+            is_removed: false,
+        }
     }
 
     /// Waits until the process ends.
@@ -93,19 +96,38 @@ impl NodeProcess {
     }
 }
 
-/// Waits until a node is ready. It never returns if the node does not become ready, so the caller must also wait
-/// for its end.
-pub async fn ready(stdout: Option<ChildStdout>) {
-    if let Some(stdout) = stdout {
-        let mut lines = BufReader::new(stdout).lines();
-        while let Ok(Some(line)) = lines.next_line().await {
-            let event = serde_json::from_str::<serde_json::Value>(&line).unwrap_or_default();
-            if event["event"] == "ready" {
+/// The events that a node prints.
+#[derive(Debug)]
+pub struct NodeOutput {
+    lines: Option<Lines<BufReader<ChildStdout>>>,
+    is_removed: bool,
+}
+
+impl NodeOutput {
+    /// Waits until the node is ready. It never returns if the node does not become ready, so the caller must also wait
+    /// for its end.
+    pub async fn ready(&mut self) {
+        while let Some(event) = self.next_event().await {
+            if event == "ready" {
                 return;
             }
         }
+        std::future::pending().await
     }
-    std::future::pending().await
+
+    /// Whether a node whose process has ended said that its cluster has removed it.
+    pub async fn reports_removal(mut self) -> bool {
+        while self.next_event().await.is_some() {}
+        self.is_removed
+    }
+
+    async fn next_event(&mut self) -> Option<String> {
+        let line = self.lines.as_mut()?.next_line().await.ok()??;
+        let object = serde_json::from_str::<serde_json::Value>(&line).unwrap_or_default();
+        let event = object["event"].as_str().unwrap_or_default();
+        self.is_removed |= event == "removed";
+        Some(event.to_owned())
+    }
 }
 
 fn open_log(path: &Path) -> io::Result<(File, u64)> {

@@ -1,10 +1,9 @@
-//! Keeps the nodes of a development cluster running: starts them, reports their state, restarts those that die, and
-//! finally stops them all. `quorate bench failover` runs its clusters with it too.
+//! Keeps the nodes of a development cluster running: starts them, reports their state, restarts those that die, follows
+//! additions and removals, and finally stops them all. `quorate bench failover` runs its clusters with it too.
 
 use std::{
+    collections::BTreeMap,
     io,
-    path::{Path, PathBuf},
-    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -16,24 +15,25 @@ use rustix::process::Signal;
 use server::config::{Member, ServerConfig, TlsFiles};
 use tokio::{
     sync::{mpsc, watch},
-    task::JoinSet,
+    task::JoinHandle,
     time::{Instant, sleep},
 };
 
 use super::{
     apis::Apis,
+    directory::{DevNodes, Directory},
     events::{Event, EventKind, ProcessExit},
     layout::Layout,
     patience::{Death, Decision, FAILED_STARTS_MAX, RestartPolicy},
     ports::Ports,
-    process::{NodeProcess, ready},
+    process::NodeProcess,
 };
 use crate::failure::Failure;
 
 /// Time in which a node must stop before it is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(15);
 
-/// An order to all nodes.
+/// An order to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Order {
     Run,
@@ -46,22 +46,38 @@ enum Order {
 pub struct Supervisor {
     layout: Layout,
     ports: Ports,
+    apis: Apis,
+    restart: bool,
+    events: mpsc::UnboundedSender<Event>,
+    nodes: BTreeMap<u16, SupervisedNode>,
+}
+
+/// The supervisor's end of a node's task.
+#[derive(Debug)]
+struct SupervisedNode {
     order: watch::Sender<Order>,
-    pids: Vec<Arc<AtomicU32>>,
-    nodes: JoinSet<()>,
+    pid: Arc<AtomicU32>,
+    /// Whether the node's configuration has a port for peers.
+    has_peers: bool,
+    task: JoinHandle<()>,
 }
 
 /// State of one node's task.
 struct NodeTask {
     node: u16,
     ports: Ports,
-    config: PathBuf,
-    log: PathBuf,
+    directory: Directory,
     restart: bool,
     order: watch::Receiver<Order>,
     events: mpsc::UnboundedSender<Event>,
     /// The node's process id; 0 if there is none.
     pid: Arc<AtomicU32>,
+}
+
+impl SupervisedNode {
+    fn order(&self, order: Order) {
+        self.order.send_modify(|given| *given = order.max(*given));
+    }
 }
 
 impl Supervisor {
@@ -74,30 +90,94 @@ impl Supervisor {
         layout: Layout,
         ports: Ports,
         restart: bool,
-        apis: &Apis,
+        apis: Apis,
     ) -> Result<(Supervisor, mpsc::UnboundedReceiver<Event>), Failure> {
-        let ports = ports.check(layout.nodes()).await?;
-        let (order, orders) = watch::channel(Order::Run);
+        let wanted = layout.nodes()?;
+        let ports = ports.check(&wanted).await?;
         let (events, happened) = mpsc::unbounded_channel();
-        let mut keepers = Vec::new();
-        for node in 0..layout.nodes() {
-            let config = layout.dir().join(format!("node-{node}.toml"));
-            write_config(&layout, ports, node, apis, &config)?;
-            let (log, pid) = (layout.log_file(node), Arc::new(AtomicU32::new(0)));
-            let (order, events) = (orders.clone(), events.clone());
-            keepers.push(NodeTask { node, ports, config, log, restart, order, events, pid });
-        }
-        let pids = keepers.iter().map(|keeper| Arc::clone(&keeper.pid)).collect();
-        let mut nodes = JoinSet::new();
-        for keeper in keepers {
-            nodes.spawn(keeper.keep());
-        }
-        Ok((Supervisor { layout, ports, order, pids, nodes }, happened))
+        let mut supervisor = Supervisor { layout, ports, apis, restart, events, nodes: BTreeMap::new() };
+        supervisor.start_missing(&wanted)?;
+        Ok((supervisor, happened))
     }
 
-    /// The cluster's directory.
-    pub fn layout(&self) -> &Layout {
-        &self.layout
+    /// Takes the next steps towards the nodes that the directory records: starts added nodes, stops removed nodes, and
+    /// restarts a single node that was prepared for peers.
+    ///
+    /// # Errors
+    /// If the directory cannot be read, or a new node's files cannot be written.
+    pub fn follow_directory(&mut self) -> Result<(), Failure> {
+        let wanted = self.layout.nodes()?;
+        self.nodes.retain(|&node, supervised| {
+            let is_removed = !wanted.numbers.contains(&node);
+            if !is_removed && supervised.has_peers == wanted.has_peers {
+                return true;
+            }
+            supervised.order(Order::Stop);
+            let has_ended = supervised.task.is_finished();
+            if has_ended && is_removed {
+                let (http, config) = (self.ports.http(node), self.layout.directory().config(node));
+                // The events have no receiver once the command has ended.
+                let _ = self.events.send(Event { node, pid: None, http, config, what: EventKind::Removed });
+            }
+            !has_ended
+        });
+        self.start_missing(&wanted)
+    }
+
+    fn start_missing(&mut self, wanted: &DevNodes) -> Result<(), Failure> {
+        let missing: Vec<u16> =
+            wanted.numbers.iter().copied().filter(|node| !self.nodes.contains_key(node)).collect();
+        missing.iter().try_for_each(|node| self.write_config(*node, wanted))?;
+        for node in missing {
+            let (order, orders) = watch::channel(Order::Run);
+            let pid = Arc::new(AtomicU32::new(0));
+            let task = NodeTask {
+                node,
+                ports: self.ports,
+                directory: self.layout.directory().clone(),
+                restart: self.restart,
+                order: orders,
+                events: self.events.clone(),
+                pid: Arc::clone(&pid),
+            };
+            let task = tokio::spawn(task.keep());
+            self.nodes.insert(node, SupervisedNode { order, pid, has_peers: wanted.has_peers, task });
+        }
+        Ok(())
+    }
+
+    fn write_config(&self, node: u16, nodes: &DevNodes) -> Result<(), Failure> {
+        let (directory, ports) = (self.layout.directory(), self.ports);
+        let mut config = ServerConfig::single(self.layout.cluster(), directory.data(node));
+        config.node = u64::from(node);
+        self.apis.configure(&mut config, ports, node);
+        if nodes.has_peers {
+            let is_founder = node < directory.founders;
+            // A founder that was down during all changes still compares its list with the list on its disk.
+            let listed = if is_founder { DevNodes::founders(directory.founders) } else { nodes.clone() };
+            let members = listed.numbers.into_iter().map(|node| Member {
+                node: u64::from(node),
+                peer: Some(ports.peer(node).to_string()),
+                http: Some(ports.http(node).to_string()),
+                etcd: Some(ports.etcd(node).to_string()),
+                kafka: ports.kafka(node).map(|address| address.to_string()),
+                zone: None,
+            });
+            config.members = members.collect();
+            config.join = (directory.founders == 1).then(Vec::new);
+            config.join_token_file = (!is_founder).then(|| directory.token(node));
+            let files = self.layout.certificate(node)?;
+            config.tls =
+                Some(TlsFiles { authority: files.authority, certificate: files.certificate, key: files.key });
+        }
+        config.check().map_err(|error| Failure::usage(error.to_string()))?;
+        let text = toml::to_string(&config).map_err(|error| Failure::error(error.to_string()))?;
+        let (path, header) =
+            (directory.config(node), "# Written by `quorate dev` at every start; changes are lost.\n");
+        std::fs::write(&path, format!("{header}{text}")).map_err(|error| {
+            Failure::error(format!("cannot write {}: {error}", path.display()))
+                .next("check its owner and permissions")
+        })
     }
 
     /// The cluster's ports.
@@ -107,22 +187,23 @@ impl Supervisor {
 
     /// The process id of a node, if it has a process.
     pub fn pid(&self, node: u16) -> Option<u32> {
-        let pid = self.pids.get(usize::from(node))?.load(Ordering::Acquire);
+        let pid = self.nodes.get(&node)?.pid.load(Ordering::Acquire);
         (pid != 0).then_some(pid)
     }
 
     /// Stops every node. Nodes that take too long are killed.
     pub fn stop(&self) {
-        self.order.send_if_modified(|order| {
-            let first = *order == Order::Run;
-            *order = (*order).max(Order::Stop);
-            first
-        });
+        self.nodes.values().for_each(|node| node.order(Order::Stop));
     }
 
     /// Kills every node immediately. Acknowledged data survives.
     pub fn kill(&self) {
-        self.order.send_replace(Order::Kill);
+        self.nodes.values().for_each(|node| node.order(Order::Kill));
+    }
+
+    /// Whether no node runs, or waits for a restart.
+    pub fn is_idle(&self) -> bool {
+        self.nodes.values().all(|node| node.task.is_finished())
     }
 
     /// Waits until all nodes have ended.
@@ -130,8 +211,8 @@ impl Supervisor {
     /// # Panics
     /// If a node's task panicked.
     pub async fn finished(&mut self) {
-        while let Some(result) = self.nodes.join_next().await {
-            result.expect("a node's task does not panic");
+        while let Some((_, mut node)) = self.nodes.pop_first() {
+            (&mut node.task).await.expect("a node's task does not panic");
         }
     }
 }
@@ -140,9 +221,10 @@ impl NodeTask {
     async fn keep(mut self) {
         let mut patience = RestartPolicy::default();
         let mut restarts = 0;
+        let (config, log) = (self.directory.config(self.node), self.directory.log(self.node));
         loop {
             let started = Instant::now();
-            let (ended, was_ready) = match NodeProcess::start(&self.config, &self.log) {
+            let (ended, was_ready) = match NodeProcess::start(&config, &log) {
                 Ok(process) => match self.watch(process, restarts).await {
                     Some(end) => end,
                     None => return,
@@ -172,27 +254,30 @@ impl NodeTask {
     }
 
     /// Waits until the process ends. Returns its result, and whether it had been ready; `None` if it was ordered to
-    /// stop.
+    /// stop, or the cluster has removed the node.
     async fn watch(&mut self, mut process: NodeProcess, restarts: u32) -> Option<(ProcessExit, bool)> {
         self.pid.store(process.pid(), Ordering::Release);
         self.tell(EventKind::Starting);
-        let mut was_ready = false;
-        let mut serves = pin!(ready(process.take_stdout()));
-        loop {
+        let (mut output, mut was_ready) = (process.take_output(), false);
+        let ended = loop {
             tokio::select! {
-                () = &mut serves, if !was_ready => {
+                () = output.ready(), if !was_ready => {
                     was_ready = true;
                     self.tell(EventKind::Ready { restarts });
                 }
-                ended = process.ended() => {
-                    return Some((ended.unwrap_or_else(|error| not_started(&error)), was_ready));
-                }
-                () = wait_for_order(&mut self.order, Order::Stop) => break,
+                ended = process.ended() => break Some(ended.unwrap_or_else(|error| not_started(&error))),
+                () = wait_for_order(&mut self.order, Order::Stop) => break None,
             }
+        };
+        if let Some(ended) = ended {
+            if !(output.reports_removal().await && self.directory.mark_removed(self.node).is_ok()) {
+                return Some((ended, was_ready));
+            }
+        } else {
+            self.tell(EventKind::Stopping);
+            self.end(&mut process).await;
+            self.tell(EventKind::Stopped);
         }
-        self.tell(EventKind::Stopping);
-        self.end(&mut process).await;
-        self.tell(EventKind::Stopped);
         self.pid.store(0, Ordering::Release);
         None
     }
@@ -211,7 +296,7 @@ impl NodeTask {
     fn tell(&self, what: EventKind) {
         let pid = Some(self.pid.load(Ordering::Acquire)).filter(|pid| *pid != 0);
         // The events have no receiver once the command has ended.
-        let (http, config) = (self.ports.http(self.node), self.config.clone());
+        let (http, config) = (self.ports.http(self.node), self.directory.config(self.node));
         let _ = self.events.send(Event { node: self.node, pid, http, config, what });
     }
 }
@@ -228,33 +313,4 @@ fn not_started(error: &io::Error) -> ProcessExit {
         signal: None,
         last_words: Some(format!("the process cannot be started: {error}")),
     }
-}
-
-fn write_config(layout: &Layout, ports: Ports, node: u16, apis: &Apis, path: &Path) -> Result<(), Failure> {
-    let mut config = ServerConfig::single(layout.cluster(), layout.node_dir(node));
-    config.node = u64::from(node);
-    apis.configure(&mut config, ports, node);
-    if layout.nodes() > 1 {
-        let members = (0..layout.nodes()).map(|node| Member {
-            node: u64::from(node),
-            peer: Some(ports.peer(node).to_string()),
-            http: Some(ports.http(node).to_string()),
-            etcd: Some(ports.etcd(node).to_string()),
-            kafka: ports.kafka(node).map(|address| address.to_string()),
-            zone: None,
-        });
-        config.members = members.collect();
-    }
-    config.tls = layout.certificate(node).map(|files| TlsFiles {
-        authority: files.authority.clone(),
-        certificate: files.certificate.clone(),
-        key: files.key.clone(),
-    });
-    config.check().map_err(|error| Failure::usage(error.to_string()))?;
-    let text = toml::to_string(&config).map_err(|error| Failure::error(error.to_string()))?;
-    let header = "# Written by `quorate dev` at every start; changes are lost.\n";
-    std::fs::write(path, format!("{header}{text}")).map_err(|error| {
-        Failure::error(format!("cannot write {}: {error}", path.display()))
-            .next("check its owner and permissions")
-    })
 }

@@ -53,7 +53,7 @@ impl Cluster {
     pub async fn changes(&self, watch: &WatchRequest, wait: Duration) -> Result<Value, String> {
         let deadline = Instant::now() + wait;
         let mut refused = String::new();
-        for endpoint in self.client.endpoints() {
+        for endpoint in &self.client.current_endpoints() {
             let mut body = match watch.open_at(endpoint, BEGIN_TIMEOUT, wait).await {
                 Ok(body) => body,
                 Err(AttemptError::Problem(problem)) => return Err(describe_problem(&problem)),

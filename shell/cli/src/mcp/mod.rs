@@ -11,18 +11,26 @@ mod streams;
 mod tools;
 mod words;
 
+use std::time::Duration;
+
+use quorate::Client;
 use rmcp::{ServiceExt, transport::stdio};
 
 use crate::{args::Mcp, failure::Failure};
 use cluster::Cluster;
 use tools::Tools;
 
+/// Interval at which the cluster's nodes are read.
+const FOLLOW_EVERY: Duration = Duration::from_secs(1);
+
 /// Runs `quorate mcp`.
 ///
 /// # Errors
 /// If an endpoint is malformed, or the agent does not speak the protocol.
 pub async fn run(args: Mcp) -> Result<(), Failure> {
-    let cluster = Cluster::new(args.connection.session_client(args.connection.timeout())?, &args.agent);
+    let client = args.connection.session_client(args.connection.timeout())?;
+    tokio::spawn(follow_changes(client.explicit()));
+    let cluster = Cluster::new(client, &args.agent);
     let tools = Tools::new(cluster, &args);
     let broken = |error: &dyn std::fmt::Display| {
         Failure::error(format!("the client does not speak the Model Context Protocol: {error}"))
@@ -31,4 +39,14 @@ pub async fn run(args: Mcp) -> Result<(), Failure> {
     let service = tools.serve(stdio()).await.map_err(|error| broken(&error))?;
     service.waiting().await.map_err(|error| broken(&error))?;
     Ok(())
+}
+
+/// Lets the client follow the cluster's nodes from their first change on. Until then, it uses the named endpoints.
+async fn follow_changes(client: Client) {
+    loop {
+        tokio::time::sleep(FOLLOW_EVERY).await;
+        if client.nodes().await.is_ok_and(|nodes| nodes.revision > 0) {
+            return client.follow_nodes(FOLLOW_EVERY).await;
+        }
+    }
 }

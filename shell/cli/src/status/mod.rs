@@ -9,17 +9,22 @@ pub use overview::Overview;
 
 use std::time::Duration;
 
-use quorate::{Client, api::status::Status, wire::Endpoint};
+use quorate::{
+    Client,
+    api::{replicas::GroupStatus, status::Status},
+    wire::Endpoint,
+};
 use serde_json::Value;
 use server::config::KEYSPACE_DEFAULT;
 use tokio::task::JoinSet;
+use types::GroupId;
 
 use crate::{
     args::{Connection, DEV_HTTP_PORT, DEV_NODES_MAX, dev_endpoint},
     client::CallError,
     failure::{Exit, Failure},
     output::{cell, coloured_line, readable_bytes, say},
-    provisional::state,
+    provisional::{state, words},
 };
 use copies::Copies;
 
@@ -51,6 +56,7 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, answers) = ask_all(connection).await?;
     let notes = [
         free_space(&answers),
+        membership(&answers),
         warnings(&answers),
         suspicions(&answers),
         slow_logs(&answers),
@@ -194,6 +200,22 @@ fn endpoint_among(node: u64, endpoints: &[Endpoint], answers: &[StatusResult]) -
 /// Whether the node with this status believes that another node has failed.
 pub fn suspects(status: &Status, other: u64) -> bool {
     status.peers.iter().any(|peer| peer.node == other && peer.suspected)
+}
+
+/// The meta group, as the node that has applied most of it sees it. Its voters stand for those of the cluster.
+pub fn newest_meta<'a>(statuses: impl Iterator<Item = &'a Status>) -> Option<&'a GroupStatus> {
+    let metas = statuses.flat_map(|status| &status.groups).filter(|group| group.group == GroupId::META.0);
+    metas.max_by_key(|group| group.applied_index)
+}
+
+/// Names the voters in one line, unless all nodes vote.
+fn membership(answers: &[StatusResult]) -> Vec<String> {
+    let meta = newest_meta(statuses(answers)).filter(|meta| !meta.learners.is_empty());
+    let line = |meta: &GroupStatus| {
+        let (voters, learners) = (words::nodes(&meta.voters), words::nodes(&meta.learners));
+        format!("voters: {voters}; without a vote: {learners}; `quorate node list` shows the progress")
+    };
+    meta.map(line).into_iter().collect()
 }
 
 /// Lists the warnings of all nodes, one a line.

@@ -116,24 +116,35 @@ struct GroupView<'a> {
     leads: bool,
     leader: Option<u64>,
     replicas: &'a [ReplicaStatus],
+    /// The sets of voters, of each of which a quorum needs a majority. Earlier releases name none.
+    voters: [&'a [u64]; 2],
 }
 
 impl<'a> GroupView<'a> {
     /// The keyspace's first group, or the node's summary of the default keyspace if the node has no such group.
     fn of(status: &'a Status, keyspace: &str) -> Option<GroupView<'a>> {
-        let (term, role, leader, replicas) =
-            match status.groups.iter().find(|group| group.keyspace == keyspace) {
-                Some(group) => (group.term, Some(group.role.as_str()), group.leader, &group.replicas[..]),
-                None => (status.term?, status.role.as_deref(), status.leader, &[][..]),
-            };
-        Some(GroupView { term, leads: role == Some("leader"), leader, replicas })
+        let group = status.groups.iter().find(|group| group.keyspace == keyspace);
+        let (term, role, leader, replicas) = match group {
+            Some(group) => (group.term, Some(group.role.as_str()), group.leader, &group.replicas[..]),
+            None => (status.term?, status.role.as_deref(), status.leader, &[][..]),
+        };
+        let voters = group.map(|group| [&group.voters[..], &group.outgoing_voters[..]]).unwrap_or_default();
+        Some(GroupView { term, leads: role == Some("leader"), leader, replicas, voters })
     }
 
     fn has_quorum(&self, leader: u64) -> bool {
-        let others = self.replicas.iter().filter(|replica| replica.node != leader);
-        let (of, heard) =
-            others.fold((1, 1), |(of, heard), replica| (of + 1, heard + usize::from(replica.recent_active)));
-        heard > of / 2
+        let is_heard = |node: u64| {
+            node == leader
+                || self.replicas.iter().any(|replica| replica.node == node && replica.recent_active)
+        };
+        let has_majority =
+            |voters: &[u64]| voters.iter().filter(|node| is_heard(**node)).count() > voters.len() / 2;
+        let [voters, outgoing] = self.voters;
+        if voters.is_empty() {
+            let others = self.replicas.iter().map(|replica| replica.node).filter(|node| *node != leader);
+            return has_majority(&others.chain([leader]).collect::<Vec<_>>());
+        }
+        has_majority(voters) && (outgoing.is_empty() || has_majority(outgoing))
     }
 
     fn lags(&self) -> BTreeMap<u64, Lag> {
@@ -141,6 +152,12 @@ impl<'a> GroupView<'a> {
             |replica: &ReplicaStatus| Lag { entries: Some(replica.lag_entries), ms: Some(replica.lag_ms) };
         self.replicas.iter().map(|replica| (replica.node, lag(replica))).collect()
     }
+}
+
+/// A node's role, or `learner` while it counts for no quorum.
+fn role_of(status: &Status) -> Option<&str> {
+    let is_learner = status.groups.iter().any(|group| group.learners.contains(&status.node));
+    status.role.as_deref().map(|role| if is_learner && role != "leader" { "learner" } else { role })
 }
 
 impl Overview {
@@ -191,7 +208,7 @@ impl Overview {
             "NODE", "HTTP", "PID", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "LAG MS", "HEALTHY",
         ]);
         for row in &self.nodes {
-            let role = row.status().and_then(|status| status.role.as_deref());
+            let role = row.status().and_then(role_of);
             let numbers = row.status().map(|status| [status.term, status.commit_index, status.applied_index]);
             let numbers = numbers.unwrap_or_default().into_iter().chain([row.lag.entries, row.lag.ms]);
             let texts = row.identity().into_iter().chain([cell(role)]).chain(numbers.map(cell));
@@ -250,6 +267,19 @@ mod tests {
         assert!(Overview::of("default", &endpoints(1), vec![single]).quorum);
         let none = Overview::of("default", &endpoints(1), vec![node(0, "follower", 1, json!([]))]);
         assert_eq!((none.leader, none.quorum), (None, false));
+    }
+
+    #[test]
+    fn a_quorum_counts_no_learners_and_needs_both_sets_of_voters() {
+        let has_quorum = |voters: &[u64], outgoing: &[u64], heard: &[u64]| {
+            let replicas: Vec<Value> = (0..5).map(|node| replica(node, 0, heard.contains(&node))).collect();
+            let fields = json!({
+                "role": "leader", "replicas": replicas, "voters": voters, "outgoing_voters": outgoing,
+            });
+            Overview::of("default", &endpoints(1), vec![report(json!({ "groups": [group(fields)] }))]).quorum
+        };
+        assert!(has_quorum(&[0, 1, 2], &[], &[1]) && !has_quorum(&[0, 1, 2], &[], &[3, 4]));
+        assert!(has_quorum(&[0, 3, 4], &[0, 1, 2], &[1, 3]) && !has_quorum(&[0, 3, 4], &[0, 1, 2], &[3, 4]));
     }
 
     #[test]

@@ -3,8 +3,10 @@
 mod backups;
 mod cluster;
 mod degrade;
+mod dev;
 mod keyspaces;
 mod limits;
+mod nodes;
 mod options;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;

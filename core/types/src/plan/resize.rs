@@ -1,0 +1,209 @@
+//! Predicts whether a cluster accepts a change of its nodes under given faults. The prediction applies the cluster's
+//! own rules, [`Topology::changed`], to each step.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::{FaultError, Faults, faults::pair, words::list};
+use crate::{
+    DiskId, ErrorCode, NodeId, Problem, Topology,
+    members::is_majority,
+    topology::{ChangeFacts, Departure, NodeAddresses, NodeReport, TopologyChange},
+};
+
+/// A change of the nodes. Each added node replaces the removed node at its position. The other additions follow, and
+/// then the other removals.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Resize {
+    /// The nodes that join.
+    pub add: Vec<NodeId>,
+    /// The nodes that leave.
+    pub remove: Vec<NodeId>,
+}
+
+/// Prediction for a change of the nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ResizePlan {
+    /// Whether the cluster would make the whole change.
+    pub accepted: bool,
+    /// The error of the first step that would be refused.
+    pub refusal: Option<Problem>,
+    /// The voters after the change; the present voters if a step would be refused.
+    pub voters: BTreeSet<NodeId>,
+    /// The prediction as sentences.
+    pub says: Vec<String>,
+}
+
+impl Resize {
+    /// Predicts the change of these voters. `most_fixed_replicas` is the keyspace with the highest fixed number of
+    /// replicas, and that number.
+    ///
+    /// # Errors
+    /// If a removed node is no voter, or an added node is one.
+    pub fn plan(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        faults: &Faults,
+        most_fixed_replicas: Option<(String, u32)>,
+    ) -> Result<ResizePlan, FaultError> {
+        let known = || format!("the voters are {}", list(voters.iter()));
+        if let Some(node) = self.remove.iter().find(|node| !voters.contains(node)) {
+            return Err(FaultError::new(
+                format!("node {node} is not a voter, and cannot be removed"),
+                known(),
+            ));
+        }
+        if let Some(node) = self.add.iter().find(|node| voters.contains(node)) {
+            return Err(FaultError::new(format!("node {node} is a voter already"), known()));
+        }
+        let reachable = self.reachable(voters, faults);
+        let caught_up = NodeReport { groups: 1, groups_caught_up: 1, ..NodeReport::default() };
+        let reports = reachable.iter().map(|node| (*node, caught_up)).collect();
+        let facts = ChangeFacts { reachable, reports, most_fixed_replicas, ..ChangeFacts::default() };
+        Ok(match self.voters_after(voters, faults, &facts) {
+            Ok(after) => {
+                let says = self.describe(&after, &facts.reachable);
+                ResizePlan { accepted: true, refusal: None, voters: after, says }
+            }
+            Err(refusal) => {
+                let cost = if refusal.code == ErrorCode::NoQuorum { " for lack of a quorum" } else { "" };
+                let says = vec![
+                    format!("The change would be refused{cost}: {}.", refusal.message),
+                    format!("Next: {}.", refusal.next_step),
+                ];
+                ResizePlan { accepted: false, refusal: Some(refusal), voters: voters.clone(), says }
+            }
+        })
+    }
+
+    /// The nodes that the best connected voter reaches.
+    fn reachable(&self, voters: &BTreeSet<NodeId>, faults: &Faults) -> BTreeSet<NodeId> {
+        let reached_by = |from: &NodeId| {
+            let running = voters.iter().chain(&self.add).copied().filter(|node| !faults.is_down(*node));
+            running.filter(|node| !faults.cut.contains(&pair(*from, *node))).collect::<BTreeSet<NodeId>>()
+        };
+        let sides = voters.iter().filter(|node| !faults.is_down(**node)).map(reached_by);
+        sides.max_by_key(|side| (side.intersection(voters).count(), side.len())).unwrap_or_default()
+    }
+
+    fn voters_after(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        faults: &Faults,
+        facts: &ChangeFacts,
+    ) -> Result<BTreeSet<NodeId>, Problem> {
+        if !is_majority(voters.iter().copied(), |node| facts.reachable.contains(&node)) {
+            let message =
+                format!("the voters {} have no majority that could record a change", list(voters.iter()));
+            let next_step = "restore a majority first; `quorate recover` continues without lost disks";
+            return Err(Problem::not_applied(ErrorCode::NoQuorum, message, next_step));
+        }
+        let founders: Vec<NodeId> = voters.iter().copied().collect();
+        let mut steps = self.steps(faults).into_iter();
+        let after =
+            steps.try_fold(Topology::founding(&founders), |topology, step| topology.changed(&step, facts))?;
+        Ok(after.goal_voters().iter().map(|replica| replica.node).collect())
+    }
+
+    /// The requests of an operator who accepts each risk that a flag can accept.
+    fn steps(&self, faults: &Faults) -> Vec<TopologyChange> {
+        let departure = |node: &NodeId| Departure {
+            is_lost: faults.destroyed.contains(node),
+            accepts_data_loss: true,
+            allows_below_three: true,
+        };
+        let mut leaving = self.remove.iter();
+        let mut steps = Vec::new();
+        for &node in &self.add {
+            let addresses =
+                NodeAddresses { peer: Some(format!("node-{node}:1")), ..NodeAddresses::default() };
+            steps.push(TopologyChange::Add { node, addresses, is_learner: true, invitation: 1 });
+            steps.push(TopologyChange::Bind { node, disk: DiskId([0; 16]), invitation: 1 });
+            if let Some(old) = leaving.next() {
+                steps.push(TopologyChange::Replace { node: *old, with: node, departure: departure(old) });
+            }
+            steps.push(TopologyChange::Promote(node));
+        }
+        steps.extend(leaving.map(|node| TopologyChange::Remove(*node, departure(node))));
+        steps
+    }
+
+    fn describe(&self, after: &BTreeSet<NodeId>, reachable: &BTreeSet<NodeId>) -> Vec<String> {
+        let (count, running) = (after.len(), after.intersection(reachable).count());
+        let majority = count / 2 + 1;
+        let mut says = vec![format!(
+            "The change keeps the quorum. The voters become {}; a majority is {majority}, and {} more may fail.",
+            list(after.iter()),
+            running.saturating_sub(majority)
+        )];
+        if count < 3 && self.remove.len() > self.add.len() {
+            says.push(
+                "Fewer than three voters survive no failure, so the removal needs --below-three.".to_owned(),
+            );
+        } else if count == 2 && self.add.len() > self.remove.len() {
+            says.push(
+                "A second node stays a learner until a third node joins, or an operator promotes it."
+                    .to_owned(),
+            );
+        } else if count.is_multiple_of(2) {
+            says.push(format!("{count} voters survive no more failures than {}.", count - 1));
+        }
+        says
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nodes<T: FromIterator<NodeId>>(numbers: &[u64]) -> T {
+        numbers.iter().copied().map(NodeId).collect()
+    }
+
+    fn plan(voters: &[u64], add: &[u64], remove: &[u64], faults: &Faults) -> ResizePlan {
+        Resize { add: nodes(add), remove: nodes(remove) }.plan(&nodes(voters), faults, None).unwrap()
+    }
+
+    fn code(plan: &ResizePlan) -> Option<ErrorCode> {
+        plan.refusal.as_ref().map(|refusal| refusal.code)
+    }
+
+    #[test]
+    fn a_running_node_is_not_removed_while_the_quorum_needs_it() {
+        let down = Faults { lost: nodes(&[1]), ..Faults::default() };
+        let mut cut = Faults::default();
+        cut.split("0,2/1").unwrap();
+        for faults in [down, cut] {
+            let refused = plan(&[0, 1, 2], &[], &[2], &faults);
+            assert_eq!((code(&refused), refused.voters), (Some(ErrorCode::NoQuorum), nodes(&[0, 1, 2])));
+            assert_eq!(plan(&[0, 1, 2], &[3], &[2], &faults).voters, nodes(&[0, 1, 3]));
+        }
+    }
+
+    #[test]
+    fn only_a_destroyed_node_leaves_without_handing_over() {
+        let lost = Faults { lost: nodes(&[3]), ..Faults::default() };
+        assert_eq!(code(&plan(&[0, 1, 2, 3], &[], &[3], &lost)), Some(ErrorCode::InvalidArgument));
+        let destroyed = Faults { destroyed: nodes(&[3]), ..Faults::default() };
+        assert_eq!(plan(&[0, 1, 2, 3], &[], &[3], &destroyed).voters, nodes(&[0, 1, 2]));
+    }
+
+    #[test]
+    fn no_change_is_recorded_without_a_majority() {
+        let destroyed = Faults { destroyed: nodes(&[1, 2]), ..Faults::default() };
+        assert_eq!(code(&plan(&[0, 1, 2], &[], &[1, 2], &destroyed)), Some(ErrorCode::NoQuorum));
+    }
+
+    #[test]
+    fn limits_of_the_cluster_and_of_its_keyspaces_apply() {
+        let (none, seven) = (Faults::default(), [0, 1, 2, 3, 4, 5, 6]);
+        assert!(plan(&[0], &[1, 2], &[], &none).accepted);
+        assert!(plan(&[0, 1, 2], &[], &[2], &none).says[1].contains("--below-three"));
+        assert!(!plan(&seven, &[7], &[], &none).accepted && plan(&seven, &[7], &[0], &none).accepted);
+        let shrink = Resize { add: Vec::new(), remove: nodes(&[3]) };
+        let fixed = shrink.plan(&nodes(&[0, 1, 2, 3]), &none, Some(("carts".to_owned(), 4))).unwrap();
+        assert!(fixed.says[0].contains("\"carts\" has 4 replicas"), "{:?}", fixed.says);
+        assert!(shrink.plan(&nodes(&[0, 1, 2]), &none, None).is_err());
+    }
+}

@@ -1,0 +1,93 @@
+//! The result of a change of nodes, as text or JSON.
+
+use quorate::{
+    Client, Response,
+    api::nodes::{Membership, NodeChange, Nodes},
+};
+use serde_json::json;
+use spelling::printable;
+
+use super::wait::{self, Goal};
+use crate::{
+    args::ChangeOptions,
+    failure::{Failure, note},
+    output::{say, with_fields},
+};
+
+/// The last line of a dry run.
+pub(super) const DRY_RUN: &str = "dry run: nothing was changed";
+
+/// Prints the result of a change, and waits for its end if the options ask for that.
+pub(super) async fn finish(
+    client: &Client,
+    change: &Response<NodeChange>,
+    summary: &str,
+    goal: Goal,
+    options: &ChangeOptions,
+    json: bool,
+) -> Result<(), Failure> {
+    if !json {
+        say!("{summary}");
+        losses(change).iter().for_each(|loss| note(loss, None));
+    }
+    if !options.waits() {
+        if json {
+            say!("{}", change.json());
+        } else if options.dry_run {
+            say!("{DRY_RUN}");
+        }
+        return Ok(());
+    }
+    let nodes = wait::until(client, goal, json).await?;
+    match json {
+        true => say!("{}", with_fields(change.json(), [("cluster", json!(nodes))])),
+        false => say!("{}", standing(&nodes, change.node)),
+    }
+    Ok(())
+}
+
+/// Describes what may be lost with a node's disk.
+pub fn losses(change: &NodeChange) -> Vec<String> {
+    let node = change.node;
+    let mut lines = Vec::new();
+    if !change.keyspaces_at_risk.is_empty() {
+        let names = change.keyspaces_at_risk.join(", ");
+        lines.push(format!("the lost disk of node {node} may have had the only copy of writes to {names}"));
+    }
+    for reservation in &change.reservations {
+        let key = String::from_utf8_lossy(&reservation.key.0);
+        lines.push(format!(
+            "node {node} had a reservation of {} on {} in keyspace {}, which stays subtracted from the counter",
+            reservation.remaining,
+            printable(&key),
+            reservation.keyspace
+        ));
+    }
+    let unlisted = change.reservation_count.saturating_sub(change.reservations.len() as u64);
+    if unlisted > 0 {
+        lines.push(format!("node {node} had {unlisted} further reservations"));
+    }
+    lines
+}
+
+/// Describes a node whose change is complete, and the cluster's voters.
+pub fn standing(nodes: &Nodes, node: u64) -> String {
+    let voters = nodes.nodes.iter().filter(|listed| listed.membership == Membership::Voter);
+    let voters: Vec<String> = voters.map(|voter| voter.node.to_string()).collect();
+    let state = match nodes.get(node) {
+        None => "is removed".to_owned(),
+        Some(listed) => match listed.membership {
+            Membership::Voter => "is a voter".to_owned(),
+            Membership::Learner if voters.len() == 1 && !listed.manual_promotion => {
+                format!(
+                    "has caught up, and stays a learner until a third node joins, or `quorate node promote {node}`"
+                )
+            }
+            Membership::Learner => {
+                format!("has caught up, and stays a learner until `quorate node promote {node}`")
+            }
+            other => format!("is {other}"),
+        },
+    };
+    format!("node {node} {state}; voters: {}", voters.join(", "))
+}
