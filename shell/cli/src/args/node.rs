@@ -279,7 +279,8 @@ Examples:
   quorate node update 2 --http node2.example.org:7400 --zone eu-west-1b
 
 The command records where the others reach the node. It does not change where the node listens: restart the node with
-its new configuration. An address that you do not give keeps its value."
+its new configuration. An address that you do not give keeps its value. A running node records the client addresses and
+the zone from its own configuration, which replace the values given here."
 )]
 pub struct UpdateNode {
     /// The node's number
