@@ -1,7 +1,7 @@
 # The steps that the full tier adds to the gate.
 
 # These steps measure latency or use all processors. The full tier runs them last, with nothing beside them.
-on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade fuzz)
+on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join fuzz)
 
 # The commits of the releases 0.1.0 and 0.2.0.
 releases=(b7708da 66cad2e)
@@ -46,6 +46,8 @@ step_sim() {
     target/sim/sim --scenarios verify/sim/scenarios/degrade --seeds 0..2000 --require-marks verify/sim/marks/degrade.txt
     target/sim/sim --scenarios verify/sim/scenarios/streams --seeds 0..2000 --require-marks verify/sim/marks/streams.txt
     target/sim/sim --scenarios verify/sim/scenarios/threads --seeds 0..200 --require-marks verify/sim/marks/threads.txt
+    target/sim/sim --scenarios verify/sim/scenarios/topology --seeds 0..2000 \
+        --require-marks verify/sim/marks/topology.txt
 }
 
 step search "new simulated seeds; a failure is reported, but does not fail the run"
@@ -53,7 +55,7 @@ step_search() {
     sim_tests --test planted --no-run
     # The same commit always gets the same seeds.
     local first=$((2000 + 0x$(git rev-parse --short=7 HEAD)))
-    for scenarios in fast degrade streams threads; do
+    for scenarios in fast degrade streams threads topology; do
         timeout 300 target/sim/sim --scenarios "verify/sim/scenarios/$scenarios" --seeds "$first..$((first + 30))" \
             --known 0 || echo "the search in $scenarios from seed $first did not finish"
     done
@@ -145,10 +147,11 @@ step_agents() {
     process agents/agents
 }
 
-step more_chaos "fault injection on five nodes, and with several lanes" quorate faketime mount
+step more_chaos "fault injection on five nodes, with several lanes, and with changing nodes" quorate faketime mount
 step_more_chaos() {
     "$quorate" chaos run all --nodes 5 --minutes 0.4 --report target/chaos-5.html
     "$quorate" chaos run threads --minutes 0.4 --report target/chaos-threads.html
+    "$quorate" chaos run topology --minutes 1 --report target/chaos-topology.html
 }
 
 step api "the HTTP API against its OpenAPI document" quorate schemathesis
@@ -204,6 +207,45 @@ step upgrade "rolling upgrades from each release, and back" quorate zstd
 step_upgrade() {
     for commit in "${releases[@]}"; do provide_release "$commit"; done
     each upgrade_from "${releases[@]}"
+}
+
+# The last release whose nodes cannot change.
+fixed_release=66cad2e
+
+# `with_old_release SCRIPT` runs a test that starts from that release.
+with_old_release() {
+    process_in_venv "$1" --old "target/releases/quorate-$fixed_release"
+}
+
+step nodes "the pages about changes of nodes, refused nodes, and disks before an upgrade is finalized" \
+    quorate curl ip mount faketime zstd
+step_nodes() {
+    provide_release "$fixed_release"
+    each with_old_release operator_pages topology_refusals disks
+    process operator_pages --only recover
+}
+
+step members "changes of nodes with etcdctl, etcd's Go client and librdkafka" \
+    quorate kafka-libraries etcd-3.5 go /usr/share/gocode/src/go.etcd.io/etcd
+step_members() {
+    process_in_venv topology_apis --etcdctl target/etcd-3.5/etcdctl
+}
+
+step containers "the Dockerfile's commands, the Compose file and the files for Kubernetes" \
+    quorate curl ip mount etcd docker-compose kube-apiserver kubectl
+step_containers() {
+    process containers
+}
+
+step topology "three nodes grow to five and shrink to three others, under load" quorate check kafka-libraries zstd
+step_topology() {
+    provide_release "$fixed_release"
+    with_old_release topology
+}
+
+step large_join "a node copies a large stream in bounded memory, and is killed meanwhile" quorate
+step_large_join() {
+    process topology_streams
 }
 
 # `fuzz_target FILE` runs the target with this source file. It prints libFuzzer's summary, or the report of a finding.

@@ -65,9 +65,11 @@ step_build() {
     ci_cargo test --workspace --no-run
 }
 
-step pages "every command of the README's session and of the manual's sessions" quorate curl jq etcdctl redis-cli kcat
+step pages "every command of the README's session and of the manual's sessions" \
+    quorate curl jq etcdctl redis-cli kcat ip mount
 step_pages() {
     process docs_commands
+    process operator_pages --only grow
 }
 
 step clients "one real client for each API: the Python client, etcdctl, redis-py and kcat" \
@@ -84,13 +86,14 @@ step_chaos() {
     "$quorate" chaos run all --nodes 3 --minutes 0.4 --report target/chaos-3.html
 }
 
-step seeds "200 simulated seeds, on the build of the tests" sim
+step seeds "over 200 simulated seeds, on the build of the tests" sim
 step_seeds() {
     # So few seeds reach the rare marks only by chance. The step `sim` requires the marks.
     target/ci/sim --scenarios verify/sim/scenarios/fast --seeds 0..120
     target/ci/sim --scenarios verify/sim/scenarios/degrade --seeds 0..30
     target/ci/sim --scenarios verify/sim/scenarios/streams --seeds 0..35
     target/ci/sim --scenarios verify/sim/scenarios/threads --seeds 0..15
+    target/ci/sim --scenarios verify/sim/scenarios/topology --seeds 0..17
 }
 
 step test "tests of all crates" faketime

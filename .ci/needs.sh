@@ -35,6 +35,9 @@ declare -A pypi=(
     [schemathesis]="schemathesis==4.32.5"
 )
 
+# conda-forge's package for each need whose name differs.
+declare -A conda=([kube-apiserver]=kubernetes-server [kubectl]=kubernetes-client)
+
 # The path below target/debug of each program of the workspace. Steps run the copies in target/ci.
 declare -A programs=(
     [check]=check
@@ -92,9 +95,9 @@ step_tools() {
     fi
     for need in "${others[@]}"; do
         case $need in
-        actionlint)
-            is_installed actionlint || from_conda actionlint ||
-                { echo "actionlint is missing: install it, or micromamba" >&2 && return 1; }
+        actionlint | docker-compose | kube-apiserver | kubectl)
+            is_installed "$need" || from_conda "${conda[$need]:-$need}" ||
+                { echo "$need is missing: install it, or micromamba" >&2 && return 1; }
             ;;
         cargo-deny) is_installed cargo-deny || from_conda cargo-deny || cargo install --locked --debug cargo-deny ;;
         *) [ -d "target/$need" ] || .ci/download "$need" "target/$need" ;;

@@ -37,8 +37,11 @@ LIBRARIES = ["/usr/lib/*/faketime/libfaketimeMT.so.1", "/usr/lib64/faketime/libf
 class FakeClock:
     """The wall clock of one process. Its offset is in a file that the process reads repeatedly."""
 
-    def __init__(self, library, path):
-        self.library, self.path = library, path
+    def __init__(self, path):
+        libraries = [found for pattern in LIBRARIES for found in glob.glob(pattern)]
+        if not libraries:
+            raise harness.NotRun("libfaketime is not there: apt-get install libfaketime")
+        self.library, self.path = libraries[0], path
         self.set(0)
 
     def set(self, offset_s):
@@ -147,10 +150,7 @@ def receipt_clock_ms(servers, node):
 
 
 def clock_jump(options, scratch, dice):
-    libraries = [path for pattern in LIBRARIES for path in glob.glob(pattern)]
-    if not libraries:
-        raise harness.NotRun("libfaketime is not there: apt-get install libfaketime")
-    clocks = [FakeClock(libraries[0], os.path.join(scratch, f"clock-{node}")) for node in range(3)]
+    clocks = [FakeClock(os.path.join(scratch, f"clock-{node}")) for node in range(3)]
     with Servers(options.binary, scratch, environment=lambda node: clocks[node].environment(), extra=TIMING) as servers:
         servers.start().wait_ready()
         assert_the_clock_is_faked(servers, 2, 0)

@@ -12,6 +12,7 @@ against one new cluster, as if it were that of `quorate dev` on its default port
 import os
 import re
 import subprocess
+from collections.abc import Callable
 
 import harness
 from cluster import Cluster
@@ -95,6 +96,28 @@ def run(command, cluster, folder):
     return said if said.endswith("\n") or not said else said + "\n"
 
 
+def difference(place: str, command: str, expected: list[str], said: str) -> str:
+    wanted = "".join(f"    | {line}\n" for line in expected)
+    told = "".join(f"    | {line}\n" for line in said.splitlines())
+    return f"{place}: $ {command}\n  the page says\n{wanted}  it prints\n{told}"
+
+
+def replay(page: str, execute: Callable[[str], subprocess.CompletedProcess[str]]) -> int:
+    """Runs the steps of a page until one differs. A command must fail if and only if the page shows an error. Returns
+    the number of commands.
+    """
+    found = blocks(os.path.join(ROOT, page))
+    assert found, f"{page} has no commands"
+    for number, command, expected in found:
+        print(f"      {page}:{number}: $ {command.splitlines()[0]}", flush=True)
+        ran = execute(command)
+        said = "".join(f"{line}\n" for line in ran.stdout.splitlines())
+        shows_error = any(line.startswith("error") for line in expected)
+        is_right = pattern(expected).fullmatch(said) and shows_error == (ran.returncode != 0)
+        assert is_right, difference(f"{page}:{number}", command, expected, said) + f"  and exits with {ran.returncode}"
+    return len(found)
+
+
 def docs_commands(options, scratch, _dice):
     commands, wrong = 0, []
     for page in options.pages or [os.path.join(ROOT, page) for page in PAGES]:
@@ -108,9 +131,7 @@ def docs_commands(options, scratch, _dice):
                 commands += 1
                 said = run(command, cluster, folder)
                 if not pattern(expected).fullmatch(said):
-                    wanted = "".join(f"    | {line}\n" for line in expected)
-                    told = "".join(f"    | {line}\n" for line in said.splitlines())
-                    wrong.append(f"{name}:{number}: $ {command}\n  the page says\n{wanted}  it prints\n{told}")
+                    wrong.append(difference(f"{name}:{number}", command, expected, said))
     assert not wrong, f"{len(wrong)} of {commands} commands are not as the page says\n" + "\n".join(wrong)
     return f"{commands} commands print what the page says"
 

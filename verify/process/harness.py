@@ -8,6 +8,12 @@ import sys
 import tempfile
 import time
 import traceback
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+Part = Callable[[argparse.Namespace, str, random.Random], str]
+# Number of lines that a failed part prints of each log.
+LOG_LINES = 15
 
 
 class NotRun(Exception):
@@ -42,3 +48,44 @@ def main(name, description, test, add_arguments=None):
         print(f"ok    {name}: {said} [{time.monotonic() - began:.1f} s]", flush=True)
     shutil.rmtree(scratch, ignore_errors=True)
     sys.exit(0)
+
+
+def main_of_parts(
+    name: str,
+    description: str,
+    parts: Mapping[str, Part],
+    add_arguments: Callable[[argparse.ArgumentParser], None] | None = None,
+) -> None:
+    """Like `main`, for independent parts that `--only` selects. A failed part prints the end of each of its logs, and
+    does not stop the other parts.
+    """
+
+    def arguments(parser: argparse.ArgumentParser) -> None:
+        parser.add_argument("--only", nargs="+", choices=list(parts), default=list(parts), help="run only these parts")
+        if add_arguments:
+            add_arguments(parser)
+
+    def test(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
+        passed, failed = [], []
+        for part in options.only:
+            folder, began = Path(scratch, part), time.monotonic()
+            folder.mkdir()
+            try:
+                said = parts[part](options, str(folder), random.Random(options.seed))
+            except NotRun as reason:
+                print(f"not run: {part}: {reason}", flush=True)
+            except Exception:
+                failed.append(part)
+                for log in sorted(folder.glob("*.log")):
+                    print(f"--- {log}", *log.read_text(errors="replace").splitlines()[-LOG_LINES:], sep="\n")
+                print(f"{traceback.format_exc()}FAIL  {part}; repeat it with --only {part} --seed {options.seed}")
+            else:
+                passed.append(part)
+                print(f"ok    {part}: {said} [{time.monotonic() - began:.1f} s]", flush=True)
+                shutil.rmtree(folder, ignore_errors=True)
+        assert not failed, f"failed parts: {', '.join(failed)}"
+        if not passed:
+            raise NotRun("no part can run on this machine")
+        return ", ".join(passed)
+
+    main(name, description, test, arguments)

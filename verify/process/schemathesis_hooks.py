@@ -5,6 +5,7 @@ import re
 import schemathesis
 
 WAITING = {"acquireLock", "campaign", "observeElection"}
+WITH_ADDRESSES = {"addNode", "updateNode"}
 HEADER = "Quorate-Timeout-Ms"
 LONGEST_MS = 60_000
 ENOUGH_MS = 300
@@ -21,7 +22,11 @@ def before_call(context, case, kwargs):
         wait_ms = str(fields.get("wait_ms")) if isinstance(fields, dict) else ""
         if re.fullmatch(r"[0-9]+(\.0)?", wait_ms) and float(wait_ms) <= LONGEST_MS:
             fields["wait_ms"] = 10
-    if case.operation.definition.raw.get("operationId") not in WAITING:
+    operation = case.operation.definition.raw.get("operationId")
+    # A generated address must never be recorded, since nodes dial recorded addresses.
+    if operation in WITH_ADDRESSES and isinstance(case.body, dict) and case.body.get("dry_run", False) is False:
+        case.body["dry_run"] = True
+    if operation not in WAITING:
         return
     asked = str(case.headers.get(HEADER, LONGEST_MS))
     if asked.isdigit() and ENOUGH_MS < int(asked) <= LONGEST_MS:

@@ -34,6 +34,8 @@ KEYSPACE = "/v1/keyspaces/default"
 CONTRACTS = {"paxos": {"replication": "paxos"}, "leaderless": {"replication": "leaderless", "read": "eventual"}}
 # The first cluster version with streams.
 STREAMS_VERSION = 4
+# The first cluster version whose nodes can change.
+TOPOLOGY_VERSION = 7
 # Number of writes that each keyspace must acknowledge after each restart.
 WRITES_PER_STEP = 10
 
@@ -121,6 +123,12 @@ def refuses_streams(servers: Servers, node: int) -> None:
     ]:
         said = json.loads(servers.ask(node, method, f"{KEYSPACE}/{path}", body)[2])
         assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), (path, said)
+
+
+def refuses_changes_of_nodes(servers: Servers, node: int) -> None:
+    """Checks that no topology is recorded while the old release may return."""
+    said = json.loads(servers.ask(node, "PATCH", f"/v1/nodes/{node}", json.dumps({"zone": "early"}))[2])
+    assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), said
 
 
 def renews_concurrent_leases(servers: Servers, node: int) -> None:
@@ -244,6 +252,8 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
             switch(node, new)
             if before < STREAMS_VERSION:
                 refuses_streams(servers, node)
+            if before < TOPOLOGY_VERSION:
+                refuses_changes_of_nodes(servers, node)
             renews_concurrent_leases(servers, node)
         newest = upgrade_of(servers, 0)["members"][0]["newest_version"]
         wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))

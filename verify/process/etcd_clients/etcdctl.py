@@ -28,9 +28,6 @@ MEANT = {
     # etcdctl 3.4 sends a member's whole URL as its authority in requests to a single member. HTTP/2 does not allow
     # that, and the server's HTTP library rejects it. This script names the member as host:port, which works.
     "endpoint status --cluster": "Raft's indexes count other entries; 3.4 does not reach members by URL",
-    "member remove 123": "membership is fixed: Unimplemented, with words",
-    "member promote 123": "membership is fixed: Unimplemented, with words",
-    "member update 123 --peer-urls=http://127.0.0.1:1": "membership is fixed: Unimplemented, with words",
     "snapshot status {scratch}/snapshot": "another file, with other entries in it: a snapshot holds no history",
 }
 

@@ -1,0 +1,119 @@
+# See docs/operating/kubernetes.md. The pods also need the Secret `quorate`, which that page creates.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: quorate
+  labels:
+    pod-security.kubernetes.io/enforce: restricted
+    pod-security.kubernetes.io/warn: restricted
+---
+# Gives each pod its name. The founders must find each other before any of them is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: quorate
+  namespace: quorate
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: quorate
+  ports:
+    - { name: peer, port: 7500, targetPort: peer }
+---
+# Sends clients to the pods that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: quorate-client
+  namespace: quorate
+spec:
+  selector:
+    app.kubernetes.io/name: quorate
+  ports:
+    - { name: http, port: 7400, targetPort: http }
+    - { name: etcd, port: 2379, targetPort: etcd }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: quorate
+  namespace: quorate
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: quorate
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: quorate
+  namespace: quorate
+spec:
+  serviceName: quorate
+  replicas: 3
+  # No pod is ready without a majority, so pods cannot start one after the other.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: quorate
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: quorate
+    spec:
+      automountServiceAccountToken: false
+      # Kubernetes would otherwise set variables that begin with QUORATE_.
+      enableServiceLinks: false
+      # A node that stops transfers its leaderships first. It stays a member.
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 7400
+        runAsGroup: 7400
+        fsGroup: 7400
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: quorate
+      containers:
+        - name: quorate
+          image: quorate:local
+          ports:
+            - { name: http, containerPort: 7400 }
+            - { name: peer, containerPort: 7500 }
+            - { name: etcd, containerPort: 2379 }
+          livenessProbe:
+            httpGet: { path: /healthz, port: http }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources:
+            requests: { cpu: "1", memory: 2Gi }
+            limits: { memory: 2Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/quorate }
+            - { name: configuration, mountPath: /etc/quorate, readOnly: true }
+      volumes:
+        - name: configuration
+          secret: { secretName: quorate, defaultMode: 0440 }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 20Gi }

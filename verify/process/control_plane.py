@@ -1,0 +1,98 @@
+"""Kubernetes' API server and its controllers on the loopback device, with their own etcd and credentials."""
+
+import contextlib
+import json
+import os
+import secrets
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import programs
+from cluster import free_base, wait_until
+
+NAMESPACE = "quorate"
+CONTROLLERS = "statefulset,disruption,serviceaccount,pvc-protection"
+START_SECONDS = 180
+
+
+class ControlPlane:
+    """Access to a running API server. `environment` makes kubectl use this server and no other."""
+
+    def __init__(self, folder: str) -> None:
+        self.environment = {"PATH": os.environ["PATH"], "HOME": folder, "KUBECONFIG": f"{folder}/kubeconfig"}
+
+    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        command = ["kubectl", "--namespace", NAMESPACE, *arguments]
+        return subprocess.run(command, env=self.environment, capture_output=True, text=True, timeout=120)
+
+    def kubectl(self, *arguments: str) -> str:
+        ran = self.run(*arguments)
+        assert ran.returncode == 0, f"kubectl {' '.join(arguments)}: {ran.stdout}{ran.stderr}"
+        return ran.stdout
+
+    def objects(self, kinds: str) -> dict[tuple[str, str], Any]:
+        """Returns the objects of these kinds, by kind and name."""
+        items = json.loads(self.kubectl("get", kinds, "--output", "json"))["items"]
+        return {(item["kind"], item["metadata"]["name"]): item for item in items}
+
+
+def write_credentials(folder: str, port: int) -> None:
+    command = (
+        "openssl req -x509 -newkey rsa:2048 -noenc -keyout api.key -out api.pem -days 2 -subj /CN=api"
+        " -addext subjectAltName=IP:127.0.0.1"
+    )
+    programs.prepare(command.split(), cwd=folder)
+    token = secrets.token_hex(16)
+    Path(folder, "tokens.csv").write_text(f"{token},operator,1,system:masters\n")
+    server = {"server": f"https://127.0.0.1:{port}", "certificate-authority": f"{folder}/api.pem"}
+    kubeconfig = {
+        "apiVersion": "v1",
+        "kind": "Config",
+        "clusters": [{"name": "test", "cluster": server}],
+        "users": [{"name": "test", "user": {"token": token}}],
+        "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+        "current-context": "test",
+    }
+    Path(folder, "kubeconfig").write_text(json.dumps(kubeconfig))
+
+
+@contextlib.contextmanager
+def running(folder: str) -> Iterator[ControlPlane]:
+    programs.need("etcd", "kube-apiserver", "kube-controller-manager", "kubectl")
+    base, plane = free_base(3), ControlPlane(folder)
+    store, peer = f"http://127.0.0.1:{base + 1}", f"http://127.0.0.1:{base + 2}"
+    write_credentials(folder, base)
+    with contextlib.ExitStack() as stack:
+
+        def start(command: str) -> subprocess.Popen[bytes]:
+            words = command.split()
+            with Path(folder, f"{words[0]}.log").open("w") as log:
+                process = subprocess.Popen(words, cwd=folder, env=plane.environment, stdout=log, stderr=log)
+            stack.callback(process.wait)
+            stack.callback(process.kill)
+            return process
+
+        start(
+            f"etcd --data-dir etcd --listen-client-urls {store} --advertise-client-urls {store}"
+            f" --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster default={peer}"
+        )
+        server = start(
+            f"kube-apiserver --etcd-servers {store} --bind-address 127.0.0.1 --secure-port {base}"
+            " --advertise-address 127.0.0.1 --endpoint-reconciler-type none --service-cluster-ip-range 10.78.0.0/24"
+            " --tls-cert-file api.pem --tls-private-key-file api.key --token-auth-file tokens.csv"
+            " --authorization-mode RBAC --service-account-issuer test --service-account-key-file api.key"
+            " --service-account-signing-key-file api.key"
+        )
+
+        def is_ready() -> bool:
+            assert server.poll() is None, f"kube-apiserver has exited with {server.returncode}"
+            return plane.run("get", "--raw", "/readyz").returncode == 0
+
+        wait_until("kube-apiserver is ready", is_ready, START_SECONDS)
+        start(
+            "kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --leader-elect=false"
+            f" --controllers {CONTROLLERS}"
+        )
+        yield plane

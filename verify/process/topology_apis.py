@@ -1,0 +1,129 @@
+#!/usr/bin/env python3
+"""Changes the nodes with etcdctl, and watches them with etcd's Go client and with librdkafka.
+
+usage: topology_apis.py BINARY [--etcdctl PROGRAM] [--only PART...]
+
+The test needs the libraries in kafka_clients/requirements.txt.
+"""
+
+import argparse
+import json
+import os
+import subprocess
+from random import Random
+
+import harness
+import programs
+from servers import wait_until
+from topology_clients import kafka_of
+from topology_cluster import ETCD, FOUNDERS, WAIT_S, ChangingCluster
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+
+
+def etcdctl_member(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    programs.need(options.etcdctl)
+    with ChangingCluster(options.binary, folder, "etcd_member_changes = true") as cluster:
+
+        def run(*words: str) -> subprocess.CompletedProcess[str]:
+            command = [options.etcdctl, "--endpoints", cluster.address(1, ETCD), "--command-timeout", "30s", "member"]
+            return subprocess.run([*command, *words], capture_output=True, text=True, timeout=WAIT_S)
+
+        def member(*words: str) -> str:
+            ran = run(*words)
+            assert ran.returncode == 0, ran
+            return ran.stdout
+
+        def listed() -> dict[int, dict[str, object]]:
+            return {found["ID"]: found for found in json.loads(member("list", "-w", "json"))["members"]}
+
+        # A member's ID is its node's number plus 1. The first address belongs to a spare node, which never runs.
+        assert list(listed()) == [1, 2, 3], listed()
+        member("add", "node-3", "--learner", f"--peer-urls=https://{cluster.peer_address(4)}")
+        peer_url = f"https://{cluster.peer_address(3)}"
+        member("update", "4", f"--peer-urls={peer_url}")
+        assert listed()[4] == {"ID": 4, "peerURLs": [peer_url], "isLearner": True}, listed()
+        assert "in sync with leader" in (ran := run("promote", "4")).stderr, f"an unstarted member is promoted: {ran}"
+
+        cluster.invite(3, "--learner")
+        cluster.start(3)
+        wait_until(
+            "the learner has caught up", lambda: cluster.run("node", "promote", "3", "--dry-run").returncode == 0
+        )
+        assert listed()[4].get("isLearner") and listed()[4].get("name") == "node-3", listed()
+        member("promote", "4")
+        cluster.wait_voters([0, 1, 2, 3])
+        assert not listed()[4].get("isLearner"), listed()
+        assert listed()[4]["clientURLs"] == [f"http://{cluster.address(3, ETCD)}"], listed()
+
+        member("remove", "1")
+        assert list(listed()) == [2, 3, 4], listed()
+        cluster.wait_exit(0)
+        assert "member not found" in (ran := run("remove", "1")).stderr, ran
+    return "etcdctl adds, updates, promotes, lists and removes members"
+
+
+def replace_founder(cluster: ChangingCluster, node: int) -> list[int]:
+    """Replaces the founder `node` with a new node. Returns the voters."""
+    voters = [node + 1, node + 2, node + 3]
+    token = cluster.cli("node", "replace", str(node), "--with", str(node + 3), *cluster.invitation_flags(node + 3))
+    cluster.token_path(node + 3).write_text(token)
+    cluster.start(node + 3).wait_voters(voters)
+    cluster.wait_exit(node)
+    return voters
+
+
+def go_sync(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    source, library = os.path.join(HERE, "etcd_clients", "go_sync"), "go.etcd.io/etcd"
+    program = programs.go(source, os.path.join(folder, "go"), library, "golang-etcd-server-dev")
+    with (
+        ChangingCluster(options.binary, folder) as cluster,
+        subprocess.Popen(
+            [*program, cluster.address(1, ETCD)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        ) as client,
+    ):
+
+        def check(voters: list[int]) -> None:
+            expected = " ".join(sorted(f"http://{cluster.address(node, ETCD)}" for node in voters))
+
+            # Version 3.4 lists the members without a majority, so the list may lag.
+            def has_followed() -> bool:
+                print(file=client.stdin, flush=True)
+                found = client.stdout.readline().strip()
+                assert found.startswith("http://"), f"the Go client fails with the voters {voters}: {found}"
+                return found == expected
+
+            wait_until(f"the endpoints are {expected}", has_followed)
+
+        check(list(FOUNDERS))
+        for node in FOUNDERS:
+            check(replace_founder(cluster, node))
+    return "one client follows with Sync, and still writes after all founders are gone"
+
+
+def kafka_brokers(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with ChangingCluster(options.binary, folder) as cluster:
+        kafka = kafka_of(cluster, list(FOUNDERS))
+        topic = kafka.create("events")
+
+        def check(voters: list[int]) -> None:
+            def has_followed() -> bool:
+                metadata = kafka.admin.list_topics(timeout=WAIT_S)
+                partition = metadata.topics[topic].partitions[0]
+                return sorted(metadata.brokers) == sorted(partition.replicas) == voters and partition.leader in voters
+
+            wait_until(f"the brokers and the replicas are {voters}, and one of them leads", has_followed, WAIT_S)
+
+        check(list(FOUNDERS))
+        for node in FOUNDERS:
+            check(replace_founder(cluster, node))
+    return "one client sees three brokers come and three brokers go"
+
+
+def arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--etcdctl", default="etcdctl")
+
+
+if __name__ == "__main__":
+    PARTS = (etcdctl_member, go_sync, kafka_brokers)
+    harness.main_of_parts("topology_apis", __doc__, {part.__name__: part for part in PARTS}, arguments)

@@ -1,0 +1,113 @@
+#!/usr/bin/env python3
+"""Makes an operator's mistakes with changes of nodes. Each must be refused with its reason, and harm nothing.
+
+usage: topology_refusals.py BINARY [--old BINARY] [--only PART...]
+"""
+
+import argparse
+import os
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from random import Random
+
+import harness
+from clock_jump import HOUR_S, FakeClock
+from servers import wait_until
+from topology_cluster import FOUNDERS, WAIT_S, ChangingCluster
+
+
+def add(cluster: ChangingCluster, node: int) -> None:
+    """Invites a node, and waits until it votes."""
+    voters = {*cluster.memberships(), node}
+    cluster.invite(node)
+    cluster.start(node).wait_voters(voters)
+
+
+def removed_directory(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with ChangingCluster(options.binary, folder) as cluster:
+        add(cluster, 3)
+        directory, copy = cluster.data_dir(0), os.path.join(folder, "copy")
+        cluster.kill(0)
+        shutil.copytree(directory, copy)
+        cluster.start(0).wait_ready([0, 1, 2, 3])
+        wait_until("all nodes are reachable", lambda: cluster.run("node", "remove", "0", "--dry-run").returncode == 0)
+        cluster.cli("node", "remove", "0", "--wait")
+        cluster.wait_exit(0)
+        cluster.exits_with(0, "node 0 was removed from the cluster")
+        # The copy does not know of the removal, and must learn of it from the members.
+        shutil.rmtree(directory)
+        shutil.move(copy, directory)
+        cluster.exits_with(0, "node 0 was removed from the cluster")
+        cluster.wait_voters([1, 2, 3])
+        shutil.rmtree(directory)
+        cluster.configure(0, members=())
+        add(cluster, 0)
+    return "the directory and an earlier copy are refused, and an empty directory joins under the same number"
+
+
+def token_used_twice(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with ChangingCluster(options.binary, folder) as cluster:
+        add(cluster, 3)
+        cluster.kill(3)
+        shutil.rmtree(cluster.data_dir(3))
+        cluster.exits_with(3, "the join token was already used")
+        cluster.cli("node", "replace", "3", "--new-disk")
+        cluster.start(3).wait_voters([0, 1, 2, 3])
+    return "a second directory is refused, until the operator replaces the disk"
+
+
+def expired_token(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    clock = FakeClock(os.path.join(folder, "clock"))
+    with ChangingCluster(options.binary, folder, environment=lambda _: clock.environment()) as cluster:
+        cluster.invite(3)
+        clock.set(2 * HOUR_S)
+        wait_until("the invitation expires", lambda: cluster.listing()["nodes"][3]["invitation_left_ms"] == 0, WAIT_S)
+        cluster.exits_with(3, "the join token has expired")
+        assert cluster.memberships()[3] == "invited", cluster.listing()
+        add(cluster, 3)
+    return "the token is refused after two hours, and a new token admits the node"
+
+
+def older_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    if not options.old:
+        raise harness.NotRun("--old names no binary")
+    with ChangingCluster(options.binary, folder) as cluster:
+        cluster.invite(3)
+        # That release knows no tokens, so its operator would list all members.
+        cluster.configure(3, members=(*FOUNDERS, 3))
+        cluster.binary = os.path.abspath(options.old)
+        cluster.start(3)
+        cluster.binary = options.binary
+        reason = "node 3 runs a release that does not support cluster version"
+        wait_until(f"`quorate node list` says {reason!r}", lambda: reason in cluster.cli("node", "list", at=[0]), 30)
+        assert cluster.memberships()[3] == "invited", cluster.listing()
+        cluster.cli("put", "key", "value", "--ack", "all", at=[0])
+        cluster.kill(3)
+        shutil.rmtree(cluster.data_dir(3))
+        cluster.configure(3, members=())
+        cluster.start(3).wait_voters([0, 1, 2, 3])
+    return "the older release is refused, and the same invitation admits the new release"
+
+
+def two_operators(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with ChangingCluster(options.binary, folder) as cluster, ThreadPoolExecutor() as pool:
+        cluster.cli("put", "key", "value")
+        list(pool.map(lambda node: cluster.invite(node, at=[node - 3]), (3, 4)))
+        cluster.start(3, 4).wait_voters(range(5))
+        cluster.wait_ready(range(5))
+        # Each removal is allowed by itself, but the three together would leave two voters.
+        removals = list(pool.map(lambda node: cluster.run("node", "remove", str(node), at=[3 + node % 2]), FOUNDERS))
+        refused = [node for node, ran in enumerate(removals) if ran.returncode != 0]
+        assert len(refused) == 1 and "fewer than three voters" in removals[refused[0]].stderr, removals
+        cluster.wait_voters([*refused, 3, 4])
+        assert cluster.cli("get", "key", at=[3]).strip() == "value"
+    return "two concurrent invitations both hold, and exactly one of three concurrent removals is refused"
+
+
+def arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--old", help="the binary of release 0.2.0")
+
+
+if __name__ == "__main__":
+    PARTS = (removed_directory, token_used_twice, expired_token, older_release, two_operators)
+    harness.main_of_parts("topology_refusals", __doc__, {part.__name__: part for part in PARTS}, arguments)
