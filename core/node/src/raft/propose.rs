@@ -75,7 +75,7 @@ impl RaftGroups {
                 self.refuse(host, id, problem);
                 continue;
             }
-            if !is_bulk && !group.pace.has_room_for_keys() {
+            if !is_bulk && !group.pace.has_room_for_keys(bytes - bulk_bytes) {
                 break;
             }
             let own_key = if let Command::Provisional(own) = command { own.idempotency_key() } else { None };

@@ -89,8 +89,11 @@ impl RaftGroups {
         for group in self.groups.values() {
             let members = group.raft.members();
             let is_caught_up = group.is_current(host) && !group.is_replaced() && group.has_all_blocks(host);
-            let is_settled =
-                !members.is_joint() && members.voters == goal && group.raft.are_members_durable();
+            // The goal may have returned to these voters, while a change away from them is already in the log.
+            let is_settled = !members.is_joint()
+                && members.voters == goal
+                && group.raft.are_members_durable()
+                && !group.raft.has_pending_members();
             report.groups += 1;
             report.groups_caught_up += u32::from(is_caught_up);
             report.groups_settled += u32::from(is_settled);

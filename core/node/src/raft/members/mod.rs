@@ -93,7 +93,8 @@ impl Group {
         let is_earlier = if self.raft.role() == Role::Leader && self.raft.term() == term {
             index <= replaced.commit_index
         } else {
-            // Another leader may have counted either set. The receipt claims only the smaller quorum.
+            // Another leader may have counted either set. The receipt claims only the smaller quorum. A later entry
+            // reaches each disk together with a commit index that covers the change, so only the new set commits it.
             index <= replaced.last_index && replaced.members.quorum_size() <= current.quorum_size()
         };
         if is_earlier { &replaced.members } else { current }

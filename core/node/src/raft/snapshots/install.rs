@@ -19,7 +19,8 @@ use crate::{
     },
 };
 
-/// Most snapshots that a node receives or installs at once, beside that of the meta group. Each has an open file.
+/// Number of incoming snapshots from which a node refuses those for its learners. Each has an open file. A majority may
+/// need a voter, so a voter's snapshot never waits, nor does that of the meta group.
 const INCOMING_MAX: usize = 64;
 
 impl RaftGroups {
@@ -115,9 +116,8 @@ impl RaftGroups {
             ChunkStep::Begin => {
                 group.abandon_snapshot()?;
                 // The sender of a snapshot without room tries again at growing intervals.
-                if !host.space.has_room_for_snapshot(0)
-                    || id != GroupId::META && self.incoming() >= INCOMING_MAX
-                {
+                let may_wait = id != GroupId::META && !group.raft.is_voter();
+                if !host.space.has_room_for_snapshot(0) || may_wait && self.incoming() >= INCOMING_MAX {
                     return self.refuse_snapshot(host, id, from, transfer, DiskError::NoSpace.into());
                 }
                 let group = self.groups.get_mut(id).expect("the caller found it");

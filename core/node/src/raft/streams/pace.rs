@@ -19,6 +19,9 @@ const SHARED_FOR_MS: u64 = 100;
 /// Appends are charged at most the time that they would take at this rate. Any further time is the latency of the
 /// network or of a sync, which delays no other request. So a slow stream never pauses.
 const BYTES_PER_US_MIN: u64 = 16;
+/// While writes are paced for a learner, a proposal takes no further command once it exceeds the rate divided by this
+/// number. That keeps the pause after each proposal short.
+const PACED_PROPOSALS_PER_S: u64 = 10;
 
 /// The time of the last request for keys on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,9 +127,15 @@ impl Pace {
         }
     }
 
-    /// Whether a command other than an append may enter the log.
-    pub fn has_room_for_keys(&self) -> bool {
-        self.learner_rate.is_none() || self.key_budget.has_room(self.charged_at_ms)
+    /// Whether a command other than an append may follow `bytes` of such commands in the current proposal.
+    pub fn has_room_for_keys(&self, bytes: usize) -> bool {
+        self.is_within_rate(&self.key_budget, bytes)
+    }
+
+    fn is_within_rate(&self, budget: &ByteBudget, bytes: usize) -> bool {
+        let has_room =
+            |rate: u64| budget.has_room(self.charged_at_ms) && bytes as u64 <= rate / PACED_PROPOSALS_PER_S;
+        self.learner_rate.is_none_or(has_room)
     }
 
     /// Whether an append may follow `bytes` of other appends in the current proposal.
@@ -137,11 +146,26 @@ impl Pace {
         let is_first = bytes == 0 && self.in_flight.is_none();
         (is_first || unapplied_bytes + bytes as u64 <= limits.unapplied_bytes_max / part)
             && self.used_us < share_us(host)
-            && (self.learner_rate.is_none() || self.append_budget.has_room(self.charged_at_ms))
+            && self.is_within_rate(&self.append_budget, bytes)
             && host.store.tail_bytes() < 2 * limits.overlay_bytes
     }
 }
 
 fn share_us(host: &Host<'_>) -> u64 {
     host.config.timing.tick_ms.saturating_mul(10 * host.config.limits.stream_share_percent)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backlog_of_paced_writes_causes_no_long_pause() {
+        let mut pace = Pace { learner_rate: Some(100_000), ..Pace::default() };
+        let bytes = (0..2_000_000).step_by(1_000).find(|bytes| !pace.has_room_for_keys(*bytes));
+        pace.proposed_keys(bytes.expect("the proposal is limited"));
+        assert!(!pace.has_room_for_keys(0));
+        pace.charged_at_ms = 110;
+        assert!(pace.has_room_for_keys(0));
+    }
 }
