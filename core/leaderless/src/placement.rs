@@ -36,6 +36,12 @@ impl Placement {
         self.holders.all().filter(|node| *node == self.own || has(*node)).count() as u32
     }
 
+    /// Whether a request for `asked` copies needs a peer's copy. A single copy is a quorum of a single holder, so a
+    /// former holder cannot provide that copy.
+    pub(crate) fn needs_peer(&self, asked: u32) -> bool {
+        asked > 1 || (!self.holders.contains(self.own) && self.holders.count() == 1)
+    }
+
     /// Whether these copies meet a request for `asked` copies. While the data moves, a request for more than one copy
     /// also needs a majority of each set.
     pub(crate) fn suffices(&self, asked: u32, has: impl Fn(NodeId) -> bool) -> bool {

@@ -326,7 +326,7 @@ impl Replica {
             return Ok(());
         }
         match request {
-            Request::Read { key, copies: 0..=1, .. } => {
+            Request::Read { key, copies, .. } if !self.outbox.placement.needs_peer(copies) => {
                 let (value, context) = (self.state.value(rows, &key)?, self.state.context());
                 self.reply(id, Ok(Reply::Value { value, copies: 1, age_ms, context }));
             }
@@ -412,7 +412,7 @@ impl Replica {
                 self.outbox.push(dot.counter, write, self.conditions.bytes_max);
                 let Some(pending) = pending else { return };
                 let context = self.state.context();
-                if pending.copies > 1 {
+                if self.outbox.placement.needs_peer(pending.copies) {
                     self.requests
                         .copying
                         .insert(dot.counter, ReplicatingChange { pending, answers, context });

@@ -12,8 +12,8 @@ pub struct Holders {
     pub current: Vec<NodeId>,
     /// While the group's data moves, all holders from before the move; otherwise empty.
     pub outgoing: Vec<NodeId>,
-    /// Whether the move follows a recovery. `outgoing` then has only the survivors, and any of them may have the only
-    /// copy of a write. A quorum therefore needs them all.
+    /// Whether the move follows a recovery, or half of the old holders are lost. `outgoing` then has only the
+    /// survivors, and any of them may have the only copy of a write. A quorum therefore needs them all.
     pub needs_all_outgoing: bool,
 }
 
@@ -72,14 +72,20 @@ impl Topology {
         let mut stages = self.holders_by_stage(group, fixed_replicas);
         let current = stages.pop().expect("a group begins in a stage");
         let mut outgoing = stages.pop().filter(|_| self.is_moving).unwrap_or_default();
-        let needs_all_outgoing = self.is_moving && self.stages.last().is_some_and(|stage| stage.is_recovery);
-        if needs_all_outgoing {
+        let is_recovery = self.is_moving && self.stages.last().is_some_and(|stage| stage.is_recovery);
+        if is_recovery {
             // The recovery may have interrupted another move, so any survivor may have writes.
             let was_held_by = |replica: &&Replica| self.has_held(group, fixed_replicas, **replica);
             outgoing = self.last_stage().iter().filter(was_held_by).copied().collect();
         } else if outgoing.len() == current.len() && outgoing.iter().all(|replica| current.contains(replica))
         {
             outgoing.clear();
+        }
+        // Half of the old holders are no majority, but together they meet every majority.
+        let lost = outgoing.iter().filter(|replica| self.is_lost(**replica)).count();
+        let needs_all_outgoing = is_recovery || (lost > 0 && 2 * lost == outgoing.len());
+        if needs_all_outgoing {
+            outgoing.retain(|replica| !self.is_lost(*replica));
         }
         let nodes = |replicas: Vec<Replica>| replicas.into_iter().map(|replica| replica.node).collect();
         Holders {
@@ -204,6 +210,28 @@ mod tests {
         assert!(topology.has_held(group, None, Replica::founder(NodeId(2))));
         assert!(!topology.has_held(group, None, returned));
         assert!(topology.has_copy(group, None, returned) && !topology.has_copy(group, Some(2), returned));
+    }
+
+    #[test]
+    fn half_of_the_old_holders_suffice_only_if_the_others_are_lost() {
+        let has_quorum = |stages: &[&[u64]], lost: &[u64], running: &[u64]| {
+            let lost = nodes(lost).into_iter().map(Replica::founder).collect();
+            let holders = Topology { lost, ..moving(stages) }.holders(GroupId::of_keyspace(1), None);
+            holders.is_quorum(|node| running.contains(&node.0))
+        };
+        assert!(!has_quorum(&[&[0, 1], &[0, 1, 3]], &[], &[0, 3]));
+        assert!(has_quorum(&[&[0, 1], &[0, 1, 3]], &[1], &[0, 3]));
+        assert!(!has_quorum(&[&[0, 1, 2, 3], &[0, 4, 5]], &[2, 3], &[0, 4, 5]));
+        assert!(has_quorum(&[&[0, 1, 2, 3], &[0, 4, 5]], &[2, 3], &[0, 1, 4]));
+        assert!(!has_quorum(&[&[0, 1, 2], &[0, 3, 4]], &[1, 2], &[0, 3, 4]));
+    }
+
+    #[test]
+    fn a_recovery_does_not_wait_for_a_survivor_that_is_lost_later() {
+        let mut topology = moving(&[&[0, 1, 2, 3, 4, 5, 6], &[0, 1, 2]]);
+        topology.stages[1].is_recovery = true;
+        topology.lost.push(Replica::founder(NodeId(2)));
+        assert!(topology.holders(GroupId::of_keyspace(1), None).is_quorum(|node| node.0 < 2));
     }
 
     #[test]
