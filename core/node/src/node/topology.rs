@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use types::{
     DiskId, GroupId, NodeId, Now, Replica, ReplicaId, Role, Topology,
+    contract::Replication,
     topology::{ChangeFacts, NodeReport, NodeState, TopologyChange},
 };
 use wire::PeerBody;
@@ -43,7 +44,10 @@ impl Node {
             return Ok(());
         }
         let found = Arc::new(found);
-        for peer in before.peers_of(self.config.node).filter(|peer| found.replica_of(*peer) != before.replica_of(*peer)) {
+        for peer in before
+            .peers_of(self.config.node)
+            .filter(|peer| found.replica_of(*peer) != before.replica_of(*peer))
+        {
             self.on_peer_down(now, peer);
             self.peers.forget(peer);
             self.wall_clocks.forget(peer);
@@ -65,7 +69,12 @@ impl Node {
     }
 
     /// Gives a node without data the ID under which the cluster has bound its disk.
-    pub(super) fn on_admitted(&mut self, now: Now, replica: ReplicaId, founders: Vec<NodeId>) -> Result<(), Fatal> {
+    pub(super) fn on_admitted(
+        &mut self,
+        now: Now,
+        replica: ReplicaId,
+        founders: Vec<NodeId>,
+    ) -> Result<(), Fatal> {
         if replica == self.config.replica {
             return Ok(());
         }
@@ -73,7 +82,9 @@ impl Node {
         self.directory.set_topology(Arc::new(Topology::founding(&founders)));
         (self.config.replica, self.config.founders) = (replica, founders);
         self.engines.raft.stop(self.disk.store(), GroupId::META)?;
-        self.with_engines(now, |engines, host| engines.raft.start(host, META_NAME.into(), GroupId::META, None))
+        self.with_engines(now, |engines, host| {
+            engines.raft.start(host, META_NAME.into(), GroupId::META, None)
+        })
     }
 
     /// Binds an empty disk if it has an invitation. The driver repeats the input until the disk is bound.
@@ -92,7 +103,10 @@ impl Node {
     pub(super) fn is_from_stranger(&self, from: Replica, body: &PeerBody) -> bool {
         let known = self.directory.topology().replica_of(from.node);
         match body {
-            PeerBody::Raft(_) | PeerBody::SnapshotChunk(_) | PeerBody::SnapshotAck(_) | PeerBody::Block(_) => false,
+            PeerBody::Raft(_)
+            | PeerBody::SnapshotChunk(_)
+            | PeerBody::SnapshotAck(_)
+            | PeerBody::Block(_) => false,
             PeerBody::ForwardReply(_) => false,
             PeerBody::Forward(_) => known.is_some_and(|known| known != from.id),
             _ => known != Some(from.id),
@@ -102,7 +116,8 @@ impl Node {
     fn reachable(&self, now: Now) -> BTreeSet<NodeId> {
         let is_reachable = |node: &NodeId| {
             *node == self.config.node
-                || (self.peers.seems_there(now, *node) && self.peers.has_heard_within(now, *node, SILENCE_MS_MAX))
+                || (self.peers.seems_there(now, *node)
+                    && self.peers.has_heard_within(now, *node, SILENCE_MS_MAX))
         };
         self.directory.topology().node_ids().filter(is_reachable).collect()
     }
@@ -110,14 +125,24 @@ impl Node {
     /// What this node knows for the check of a change.
     pub(super) fn change_facts(&self, now: Now) -> ChangeFacts {
         let reachable = self.reachable(now);
-        let fixed = self.directory.iter().filter_map(|(name, keyspace)| Some((name.to_owned(), keyspace.fixed_replicas?)));
-        let at_risk = self.directory.iter().filter(|(_, keyspace)| keyspace.contract.allows_single_copy());
+        let fixed = self
+            .directory
+            .iter()
+            .filter_map(|(name, keyspace)| Some((name.to_owned(), keyspace.fixed_replicas?)));
+        let moves_single_copies = |group: GroupId| {
+            let holders = self.directory.holders(group);
+            holders.outgoing.len() == 1 || holders.needs_all_outgoing
+        };
+        let at_risk = self.directory.iter().filter(|(_, keyspace)| {
+            keyspace.contract.allows_single_copy() || keyspace.groups().any(moves_single_copies)
+        });
         ChangeFacts {
             wall_ms: now.wall_ms,
             reports: self.steering.reports.of(reachable.iter().copied()),
             reachable,
             most_fixed_replicas: fixed.max_by_key(|(_, replicas)| *replicas),
             single_disk_keyspaces: at_risk.map(|(name, _)| name.to_owned()).collect(),
+            unknown_from: Some(self.directory.topology().next_replica),
             ..ChangeFacts::default()
         }
     }
@@ -135,11 +160,14 @@ impl Node {
             self.peers.hasten_heartbeats();
         }
         let is_under_way = |(on, at_ms): (u64, u64)| on == revision && now.mono_ms < at_ms + REPEAT_STEP_MS;
-        if self.engines.raft.meta().raft().role() != Role::Leader || self.steering.proposed.is_some_and(is_under_way) {
+        if self.engines.raft.meta().raft().role() != Role::Leader
+            || self.steering.proposed.is_some_and(is_under_way)
+        {
             return Ok(());
         }
         let reports = self.steering.reports.of(self.reachable(now).into_iter());
         if let Some(next) = self.directory.topology().next_step(&reports, self.directory.all_holders())
+            && (next.is_moving || !self.has_lost_acceptors())
             && self.engines.raft.propose_own(GroupId::META, &topology::write(&next))
         {
             self.steering.proposed = Some((revision, now.mono_ms));
@@ -147,13 +175,29 @@ impl Node {
         Ok(())
     }
 
+    /// Whether all acceptors from which a Paxos group moves are lost. The new acceptors may lack decided keys and would
+    /// use their revisions again, so the move ends only by a recovery, or with the keyspace.
+    fn has_lost_acceptors(&self) -> bool {
+        let nodes = &self.directory.topology().nodes;
+        let is_lost = |node: &NodeId| nodes.get(node).is_none_or(|record| record.state == NodeState::Lost);
+        self.directory.shards_with(Replication::Paxos).any(|(_, _, group)| {
+            let holders = self.directory.holders(group);
+            holders.is_joint() && holders.outgoing.iter().all(is_lost)
+        })
+    }
+
     fn own_report(&mut self, now: Now) -> Result<NodeReport, Fatal> {
         self.with_engines(now, |engines, host| {
             let topology = host.directory.topology();
             let is_leaving = topology.state_of(host.config.own()) == Some(NodeState::Leaving);
             let report = NodeReport { revision: topology.revision, ..engines.raft.report(host) };
-            let has_handed_over =
-                topology.is_moving && engines.paxos.has_handed_over(host) && engines.leaderless.has_handed_over(host);
+            let is_learner = topology.state_of(host.config.own()) == Some(NodeState::Learner);
+            let lags = u32::from(is_learner && !engines.leaderless.has_caught_up());
+            let report =
+                NodeReport { groups_caught_up: report.groups_caught_up.saturating_sub(lags), ..report };
+            let has_handed_over = topology.is_moving
+                && engines.paxos.has_handed_over(host)
+                && engines.leaderless.has_handed_over(host);
             let may_have_drained = is_leaving && report.is_settled() && !topology.is_moving;
             let is_drained = may_have_drained
                 && (types::has_bug!(host.has_bug(raft_group::Planted::RetiredBeforeDrained))

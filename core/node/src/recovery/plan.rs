@@ -156,7 +156,10 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
         is_empty: !meta.has_quorum && meta.last_index == 0,
         risks: risks::of_meta(&meta),
     }];
-    let mut is_needed = !meta.has_quorum;
+    // Running nodes refuse each removal while the active nodes have no majority, even if no group has promoted them.
+    let active = known.topology.goal_voters();
+    let surviving = active.iter().filter(|replica| planner.survives(**replica)).count();
+    let mut is_needed = !meta.has_quorum || surviving <= active.len() / 2;
     for keyspace in &known.keyspaces {
         let (has_quorum, is_empty, risks) = if keyspace.contract.replication == Replication::Raft {
             let shards: Vec<GroupPlan> = keyspace
@@ -246,7 +249,7 @@ fn lost_members(
 ) -> Result<Vec<NodeId>, RecoveryError> {
     for Inspection { replica, start, .. } in inspections {
         let record = topology.nodes.get(&replica.node).filter(|record| record.replica == replica.id);
-        if !record.is_some_and(|record| record.disk.is_none_or(|disk| disk == start.disk)) {
+        if record.is_none_or(|record| record.disk.is_some_and(|disk| disk != start.disk)) {
             return Err(RecoveryError::NotMember(replica.node));
         }
     }

@@ -37,6 +37,15 @@ pub enum TopologyChange {
         /// A random number other than 0, for the invitation.
         invitation: u64,
     },
+    /// Invites a node under the number after the highest number that the topology records.
+    AddNext {
+        /// The node's addresses, of which the peer address is required.
+        addresses: NodeAddresses,
+        /// Whether the node stays a learner until an operator promotes it.
+        is_learner: bool,
+        /// A random number other than 0, for the invitation.
+        invitation: u64,
+    },
     /// Admits an empty disk under an invitation.
     Bind {
         /// The invited node.
@@ -63,7 +72,8 @@ pub enum TopologyChange {
     ReplaceDisk {
         /// The node.
         node: NodeId,
-        /// The empty disk that the node already runs on, if it is known. If that disk is bound, nothing changes.
+        /// The empty disk that the node already runs on. If that disk is bound, nothing changes. Without this disk, a
+        /// repetition takes a new disk that cannot be reached for the lost disk.
         new_disk: Option<DiskId>,
     },
     /// Sets those addresses of a node that are given.
@@ -83,8 +93,10 @@ pub struct ChangeFacts {
     pub addresses: BTreeMap<NodeId, NodeAddresses>,
     /// The keyspace with the highest fixed number of replicas, and that number.
     pub most_fixed_replicas: Option<(String, u32)>,
-    /// The keyspaces whose contracts allow writes that are on a single disk.
+    /// The keyspaces that may have writes on a single disk, by their contracts or because their data moves.
     pub single_disk_keyspaces: Vec<String>,
+    /// The first replica ID whose binding the checking node has not applied. The facts say nothing about such a disk.
+    pub unknown_from: Option<ReplicaId>,
 }
 
 fn refused(message: String, next_step: impl Into<String>) -> Problem {
@@ -92,7 +104,21 @@ fn refused(message: String, next_step: impl Into<String>) -> Problem {
 }
 
 fn unknown_node(node: NodeId) -> Problem {
-    refused(format!("node {node} is not a member of this cluster"), "use a node that `quorate node list` shows")
+    refused(
+        format!("node {node} is not a member of this cluster"),
+        "use a node that `quorate node list` shows",
+    )
+}
+
+impl ChangeFacts {
+    /// Refuses a decision about a disk that would seem unreachable only because the checking node lags.
+    fn refuse_unknown_disk(&self, node: NodeId, replica: ReplicaId) -> Result<(), Problem> {
+        if self.unknown_from.is_none_or(|unknown| replica < unknown) {
+            return Ok(());
+        }
+        let message = format!("node {node} has just joined, and this node does not know its state yet");
+        Err(Problem::not_applied(ErrorCode::Unavailable, message, "repeat this command"))
+    }
 }
 
 impl NodeAddresses {
@@ -108,7 +134,8 @@ impl NodeAddresses {
     }
 
     fn check(&self) -> Result<(), Problem> {
-        let is_text = |text: &str| (1..=ADDRESS_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
+        let is_text =
+            |text: &str| (1..=ADDRESS_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
         if self.zone.as_deref().is_some_and(|zone| !is_text(zone)) {
             let message = format!("a zone has 1 to {ADDRESS_BYTES_MAX} bytes, and no control characters");
             return Err(refused(message, "use a short name, such as eu-west-1a"));
@@ -116,7 +143,8 @@ impl NodeAddresses {
         for address in [&self.peer, &self.http, &self.etcd, &self.kafka].into_iter().flatten() {
             let has_port = |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
             if !is_text(address) || !address.rsplit_once(':').is_some_and(has_port) {
-                let message = format!("the address {address:?} is not HOST:PORT of at most {ADDRESS_BYTES_MAX} bytes");
+                let message =
+                    format!("the address {address:?} is not HOST:PORT of at most {ADDRESS_BYTES_MAX} bytes");
                 return Err(refused(message, "write it like node3.example.org:7500"));
             }
         }
@@ -135,8 +163,23 @@ impl Topology {
             TopologyChange::Add { node, addresses, is_learner, invitation } => {
                 let promotion = Promotion { is_manual: *is_learner, replaces: None };
                 let ends_ms = facts.wall_ms.saturating_add(INVITATION_MS);
-                let invitation = Invitation { id: *invitation, ends_ms, addresses: addresses.clone(), promotion };
+                let invitation =
+                    Invitation { id: *invitation, ends_ms, addresses: addresses.clone(), promotion };
                 next.invite(*node, invitation, facts)?;
+            }
+            TopologyChange::AddNext { addresses, is_learner, invitation } => {
+                let earlier = self
+                    .stages
+                    .iter()
+                    .flat_map(|stage| &stage.replicas)
+                    .chain(&self.lost)
+                    .map(|replica| replica.node);
+                let used = earlier.chain(self.node_ids()).chain(self.invitations.keys().copied());
+                let invited =
+                    self.invitations.iter().find(|(_, open)| open.id == *invitation).map(|(node, _)| *node);
+                let node = invited.unwrap_or(NodeId(used.max().map_or(0, |node| node.0.saturating_add(1))));
+                let (addresses, is_learner, invitation) = (addresses.clone(), *is_learner, *invitation);
+                return self.changed(&TopologyChange::Add { node, addresses, is_learner, invitation }, facts);
             }
             TopologyChange::Bind { node, disk, invitation } => next.bind(*node, *disk, *invitation, facts)?,
             TopologyChange::Promote(node) => next.promote_on_request(*node, facts)?,
@@ -144,7 +187,9 @@ impl Topology {
                 next.invitations.remove(node);
                 next.let_leave(*node, *departure, 0, facts)?;
             }
-            TopologyChange::Replace { node, with, departure } => next.replace(*node, *with, *departure, facts)?,
+            TopologyChange::Replace { node, with, departure } => {
+                next.replace(*node, *with, *departure, facts)?
+            }
             TopologyChange::ReplaceDisk { node, new_disk } => next.replace_disk(*node, *new_disk, facts)?,
             TopologyChange::Update(node, addresses) => {
                 addresses.check()?;
@@ -159,7 +204,8 @@ impl Topology {
             return Ok(next);
         }
         for (node, record) in next.nodes.iter_mut().filter(|(_, record)| record.disk.is_none()) {
-            record.addresses = record.addresses.clone().or(facts.addresses.get(node).cloned().unwrap_or_default());
+            record.addresses =
+                record.addresses.clone().or(facts.addresses.get(node).cloned().unwrap_or_default());
         }
         next.begin_stage();
         Ok(next)
@@ -176,12 +222,20 @@ impl Topology {
             if stays && record.disk.is_some() && record.addresses.peer == invitation.addresses.peer {
                 return Ok(());
             }
-            let next_step = format!("use another number, or wait for `quorate node remove {node} --wait` first");
-            return Err(Problem::not_applied(ErrorCode::Conflict, format!("node {node} is a member already"), next_step));
+            let next_step =
+                format!("use another number, or wait for `quorate node remove {node} --wait` first");
+            return Err(Problem::not_applied(
+                ErrorCode::Conflict,
+                format!("node {node} is a member already"),
+                next_step,
+            ));
         }
         self.refuse_shared_address(node, &invitation.addresses, facts)?;
-        if let Some(open) = self.invitations.get_mut(&node).filter(|open| open.id != 0 && open.ends_ms > facts.wall_ms) {
-            (open.addresses, open.promotion.is_manual) = (invitation.addresses, invitation.promotion.is_manual);
+        if let Some(open) =
+            self.invitations.get_mut(&node).filter(|open| open.id != 0 && open.ends_ms > facts.wall_ms)
+        {
+            (open.addresses, open.promotion.is_manual) =
+                (invitation.addresses, invitation.promotion.is_manual);
             return Ok(());
         }
         let others = self.invitations.keys().filter(|invited| **invited != node).count();
@@ -191,7 +245,10 @@ impl Topology {
         }
         self.refuse_further_stage()?;
         let replaces = self.invitations.get(&node).and_then(|ended| ended.promotion.replaces);
-        self.invitations.insert(node, Invitation { promotion: Promotion { replaces, ..invitation.promotion }, ..invitation });
+        self.invitations.insert(
+            node,
+            Invitation { promotion: Promotion { replaces, ..invitation.promotion }, ..invitation },
+        );
         Ok(())
     }
 
@@ -199,30 +256,52 @@ impl Topology {
         if self.stages.len() < STAGES_MAX && self.next_replica < ReplicaId::UNADMITTED {
             return Ok(());
         }
-        let message = format!("the cluster's nodes have changed {STAGES_MAX} times, or all replica IDs are used");
+        let message =
+            format!("the cluster's nodes have changed {STAGES_MAX} times, or all replica IDs are used");
         Err(refused(message, "restore a backup into a new cluster"))
     }
 
-    fn refuse_shared_address(&self, node: NodeId, addresses: &NodeAddresses, facts: &ChangeFacts) -> Result<(), Problem> {
+    fn refuse_shared_address(
+        &self,
+        node: NodeId,
+        addresses: &NodeAddresses,
+        facts: &ChangeFacts,
+    ) -> Result<(), Problem> {
         let Some(peer) = &addresses.peer else { return Ok(()) };
         let configured = |other: &NodeId| facts.addresses.get(other).and_then(|known| known.peer.as_ref());
         let staying = self.nodes.iter().filter(|(_, record)| record.state != NodeState::Lost);
-        let bound = staying.map(|(other, record)| (other, record.addresses.peer.as_ref().or(configured(other))));
-        let invited = self.invitations.iter().map(|(other, invitation)| (other, invitation.addresses.peer.as_ref()));
+        let bound =
+            staying.map(|(other, record)| (other, record.addresses.peer.as_ref().or(configured(other))));
+        let invited =
+            self.invitations.iter().map(|(other, invitation)| (other, invitation.addresses.peer.as_ref()));
         match bound.chain(invited).find(|(other, address)| **other != node && *address == Some(peer)) {
-            Some((other, _)) => Err(refused(format!("node {other} has the peer address {peer}"), "use another address")),
+            Some((other, _)) => {
+                Err(refused(format!("node {other} has the peer address {peer}"), "use another address"))
+            }
             None => Ok(()),
         }
     }
 
-    fn bind(&mut self, node: NodeId, disk: DiskId, invitation: u64, facts: &ChangeFacts) -> Result<(), Problem> {
+    fn bind(
+        &mut self,
+        node: NodeId,
+        disk: DiskId,
+        invitation: u64,
+        facts: &ChangeFacts,
+    ) -> Result<(), Problem> {
         let invite_again = format!("run `quorate node add {node} --peer HOST:PORT`, and use its token");
         match self.nodes.get(&node) {
             Some(record) if record.disk == Some(disk) => return Ok(()),
-            Some(_) => return Err(refused(format!("node {node} has another disk"), "wait until that disk is removed")),
+            Some(_) => {
+                return Err(refused(
+                    format!("node {node} has another disk"),
+                    "wait until that disk is removed",
+                ));
+            }
             None => {}
         }
-        let Some(open) = self.invitations.remove(&node).filter(|open| open.id == invitation || open.id == 0) else {
+        let Some(open) = self.invitations.remove(&node).filter(|open| open.id == invitation || open.id == 0)
+        else {
             return Err(refused(format!("node {node} has no such invitation"), invite_again));
         };
         if open.ends_ms <= facts.wall_ms {
@@ -231,7 +310,10 @@ impl Topology {
         let Invitation { addresses, promotion, .. } = open;
         let replica = self.next_replica;
         self.next_replica.0 += 1;
-        self.nodes.insert(node, NodeRecord { replica, state: NodeState::Learner, disk: Some(disk), addresses, promotion });
+        self.nodes.insert(
+            node,
+            NodeRecord { replica, state: NodeState::Learner, disk: Some(disk), addresses, promotion },
+        );
         Ok(())
     }
 
@@ -241,7 +323,11 @@ impl Topology {
             Problem::not_applied(ErrorCode::Unavailable, format!("node {node} {reason}"), next_step)
         };
         let Some(record) = self.nodes.get(&node) else {
-            return Err(if self.invitations.contains_key(&node) { not_ready("has not joined yet") } else { unknown_node(node) });
+            return Err(if self.invitations.contains_key(&node) {
+                not_ready("has not joined yet")
+            } else {
+                unknown_node(node)
+            });
         };
         match record.state {
             NodeState::Active => return Ok(()),
@@ -250,9 +336,13 @@ impl Topology {
             }
             NodeState::Learner => {}
         }
-        if record.promotion.replaces.is_none() && self.goal_voters().len() >= VOTERS_MAX {
+        facts.refuse_unknown_disk(node, record.replica)?;
+        if !self.has_place(record.promotion) {
             let next_step = format!("let it take a voter's place: quorate node replace N --with {node}");
-            return Err(refused(format!("the cluster has {VOTERS_MAX} voters, which is the limit"), next_step));
+            return Err(refused(
+                format!("the cluster has {VOTERS_MAX} voters, which is the limit"),
+                next_step,
+            ));
         }
         if !facts.reports.get(&node).is_some_and(NodeReport::is_caught_up) {
             return Err(not_ready("has not caught up yet"));
@@ -262,8 +352,15 @@ impl Topology {
     }
 
     /// Whether a promotion lets an active node leave.
-    pub(super) fn takes_place(&self, promotion: Promotion) -> bool {
+    fn takes_place(&self, promotion: Promotion) -> bool {
         promotion.replaces.is_some_and(|replica| self.state_of(replica) == Some(NodeState::Active))
+    }
+
+    /// Whether a promotion keeps the limit of voters. In a cluster that was founded above that limit, a successor may
+    /// restore the number of founders.
+    pub(super) fn has_place(&self, promotion: Promotion) -> bool {
+        let restored = if promotion.replaces.is_some() { self.stages[0].replicas.len() } else { 0 };
+        self.takes_place(promotion) || self.goal_voters().len() < VOTERS_MAX.max(restored)
     }
 
     pub(super) fn promote(&mut self, node: NodeId) {
@@ -276,8 +373,15 @@ impl Topology {
     }
 
     /// Lets a node leave. `successors` is the number of nodes that are about to take its place.
-    fn let_leave(&mut self, node: NodeId, departure: Departure, successors: usize, facts: &ChangeFacts) -> Result<(), Problem> {
-        let Some(before) = self.nodes.get(&node).map(|record| record.state) else { return Ok(()) };
+    fn let_leave(
+        &mut self,
+        node: NodeId,
+        departure: Departure,
+        successors: usize,
+        facts: &ChangeFacts,
+    ) -> Result<(), Problem> {
+        let Some(&NodeRecord { replica, state: before, .. }) = self.nodes.get(&node) else { return Ok(()) };
+        facts.refuse_unknown_disk(node, replica)?;
         let is_reachable = facts.reachable.contains(&node);
         let state = match before {
             NodeState::Lost => return Ok(()),
@@ -292,13 +396,24 @@ impl Topology {
             _ if is_reachable => NodeState::Leaving,
             _ => {
                 let message = format!("node {node} cannot be reached, so it cannot hand over its data");
-                return Err(refused(message, format!("start it, or run `quorate node remove {node} --lost`")));
+                return Err(refused(
+                    message,
+                    format!("start it, or run `quorate node remove {node} --lost`"),
+                ));
             }
         };
         let at_risk = &facts.single_disk_keyspaces;
-        if state == NodeState::Lost && before != NodeState::Learner && !at_risk.is_empty() && !departure.accepts_data_loss {
-            let message = format!("node {node} may have had the only copy of writes to {}", at_risk.join(", "));
-            return Err(refused(message, "start the node if its disk still exists; otherwise add --accept-data-loss"));
+        if state == NodeState::Lost
+            && before != NodeState::Learner
+            && !at_risk.is_empty()
+            && !departure.accepts_data_loss
+        {
+            let message =
+                format!("node {node} may have had the only copy of writes to {}", at_risk.join(", "));
+            return Err(refused(
+                message,
+                "start the node if its disk still exists; otherwise add --accept-data-loss",
+            ));
         }
         self.nodes.entry(node).and_modify(|record| record.state = state);
         if before != NodeState::Active {
@@ -306,17 +421,29 @@ impl Topology {
         }
         let voters = self.goal_voters().len();
         if voters == 0 {
-            return Err(refused(format!("node {node} is the last voter"), "add another node first: quorate node add"));
+            return Err(refused(
+                format!("node {node} is the last voter"),
+                "add another node first: quorate node add",
+            ));
         }
         self.refuse_lost_quorum(facts)?;
         let voters = voters + successors;
-        if let Some((keyspace, replicas)) = facts.most_fixed_replicas.as_ref().filter(|(_, count)| *count as usize > voters) {
-            let message = format!("keyspace {keyspace:?} has {replicas} replicas, and only {voters} nodes would remain");
+        if let Some((keyspace, replicas)) =
+            facts.most_fixed_replicas.as_ref().filter(|(_, count)| *count as usize > voters)
+        {
+            let message = format!(
+                "keyspace {keyspace:?} has {replicas} replicas, and only {voters} nodes would remain"
+            );
             return Err(refused(message, "add another node first: quorate node add"));
         }
         if voters < 3 && successors == 0 && !departure.allows_below_three {
-            let message = format!("without node {node}, the cluster has fewer than three voters, and survives no failure");
-            return Err(refused(message, "add another node first, or repeat this command with --below-three"));
+            let message = format!(
+                "without node {node}, the cluster has fewer than three voters, and survives no failure"
+            );
+            return Err(refused(
+                message,
+                "add another node first, or repeat this command with --below-three",
+            ));
         }
         Ok(())
     }
@@ -326,15 +453,35 @@ impl Topology {
         if is_majority(voters.iter().copied(), |node| facts.reachable.contains(&node)) {
             return Ok(());
         }
-        let list = |nodes: &mut dyn Iterator<Item = &NodeId>| nodes.map(NodeId::to_string).collect::<Vec<_>>().join(", ");
-        let (all, silent) = (list(&mut voters.iter()), list(&mut voters.iter().filter(|node| !facts.reachable.contains(node))));
-        let message = format!("the voters would be the nodes {all}, which have no majority while node {silent} cannot be reached");
-        Err(Problem::not_applied(ErrorCode::NoQuorum, message, "start the silent nodes, or remove them first with --lost"))
+        let list = |nodes: &mut dyn Iterator<Item = &NodeId>| {
+            nodes.map(NodeId::to_string).collect::<Vec<_>>().join(", ")
+        };
+        let (all, silent) = (
+            list(&mut voters.iter()),
+            list(&mut voters.iter().filter(|node| !facts.reachable.contains(node))),
+        );
+        let message = format!(
+            "the voters would be the nodes {all}, which have no majority while node {silent} cannot be reached"
+        );
+        Err(Problem::not_applied(
+            ErrorCode::NoQuorum,
+            message,
+            "start the silent nodes, or remove them first with --lost",
+        ))
     }
 
-    fn replace(&mut self, node: NodeId, with: NodeId, departure: Departure, facts: &ChangeFacts) -> Result<(), Problem> {
+    fn replace(
+        &mut self,
+        node: NodeId,
+        with: NodeId,
+        departure: Departure,
+        facts: &ChangeFacts,
+    ) -> Result<(), Problem> {
         if node == with {
-            return Err(refused(format!("node {node} cannot replace itself"), "use --new-disk for a lost disk"));
+            return Err(refused(
+                format!("node {node} cannot replace itself"),
+                "use --new-disk for a lost disk",
+            ));
         }
         let replica = self.replica_of(node).map(|id| Replica { node, id });
         let learner = self.nodes.get_mut(&with).filter(|record| record.state == NodeState::Learner);
@@ -348,19 +495,28 @@ impl Topology {
         };
         match (promotion.replaces, replica) {
             (Some(other), _) if other.node != node => {
-                return Err(refused(format!("node {with} replaces node {} already", other.node), "use another new node"));
+                return Err(refused(
+                    format!("node {with} replaces node {} already", other.node),
+                    "use another new node",
+                ));
             }
             (None, None) => return Err(unknown_node(node)),
             (recorded, found) => *promotion = Promotion { is_manual: false, replaces: found.or(recorded) },
         }
-        // A running node stays until its successor is promoted.
-        if departure.is_lost || !facts.reachable.contains(&node) {
+        // A running voter stays until its successor is promoted. No promotion lets a learner leave.
+        let is_learner = replica.is_some_and(|replica| self.state_of(replica) == Some(NodeState::Learner));
+        if departure.is_lost || is_learner || !facts.reachable.contains(&node) {
             self.let_leave(node, departure, 1, facts)?;
         }
         Ok(())
     }
 
-    fn replace_disk(&mut self, node: NodeId, new_disk: Option<DiskId>, facts: &ChangeFacts) -> Result<(), Problem> {
+    fn replace_disk(
+        &mut self,
+        node: NodeId,
+        new_disk: Option<DiskId>,
+        facts: &ChangeFacts,
+    ) -> Result<(), Problem> {
         let ends_ms = facts.wall_ms.saturating_add(INVITATION_MS);
         if let Some(invitation) = self.invitations.get_mut(&node).filter(|invitation| invitation.id == 0) {
             if invitation.ends_ms <= facts.wall_ms {

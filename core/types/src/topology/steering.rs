@@ -1,12 +1,12 @@
 //! The steps of a change that need no operator. The leader of the meta group takes them when the nodes report that the
 //! previous step is complete.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
 
 use super::{Holders, NodeState, Stage, Topology};
-use crate::{NodeId, Replica, limits::VOTERS_MAX, members::is_majority};
+use crate::{NodeId, Replica, members::is_majority};
 
 /// How far one node has followed the topology.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,9 +67,12 @@ impl Topology {
             // The remaining voters must know that the joint change has ended, or they would need the departed voters.
             let voters = self.last_stage().iter().map(|replica| replica.node);
             if is_majority(voters, |node| report(node).is_some_and(NodeReport::is_settled)) {
-                let is_drained = |replica: &Replica| report(replica.node).is_some_and(|report| report.is_drained);
+                let is_drained =
+                    |replica: &Replica| report(replica.node).is_some_and(|report| report.is_drained);
                 next.lost.extend(self.in_state(NodeState::Lost));
-                for replica in self.in_state(NodeState::Leaving).filter(is_drained).chain(self.in_state(NodeState::Lost)) {
+                for replica in
+                    self.in_state(NodeState::Leaving).filter(is_drained).chain(self.in_state(NodeState::Lost))
+                {
                     next.nodes.remove(&replica.node);
                 }
             }
@@ -93,18 +96,17 @@ impl Topology {
     /// The learners that are promoted without an operator. A second node waits for a third node, because two voters
     /// survive no failure.
     fn learners_to_promote(&self, is_caught_up: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
-        let mut voters = self.goal_voters().len();
-        let (before, mut ready, mut has_successor) = (voters, Vec::new(), false);
+        let (mut after, mut ready, mut has_successor) = (Cow::Borrowed(self), Vec::new(), false);
         for Replica { node, .. } in self.in_state(NodeState::Learner) {
             let promotion = self.nodes[&node].promotion;
-            let adds_voter = !self.takes_place(promotion);
-            let has_place = promotion.replaces.is_some() || voters < VOTERS_MAX;
-            if !promotion.is_manual && has_place && is_caught_up(node) {
+            // An earlier learner may have taken the last place, or that of the same node.
+            if !promotion.is_manual && is_caught_up(node) && after.has_place(promotion) {
+                after.to_mut().promote(node);
                 ready.push(node);
-                voters += usize::from(adds_voter);
                 has_successor |= promotion.replaces.is_some();
             }
         }
-        if (before, voters) == (1, 2) && !has_successor { Vec::new() } else { ready }
+        let voters = (self.goal_voters().len(), after.goal_voters().len());
+        if voters == (1, 2) && !has_successor { Vec::new() } else { ready }
     }
 }
