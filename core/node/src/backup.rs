@@ -53,6 +53,9 @@ pub(crate) fn view(
     if engines.raft.get(group).is_some_and(|group| group.differs().is_some()) {
         return Err(problems::replica_differs(name, config.node));
     }
+    if engines.raft.get(group).is_some_and(|group| group.is_new()) {
+        return Err(problems::joining(config.node));
+    }
     let applied = || store.state(group).applied_index;
     let index = index.unwrap_or_else(applied).max(session.seen(group));
     if store.checkpointed(group).applied_index < index {

@@ -86,7 +86,8 @@ impl Directory {
 
     /// The holders of a Paxos or leaderless group. Any other group has no holders.
     pub fn holders(&self, group: GroupId) -> &Holders {
-        static NONE: Holders = Holders { generation: 0, current: Vec::new(), outgoing: Vec::new(), needs_all_outgoing: false };
+        static NONE: Holders =
+            Holders { generation: 0, current: Vec::new(), outgoing: Vec::new(), needs_all_outgoing: false };
         self.holders.get(&group).unwrap_or(&NONE)
     }
 

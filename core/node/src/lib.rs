@@ -10,6 +10,7 @@
 //!      sync.
 //!    - [`Output::Checkpoint`], [`Output::Install`], [`Output::Reclaim`] and [`Output::Shrink`]: run the jobs one after
 //!      the other on another thread, and report the result of each.
+//!    - [`Output::SendBlock`]: load the block on another thread, in order, and send it.
 //!    - [`Output::Send`], [`Output::Reply`], [`Output::Watch`]: send at once. The node holds back outputs that depend
 //!      on a write that is not on disk yet.
 //! 4. Stop the process when a call returns [`Fatal`], and keep its files.

@@ -49,6 +49,7 @@ impl Outbox {
     pub fn receivers(&self) -> impl Iterator<Item = NodeId> {
         self.outputs.iter().filter_map(|output| match output {
             Output::Send { to, .. } => Some(*to),
+            Output::SendBlock(response) => Some(response.to),
             _ => None,
         })
     }
@@ -57,7 +58,7 @@ impl Outbox {
     pub fn flush(&mut self, own: Replica, clock: &mut NodeClock, out: &mut Vec<Output>) {
         let mut hlc = None;
         for output in &mut self.outputs {
-            if let Output::Send { message, .. } = output {
+            if let Some(message) = output.message_mut() {
                 message.hlc = hlc.get_or_insert_with(|| clock.tick()).0;
                 message.from_replica = own.id.to_field(own.node);
             }

@@ -362,5 +362,9 @@ pub(crate) fn keyspace_deleted(name: &str, applied: Applied) -> Problem {
 
 pub(crate) fn joining(node: NodeId) -> Problem {
     let message = format!("node {node} is joining the cluster, and has no data yet");
-    Problem::not_applied(ErrorCode::Unavailable, message, "use another node; `quorate node list` shows the progress")
+    Problem::not_applied(
+        ErrorCode::Unavailable,
+        message,
+        "use another node; `quorate node list` shows the progress",
+    )
 }

@@ -314,7 +314,7 @@ catalogue! {
     GenerationNotChecked,
     /// A leaving node reports that it has drained while it still has data of its own.
     RetiredBeforeDrained,
-    /// A learner that lacks a block of a stream counts as caught up.
+    /// A node leaves although it may have the last good copy of a block.
     LastBlockDeleted,
     /// The bound of lost writes ends when the lost node is removed.
     BoundEndsWithRemoval,

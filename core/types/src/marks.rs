@@ -108,6 +108,13 @@ pub const MARKS: &[(&str, &str)] = &[
     ("delivery_lease_ended", "The lease of a delivery, or the pause before the next, ended"),
     ("dead_letter_moved", "A record moved to the dead letter stream"),
     ("delayed_record_appended", "A delayed record became due"),
+    ("topology_change_repeated", "A change of the nodes met a concurrent change, and began again"),
+    ("stranger_ignored", "A message came from a replica that the topology does not list"),
+    ("members_proposed", "A leader proposed the next members of its group"),
+    ("departing_leader_transfers", "A leader that loses its vote transferred its leadership"),
+    ("block_handed_over", "The leader confirmed a block to a node that leaves"),
+    ("writes_paced_for_learner", "A leader slowed a group's writes down for a learner"),
+    ("reservation_released_by_drain", "A node that leaves released a reservation"),
 ];
 
 /// Index of a mark, computed at compile time.

@@ -230,7 +230,7 @@ fn catalog_answer(Reply { body, receipt }: Reply) -> Result<(CatalogAnswer, Rece
     }
 }
 
-fn described(KeyspaceInfo { name, group, version, contract }: KeyspaceInfo) -> Keyspace {
+fn described(KeyspaceInfo { name, group, version, contract, .. }: KeyspaceInfo) -> Keyspace {
     Keyspace { name, group: group.0, version, contract: settings(contract) }
 }
 

@@ -14,10 +14,12 @@ mod run;
 pub use api_http::explain;
 pub use config::{ConfigError, ServerConfig};
 pub use error::ServerError;
+pub use gateway::JoinToken;
 pub use host::{
     disk, peer,
     run::{EXIT_BROKEN_INVARIANT, EXIT_DISK},
     stderr, tls,
 };
 pub use log_targets::log_directives;
+pub use node::Mismatch;
 pub use run::{Ready, check, run};

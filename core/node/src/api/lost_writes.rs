@@ -40,6 +40,25 @@ pub enum LostItem {
     Bound(LostBound),
     /// A count.
     More(UnlistedLosses),
+    /// The risks of a recovery from a lost majority.
+    Recovery(RecoveryRisks),
+}
+
+/// The risks that a recovery from a lost majority stated for one keyspace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveryRisks {
+    /// Group of the keyspace's first shard, or the meta group.
+    pub group: GroupId,
+    /// The keyspace.
+    pub keyspace: String,
+    /// Revision of the meta group at which the recovery took effect.
+    pub revision: u64,
+    /// The lost nodes.
+    pub nodes: Vec<NodeId>,
+    /// Time of the recovery's plan, in milliseconds since the Unix epoch.
+    pub wall_ms: u64,
+    /// The plan's sentences.
+    pub risks: Vec<String>,
 }
 
 /// A write that is lost, or may be.

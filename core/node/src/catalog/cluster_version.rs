@@ -251,7 +251,13 @@ impl Catalog {
     }
 
     /// Why the cluster's version cannot be raised to this one now.
-    fn refuse_version(&self, now: Now, config: &NodeConfig, topology: &Topology, version: u32) -> Option<Problem> {
+    fn refuse_version(
+        &self,
+        now: Now,
+        config: &NodeConfig,
+        topology: &Topology,
+        version: u32,
+    ) -> Option<Problem> {
         types::planted!(if config.has_bug(raft_group::Planted::FinalizedUnasked) {
             return None;
         });
@@ -293,7 +299,9 @@ impl Catalog {
     ) -> Option<Option<Problem>> {
         let version = records::raises_version(command)?;
         Some(match version {
-            Ok(version) if version > self.upgrade.version => self.refuse_version(now, config, topology, version),
+            Ok(version) if version > self.upgrade.version => {
+                self.refuse_version(now, config, topology, version)
+            }
             _ => Some(Problem::not_applied(
                 ErrorCode::InvalidArgument,
                 format!("the cluster's version is {}, and cannot be lowered", self.upgrade.version),
@@ -304,7 +312,13 @@ impl Catalog {
 
     /// Counts for how long all members have run a pending upgrade. Returns the request that records this time, or that
     /// finalizes the upgrade.
-    pub fn tick_upgrade(&mut self, now: Now, config: &NodeConfig, topology: &Topology, raft: &RaftGroups) -> Option<Submission> {
+    pub fn tick_upgrade(
+        &mut self,
+        now: Now,
+        config: &NodeConfig,
+        topology: &Topology,
+        raft: &RaftGroups,
+    ) -> Option<Submission> {
         let newest = config.newest_version;
         if self.upgrade.version >= newest || now.mono_ms < self.upgrade.looked_ms + LOOK_EVERY_MS {
             return None;

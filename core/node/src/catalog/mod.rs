@@ -24,7 +24,9 @@ use crate::{
     directory::{Directory, Keyspace},
 };
 
-pub use crate::api::catalog::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, TopologyAnswer, TopologyOp};
+pub use crate::api::catalog::{
+    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, TopologyAnswer, TopologyOp,
+};
 
 /// The cluster's list of keyspaces, as this node follows it, and its clients' requests about the list.
 #[derive(Debug, Default)]

@@ -99,7 +99,11 @@ pub(crate) fn revisions_from(bytes: &[u8]) -> u64 {
 }
 
 /// The contract in a group's record, for the cluster's present size, and the number of replicas if it is fixed.
-fn decode_contract(bytes: &[u8], group: GroupId, topology: &Topology) -> Result<(Contract, Option<u32>), String> {
+fn decode_contract(
+    bytes: &[u8],
+    group: GroupId,
+    topology: &Topology,
+) -> Result<(Contract, Option<u32>), String> {
     let record = KeyspaceRecord::decode(bytes).map_err(|error| error.to_string())?;
     let contract: Contract = match &record.contract {
         Some(json) => serde_json::from_str(json).map_err(|error| error.to_string())?,
@@ -110,14 +114,20 @@ fn decode_contract(bytes: &[u8], group: GroupId, topology: &Topology) -> Result<
     };
     let is_fixed = |replicas: &u32| {
         let was_subset = || *replicas < topology.first_members(group).voter_count();
-        contract.replication == Replication::Leaderless && record.has_fixed_replicas.unwrap_or_else(was_subset)
+        contract.replication == Replication::Leaderless
+            && record.has_fixed_replicas.unwrap_or_else(was_subset)
     };
     let replicas = contract.replicas.filter(is_fixed);
     Ok((Contract { replicas, ..contract }.resolved(topology.size()), replicas))
 }
 
 /// The change that creates a keyspace, unless one of the name exists.
-pub(crate) fn create(name: &str, contract: &Contract, has_fixed_replicas: bool, revisions_from: u64) -> Command {
+pub(crate) fn create(
+    name: &str,
+    contract: &Contract,
+    has_fixed_replicas: bool,
+    revisions_from: u64,
+) -> Command {
     Command::Put {
         key: keyspace_key(name),
         value: encode_contract(contract, has_fixed_replicas, revisions_from),
@@ -129,7 +139,8 @@ pub(crate) fn create(name: &str, contract: &Contract, has_fixed_replicas: bool, 
 /// The change that gives a keyspace another contract, provided that `record` is still current.
 pub(crate) fn alter(wanted: &KeyspaceInfo, record: &Row) -> Command {
     let expect = Expect::Revision(record.mod_revision);
-    let value = encode_contract(&wanted.contract, wanted.fixed_replicas.is_some(), revisions_from(&record.value));
+    let value =
+        encode_contract(&wanted.contract, wanted.fixed_replicas.is_some(), revisions_from(&record.value));
     Command::Put { key: keyspace_key(&wanted.name), value, expect, lease: None }
 }
 
@@ -176,8 +187,8 @@ pub(crate) fn all_keyspaces() -> keyspace::KeyRange {
 pub(crate) fn info(key: &[u8], row: &Row, topology: &Topology) -> Result<KeyspaceInfo, String> {
     let name = String::from_utf8_lossy(key.get(KEYSPACES.len()..).unwrap_or_default()).into_owned();
     let group = GroupId::of_keyspace(row.create_revision);
-    let (contract, fixed_replicas) =
-        decode_contract(&row.value, group, topology).map_err(|reason| format!("keyspace {name:?}: {reason}"))?;
+    let (contract, fixed_replicas) = decode_contract(&row.value, group, topology)
+        .map_err(|reason| format!("keyspace {name:?}: {reason}"))?;
     Ok(KeyspaceInfo { name, group, version: row.version, contract, fixed_replicas })
 }
 

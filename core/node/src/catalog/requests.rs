@@ -8,7 +8,13 @@
 
 use keyspace::{Command, Outcome, Query, QueryAnswer};
 use storage::{ReadRows, Row, Store};
-use types::{Applied, GroupId, Now, Problem, Receipt, Topology, contract::{Read, Replication}, limits::RANGE_ITEMS_MAX, topology::ChangeFacts, versions};
+use types::{
+    Applied, GroupId, Now, Problem, Receipt, Topology,
+    contract::{Read, Replication},
+    limits::RANGE_ITEMS_MAX,
+    topology::ChangeFacts,
+    versions,
+};
 
 use super::{
     Catalog,
@@ -76,7 +82,9 @@ impl Catalog {
             unreachable!("the caller matched the operation")
         };
         let fixed_replicas = match &op {
-            CatalogOp::Create(contract) if contract.replication == Replication::Leaderless => contract.replicas,
+            CatalogOp::Create(contract) if contract.replication == Replication::Leaderless => {
+                contract.replicas
+            }
             _ => None,
         };
         let op = match op {
@@ -102,9 +110,12 @@ impl Catalog {
             return Err(problem);
         }
         let asked = match &op {
-            CatalogOp::Create(contract) => {
-                Op::Command(records::create(&name, contract, fixed_replicas.is_some(), self.revisions_from_now(clock)))
-            }
+            CatalogOp::Create(contract) => Op::Command(records::create(
+                &name,
+                contract,
+                fixed_replicas.is_some(),
+                self.revisions_from_now(clock),
+            )),
             CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. } => {
                 Op::Query(Query::Get { key: records::keyspace_key(&name) })
             }
@@ -122,11 +133,24 @@ impl Catalog {
             }
         };
         let (only_reads, topology) = match &op {
-            CatalogOp::Topology(op) => (**op == TopologyOp::Show, Some(Box::new(TopologyTask::new((**op).clone(), facts)))),
+            CatalogOp::Topology(op) => {
+                (**op == TopologyOp::Show, Some(Box::new(TopologyTask::new((**op).clone(), facts))))
+            }
             op => (matches!(op, CatalogOp::Show | CatalogOp::List), None),
         };
         let read = options.read.filter(|read| *read == Read::Eventual && only_reads);
-        let task = Task { token, name, op, read, deadline_ms, found: None, noted: false, fixed_replicas, topology, done: None };
+        let task = Task {
+            token,
+            name,
+            op,
+            read,
+            deadline_ms,
+            found: None,
+            noted: false,
+            fixed_replicas,
+            topology,
+            done: None,
+        };
         Ok(self.ask_meta(task, asked))
     }
 
@@ -183,7 +207,13 @@ impl Catalog {
                 ReplyBody::Outcome(Outcome::Put { create_revision, version, .. }),
             ) => {
                 let group = GroupId::of_keyspace(create_revision);
-                let keyspace = KeyspaceInfo { name: task.name.clone(), group, version, contract: *contract, fixed_replicas: task.fixed_replicas };
+                let keyspace = KeyspaceInfo {
+                    name: task.name.clone(),
+                    group,
+                    version,
+                    contract: *contract,
+                    fixed_replicas: task.fixed_replicas,
+                };
                 task.done = Some((CatalogAnswer::Created { keyspace, created: true }, receipt));
                 self.insert(task);
                 return None;
@@ -294,12 +324,7 @@ impl Catalog {
     }
 
     /// The command that carries out a change of this record; `None` if there is nothing to change.
-    fn begin_change(
-        &self,
-        known: &Topology,
-        task: &mut Task,
-        row: &Row,
-    ) -> Result<Option<Command>, Problem> {
+    fn begin_change(&self, known: &Topology, task: &mut Task, row: &Row) -> Result<Option<Command>, Problem> {
         let found = info_of(known, &task.name, row)?;
         let (CatalogOp::Alter { version, .. } | CatalogOp::Delete { version }) = &task.op else {
             unreachable!("only changes begin")
@@ -355,7 +380,9 @@ impl Catalog {
             let task = self.tasks.remove(&id).expect("its number was just listed");
             let (answer, receipt) = task.done.expect("only those that are done were listed");
             let result = match (followed, answer) {
-                (CatchUpState::Yes, answer) | (CatchUpState::NotYet, answer @ CatalogAnswer::Topology(_)) => Ok(Reply { body: ReplyBody::Catalog(answer), receipt }),
+                (CatchUpState::Yes, answer) | (CatchUpState::NotYet, answer @ CatalogAnswer::Topology(_)) => {
+                    Ok(Reply { body: ReplyBody::Catalog(answer), receipt })
+                }
                 (CatchUpState::Deleted, _) => Err(problems::keyspace_deleted(&task.name, Applied::Applied)),
                 (CatchUpState::NotYet, CatalogAnswer::Created { .. }) => {
                     Err(problems::not_started(&task.name))

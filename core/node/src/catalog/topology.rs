@@ -29,8 +29,8 @@ pub fn encode(topology: &Topology) -> Vec<u8> {
 
 fn decode(row: Option<&Row>, founders: &[NodeId]) -> Result<Topology, String> {
     let Some(row) = row else { return Ok(Topology::founding(founders)) };
-    let topology: Topology =
-        serde_json::from_slice(&row.value).map_err(|error| format!("the topology cannot be read: {error}"))?;
+    let topology: Topology = serde_json::from_slice(&row.value)
+        .map_err(|error| format!("the topology cannot be read: {error}"))?;
     Ok(topology.at_revision(row.mod_revision)?)
 }
 
@@ -45,7 +45,12 @@ pub fn read(store: &Store, founders: &[NodeId]) -> Result<Topology, Fatal> {
 
 /// The command that writes a changed topology, unless the row has changed since the topology was read.
 pub fn write(changed: &Topology) -> Command {
-    Command::Put { key: KEY.to_vec(), value: encode(changed), expect: facts::expect(changed.revision), lease: None }
+    Command::Put {
+        key: KEY.to_vec(),
+        value: encode(changed),
+        expect: facts::expect(changed.revision),
+        lease: None,
+    }
 }
 
 /// Whether a change to the meta group writes the row.
@@ -81,9 +86,12 @@ impl TopologyTask {
     pub fn new(op: TopologyOp, facts: ChangeFacts) -> TopologyTask {
         match op {
             TopologyOp::Show => TopologyTask { change: None, is_dry_run: false, facts, writing: None },
-            TopologyOp::Change { change, is_dry_run, addresses } => {
-                TopologyTask { change: Some(change), is_dry_run, facts: ChangeFacts { addresses, ..facts }, writing: None }
-            }
+            TopologyOp::Change { change, is_dry_run, addresses } => TopologyTask {
+                change: Some(change),
+                is_dry_run,
+                facts: ChangeFacts { addresses, ..facts },
+                writing: None,
+            },
         }
     }
 
@@ -92,7 +100,8 @@ impl TopologyTask {
         let (topology, is_changed) = match (body, self.writing.take()) {
             (ReplyBody::Answer(QueryAnswer::Get { row, .. }), _) => {
                 let found = decode(row.as_ref(), founders).map_err(not_understood)?;
-                let changed = self.change.as_ref().map(|change| found.changed(change, &self.facts)).transpose()?;
+                let changed =
+                    self.change.as_ref().map(|change| found.changed(change, &self.facts)).transpose()?;
                 match changed.filter(|changed| *changed != found) {
                     None => (found, false),
                     Some(changed) if self.is_dry_run => (changed, true),

@@ -89,7 +89,7 @@ impl Engines {
             leader: raft.raft().leader(),
             is_sound: standing == Participation::Member && raft.differs().is_none(),
             is_behind: raft.known_index() > host.store.state(group).applied_index,
-            has_vote: raft.has_vote(host.config.own()),
+            has_vote: raft.raft().is_voter(),
             are_members_durable: raft.raft().are_members_durable(),
             facts: self.raft.watch_facts(host.store, host.config, host.now, group),
         };

@@ -188,7 +188,7 @@ impl Engines {
         }
         self.raft.transfer_when_slow(host, log_sync_us);
         self.raft.decide_lost(host)?;
-        self.raft.bound_lost(host);
+        self.raft.bound_lost(host)?;
         self.raft.keep_ages_known(host);
         Ok(())
     }

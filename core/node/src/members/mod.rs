@@ -86,7 +86,9 @@ impl Peers {
         types::planted!(if config.has_bug(raft_group::Planted::StopsUnreleased) {
             return true;
         });
-        topology.peers_of(config.node).all(|peer| !self.keeps_running(now, peer) || self.stops.is_released_by(peer))
+        topology
+            .peers_of(config.node)
+            .all(|peer| !self.keeps_running(now, peer) || self.stops.is_released_by(peer))
     }
 
     /// Whether a peer has sent a message since this node started, and still seems reachable.

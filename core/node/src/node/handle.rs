@@ -98,7 +98,8 @@ impl Node {
         self.disk.on_tick();
         let log_sync_us = self.disk.log_sync_us(now, &self.config);
         self.with_engines(now, |engines, host| engines.maintain(host, log_sync_us))?;
-        let upgrade = self.catalog.tick_upgrade(now, &self.config, self.directory.topology(), &self.engines.raft);
+        let upgrade =
+            self.catalog.tick_upgrade(now, &self.config, self.directory.topology(), &self.engines.raft);
         self.submit_all(upgrade);
         self.tick_topology(now)?;
         self.router.repeat_unanswered(now);

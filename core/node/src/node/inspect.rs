@@ -43,7 +43,7 @@ impl Node {
             timing: self.config.timing,
             groups: self.engines.raft.ids().into_iter().map(group_status).collect(),
             leaderless: engines.leaderless_status(now, directory, store),
-            paxos: engines.paxos_status(config, directory, store, peers),
+            paxos: engines.paxos_status(directory, store, peers),
             pending_requests: self.router.len() as u64,
             disk_has_space: self.disk.room() == SpaceLevel::Everything,
             disk: self.disk.status(config),
@@ -65,7 +65,7 @@ impl Node {
 
     /// The last comparison of a group's replicas.
     pub fn compared(&self, now: Now, group: GroupId) -> Option<ComparisonResult> {
-        self.engines.raft.compared(now, &self.config, group)
+        self.engines.raft.compared(now, group)
     }
 
     /// Status of this node's log.
@@ -96,9 +96,13 @@ impl Node {
         after: &[u8],
     ) -> Result<Result<SupersededPage, Problem>, Fatal> {
         match self.directory.get(name) {
-            Some(keyspace) => {
-                self.engines.leaderless.superseded(self.disk.store(), &self.config, &self.directory, keyspace, after)
-            }
+            Some(keyspace) => self.engines.leaderless.superseded(
+                self.disk.store(),
+                &self.config,
+                &self.directory,
+                keyspace,
+                after,
+            ),
             None => Ok(Err(problems::keyspace_not_found(name))),
         }
     }

@@ -1,7 +1,10 @@
 //! Start and stop of groups, as the meta group's list of keyspaces changes.
 
 use storage::ReadRows;
-use types::{Applied, GroupId, Now, contract::{OnPartition, Replication}};
+use types::{
+    Applied, GroupId, Now,
+    contract::{OnPartition, Replication},
+};
 
 use super::Node;
 use crate::{
@@ -55,7 +58,8 @@ impl Node {
         let KeyspaceInfo { name, group, version, contract, fixed_replicas } = info;
         types::planted!(let group = crate::planted::group(&self.config, &self.directory, group));
         let revisions_from = catalog::first_revisions::revisions_from(self.disk.store(), &name)?;
-        self.directory.insert(name.clone(), Keyspace { group, version, contract, fixed_replicas, revisions_from });
+        self.directory
+            .insert(name.clone(), Keyspace { group, version, contract, fixed_replicas, revisions_from });
         self.start_groups(now, &name)
     }
 
@@ -65,7 +69,7 @@ impl Node {
         let Some(keyspace) = self.directory.get(name).cloned() else { return Ok(()) };
         for group in keyspace.groups() {
             let belongs_here = keyspace.contract.replication != Replication::Leaderless
-                || self.directory.topology().has_held(group, keyspace.fixed_replicas, self.config.own());
+                || self.directory.topology().has_copy(group, keyspace.fixed_replicas, self.config.own());
             if belongs_here && !self.engines.runs(group) {
                 let log = self.disk.claim_log(group);
                 self.with_engines(now, |engines, host| engines.start(host, name, &keyspace, group, log))?;

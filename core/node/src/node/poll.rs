@@ -66,7 +66,11 @@ impl Node {
                 || leaderless.awaits_outcome_from(peer)
         });
         let heartbeat = |to| {
-            let heartbeat = NodeHeartbeat { boot: self.boot, report: self.steering.reports.for_heartbeat(self.config.node), ..self.disk.heartbeat(now, &self.config) };
+            let heartbeat = NodeHeartbeat {
+                boot: self.boot,
+                report: self.steering.reports.for_heartbeat(self.config.node),
+                ..self.disk.heartbeat(now, &self.config)
+            };
             with_release(&self.config, self.wall_clocks.add_to(heartbeat, own, to))
         };
         let peers = self.directory.topology().peers_of(self.config.node);

@@ -161,7 +161,8 @@ impl Node {
     fn answer_superseded(&mut self, id: u64, request: &Request, after: &[u8]) -> Result<(), Fatal> {
         match self.known_superseded(&request.keyspace, after)? {
             Ok(page) => {
-                let of = self.directory.contract_of(request).replicas.unwrap_or(self.directory.topology().size());
+                let of =
+                    self.directory.contract_of(request).replicas.unwrap_or(self.directory.topology().size());
                 let acks = Acks { required: 0, got: 0, of, durable: 0 };
                 let facts = ReceiptFacts::new(Guarantee::Eventual, Guarantee::Eventual, acks);
                 self.answer_with(id, ReplyBody::Superseded(page), facts);
@@ -224,7 +225,14 @@ impl RequestPath for Node {
                 self.submit_all(next);
             }
             Origin::Catalog { id } => {
-                let next = self.catalog.on_answer(&self.config, self.directory.topology(), self.disk.store(), id, result, out);
+                let next = self.catalog.on_answer(
+                    &self.config,
+                    self.directory.topology(),
+                    self.disk.store(),
+                    id,
+                    result,
+                    out,
+                );
                 self.submit_all(next);
             }
             Origin::Upgrade => self.catalog.on_upgrade_changed(),

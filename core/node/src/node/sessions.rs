@@ -9,7 +9,6 @@ use super::Node;
 use crate::{
     api::{Op, Request, participation::Participation},
     problems,
-    request::{Origin, Submission},
     router::{
         positions::{KnownPositions, UncheckedRequest},
         routing::only_group_of,

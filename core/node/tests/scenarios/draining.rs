@@ -138,7 +138,7 @@ fn the_last_good_copy_of_a_block_does_not_leave_with_its_node() {
     begin_removal(&mut cluster, Departure::default());
     cluster.run_ms(15_000);
     assert!(is_removed(&cluster));
-    cluster.kill(LEAVING);
+    assert!(!cluster.machines.contains_key(&LEAVING), "a removed node stops");
     let parts = vec![FetchPart { at: Partition::new("s", 0), offset: 0, max_bytes: u64::MAX }];
     let fetch = Fetch { parts, min_bytes: 1, wait_ms: 0, max_bytes: u64::MAX, committed: true };
     let leader = cluster.elect();

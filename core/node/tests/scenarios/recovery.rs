@@ -15,8 +15,10 @@ use stream::{
     Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Refusal, Transactional, batch::Header,
 };
 use types::{
-    Contract, DiskId, ErrorCode, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role, contract::Replication,
-    limits::WATCH_BUFFER_BYTES_MAX, versions,
+    Contract, DiskId, ErrorCode, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role,
+    contract::{Read, Replication},
+    limits::WATCH_BUFFER_BYTES_MAX,
+    versions,
 };
 
 use super::keyspaces::{call, created};
@@ -254,7 +256,8 @@ fn offsets_jump_and_producers_are_forgotten() {
 fn keyspaces_without_a_log_continue() {
     for replication in [Replication::Paxos, Replication::Leaderless] {
         let (mut cluster, leader, followers) = with_key(Cluster::new(3, Limits::default()));
-        let contract = Contract { replication, ..Contract::default() };
+        let read = if replication == Replication::Paxos { Read::Strong } else { Read::Causal };
+        let contract = Contract { replication, read, ..Contract::default() };
         created(call(&mut cluster, leader, "k", Op::Catalog(CatalogOp::Create(contract))));
         cluster.run_ms(400);
         call(&mut cluster, followers[0], "k", put("kept", "1")).expect("it is written");

@@ -248,7 +248,9 @@ impl Contract {
 
     /// Whether an acknowledged write may be on a single disk.
     pub fn allows_single_copy(&self) -> bool {
-        matches!(self.ack, Ack::None | Ack::Leader) || self.on_partition != OnPartition::Reject || self.replicas == Some(1)
+        matches!(self.ack, Ack::None | Ack::Leader)
+            || self.on_partition != OnPartition::Reject
+            || self.replicas == Some(1)
     }
 
     /// The first cluster version whose releases can all keep the contract.

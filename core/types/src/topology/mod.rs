@@ -140,7 +140,16 @@ impl Topology {
         let replicas = Members::of_founders(founders).voters;
         let record = |replica: &Replica| {
             let (addresses, promotion) = Default::default();
-            (replica.node, NodeRecord { replica: replica.id, state: NodeState::Active, disk: None, addresses, promotion })
+            (
+                replica.node,
+                NodeRecord {
+                    replica: replica.id,
+                    state: NodeState::Active,
+                    disk: None,
+                    addresses,
+                    promotion,
+                },
+            )
         };
         Topology {
             revision: 0,
@@ -226,7 +235,8 @@ impl Topology {
 
     /// Position of the stage in which a group was created.
     fn first_stage_of(&self, group: GroupId) -> usize {
-        let has_begun = |stage: &Stage| stage.from_revision.is_some_and(|from| from <= group.create_revision());
+        let has_begun =
+            |stage: &Stage| stage.from_revision.is_some_and(|from| from <= group.create_revision());
         self.stages.partition_point(has_begun).saturating_sub(1)
     }
 

@@ -39,9 +39,9 @@ pub async fn start_etcd(
     let started = Dialers::default();
     let advertised = link_peers(&mut network, &peers, &started).await.map_err(no_link)?;
     let (mut doors, mut direct) = (Vec::new(), Vec::new());
-    for node in 0..nodes {
-        doors.push(network.link(Place::Clients, Place::Node(node), clients[node]).await.map_err(no_link)?);
-        direct.push(network.look(clients[node]).await.map_err(no_link)?);
+    for (node, client) in clients.iter().enumerate() {
+        doors.push(network.link(Place::Clients, Place::Node(node), *client).await.map_err(no_link)?);
+        direct.push(network.look(*client).await.map_err(no_link)?);
     }
     let all: Vec<String> =
         advertised.iter().enumerate().map(|(node, peer)| format!("n{node}=http://{peer}")).collect();

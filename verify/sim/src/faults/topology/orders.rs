@@ -75,6 +75,7 @@ impl Operators {
             | TopologyChange::Promote(node)
             | TopologyChange::Remove(node, _)
             | TopologyChange::Update(node, _) => *node == asked,
+            TopologyChange::AddNext { .. } => false,
         })
     }
 }
