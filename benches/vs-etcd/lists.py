@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the counts and paged lists of etcd and Quorate, with three nodes each and values of 1 KB.
 
-lists.py QUORATE [--etcd PATH] [--keys 100000,1000000] [--rounds 3]
+lists.py QUORATE [--etcd PATH] [--keys 100000,1000000] [--etcd-keys-max 100000] [--rounds 3]
 
 One client sends the requests of Kubernetes' API server. It checks the count and the last key of every page, and decodes
 nothing else. Only one system runs at a time. Needs `grpcio` from PyPI. Ends only processes that it started, by pid.
@@ -169,6 +169,12 @@ def main() -> None:
     parser.add_argument("binary", metavar="quorate", type=os.path.abspath)
     parser.add_argument("--etcd", help="path of etcd's binary")
     parser.add_argument("--keys", default="100000,1000000", help="sizes of the range, separated by commas")
+    parser.add_argument(
+        "--etcd-keys-max",
+        type=int,
+        default=100_000,
+        help="largest range that etcd gets too; its time for all pages grows with the square of the keys",
+    )
     parser.add_argument("--rounds", type=int, default=3, help="repetitions of each measurement")
     parser.add_argument("--folder", help="where the data lives [default: a temporary folder]")
     options = parser.parse_args()
@@ -181,15 +187,16 @@ def main() -> None:
     print("| keys | request | ms | ratio |\n|---:|---|---:|---:|")
     for keys in map(int, options.keys.split(",")):
         results = []
-        for create in systems:
+        for create in systems if keys <= options.etcd_keys_max else systems[:1]:
             with (
                 tempfile.TemporaryDirectory(prefix="quorate-lists-", dir=options.folder) as folder,
                 create(os.path.join(folder, "data")).start() as system,
             ):
                 results.append(measure(system.endpoints(), keys, options.rounds))
-        ours, theirs = results
-        for name, own in ours.items():
-            print(f"| {keys:,} | {name} | {own:,.1f} / {theirs[name]:,.1f} | {own / theirs[name]:.2f} |", flush=True)
+        for name in results[0]:
+            times = [result[name] for result in results]
+            ratio = f"{times[0] / times[1]:.2f}" if len(times) > 1 else ""
+            print(f"| {keys:,} | {name} | {' / '.join(f'{ms:,.1f}' for ms in times)} | {ratio} |", flush=True)
 
 
 if __name__ == "__main__":

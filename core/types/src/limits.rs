@@ -87,8 +87,9 @@ pub const VOTERS_MAX: usize = 7;
 /// Most nodes and invitations that a cluster grows to, including learners and nodes that leave.
 pub const NODES_MAX: usize = 16;
 
-/// Number of changes of the active nodes after which a cluster invites no further node. One row records them all.
-pub const STAGES_MAX: usize = 4_096;
+/// Number of disks that have voted, after which a cluster invites no further node. One row records them all, and each
+/// keeps an entry in the version vectors of leaderless groups.
+pub const DISKS_MAX: usize = 500;
 
 /// Time for which an invitation admits a node, in milliseconds.
 pub const INVITATION_MS: u64 = 60 * 60 * 1_000;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Invitation, NodeAddresses, NodeRecord, NodeReport, NodeState, Promotion, Topology};
 use crate::{
     DiskId, ErrorCode, NodeId, Problem, Replica, ReplicaId,
-    limits::{ADDRESS_BYTES_MAX, INVITATION_MS, NODES_MAX, STAGES_MAX, VOTERS_MAX},
+    limits::{ADDRESS_BYTES_MAX, DISKS_MAX, INVITATION_MS, NODES_MAX, VOTERS_MAX},
     members::is_majority,
 };
 
@@ -243,7 +243,7 @@ impl Topology {
             let message = format!("the cluster has {NODES_MAX} nodes and invitations, which is the limit");
             return Err(refused(message, "remove a node or an invitation first: quorate node remove N"));
         }
-        self.refuse_further_stage()?;
+        self.refuse_further_disk()?;
         let replaces = self.invitations.get(&node).and_then(|ended| ended.promotion.replaces);
         self.invitations.insert(
             node,
@@ -252,12 +252,12 @@ impl Topology {
         Ok(())
     }
 
-    fn refuse_further_stage(&self) -> Result<(), Problem> {
-        if self.stages.len() < STAGES_MAX && self.next_replica < ReplicaId::UNADMITTED {
+    fn refuse_further_disk(&self) -> Result<(), Problem> {
+        let disks: BTreeSet<&Replica> = self.stages.iter().flat_map(|stage| &stage.replicas).collect();
+        if disks.len() < DISKS_MAX && self.next_replica < ReplicaId::UNADMITTED {
             return Ok(());
         }
-        let message =
-            format!("the cluster's nodes have changed {STAGES_MAX} times, or all replica IDs are used");
+        let message = format!("{DISKS_MAX} disks have voted in this cluster, or all replica IDs are used");
         Err(refused(message, "restore a backup into a new cluster"))
     }
 
@@ -532,7 +532,7 @@ impl Topology {
             let message = format!("the other members accept node {node}: nothing has to be replaced");
             return Err(refused(message, "check the node's number with `quorate node list`"));
         }
-        self.refuse_further_stage()?;
+        self.refuse_further_disk()?;
         let addresses = record.addresses.clone().or(facts.addresses.get(&node).cloned().unwrap_or_default());
         let promotion = match record.state {
             NodeState::Learner => record.promotion,

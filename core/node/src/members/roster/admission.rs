@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use storage::peer_records::Admission;
-use types::{NodeId, Replica, ReplicaId, Topology, disk::Contradiction, versions};
+use types::{NodeId, Replica, ReplicaId, Topology, disk::Contradiction, topology::Stage, versions};
 use wire::{
     Hello, Introduction,
     joining::{InvitationClaim, OpenInvitation, TopologyExcerpt},
@@ -238,6 +238,15 @@ impl Roster {
         }
         if self.is_superseded(peer, said) {
             return Err(Mismatch::PeerRemoved { peer });
+        }
+        // Such a survivor would take its old log for a part of the recovered history.
+        let replica = Replica { node: peer, id: said.replica.unwrap_or(ReplicaId::of_founder(peer)) };
+        let revision = Some(said.topology.map_or(0, |excerpt| excerpt.revision));
+        let is_missed = |stage: &Stage| {
+            stage.is_recovery && stage.replicas.contains(&replica) && revision < stage.from_revision
+        };
+        if self.topology.stages.iter().any(is_missed) {
+            return Err(Mismatch::PeerUnrecovered { peer });
         }
         let record = self.topology.nodes.get(&peer).filter(|record| Some(record.replica) == said.replica);
         let is_other_disk =

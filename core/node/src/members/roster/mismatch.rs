@@ -87,6 +87,15 @@ pub enum Mismatch {
         /// The peer.
         peer: NodeId,
     },
+    /// The peer survived the loss of a majority, and was started without the plan of the recovery.
+    #[error(
+        "node {peer} was started without the plan of the recovery; stop it, and run `quorate recover apply` on it; if \
+         that is refused, empty its data directory, and run `quorate node replace {peer} --new-disk`"
+    )]
+    PeerUnrecovered {
+        /// The peer.
+        peer: NodeId,
+    },
     /// The peer's release is too old to join.
     #[error(
         "node {peer} runs a release that does not support cluster version {required}, so it cannot join; upgrade it"

@@ -205,3 +205,23 @@ fn emptied_founders_that_know_of_a_change_do_not_form_the_cluster_again() {
     }
     assert_eq!(first.standing(), Participation::Waiting);
 }
+
+#[test]
+fn a_survivor_is_refused_until_it_has_the_plan_of_the_recovery() {
+    let recover = |survivor: &mut Roster| {
+        edit(survivor, |topology| {
+            topology.nodes.remove(&NodeId(2));
+            let replicas = topology.goal_voters();
+            topology.stages.push(types::topology::Stage {
+                from_revision: Some(1),
+                replicas,
+                is_recovery: true,
+            });
+        });
+    };
+    let (mut first, mut second) = (founder(0), founder(1));
+    recover(&mut first);
+    assert_eq!(meet(&mut first, &mut second)[0], Err(Mismatch::PeerUnrecovered { peer: NodeId(1) }));
+    recover(&mut second);
+    assert_eq!(meet(&mut first, &mut second), [Ok(()), Ok(())]);
+}

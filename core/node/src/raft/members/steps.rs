@@ -74,8 +74,13 @@ impl Group {
         view
     }
 
+    /// Whether new entries reach a replica at once. In an idle group, a replica that has all entries stays in `probe`.
+    fn is_replicating(&self, progress: &Progress) -> bool {
+        progress.state == "replicate" || progress.matched == self.raft.last_index()
+    }
+
     fn has_caught_up(&self, host: &Host<'_>, progress: &Progress) -> bool {
-        progress.state == "replicate"
+        self.is_replicating(progress)
             && progress.matched >= self.raft.members().index
             && self.lag_ms(progress.matched, host.now) < lag_ms_max(host)
     }
@@ -102,7 +107,7 @@ impl Group {
         let successors = progress.iter().filter(|at| {
             !at.is_learner
                 && stays(at.node)
-                && at.state == "replicate"
+                && self.is_replicating(at)
                 && host.peers.keeps_running(host.now, at.node)
                 && self.comparing.is_sound(at.node)
         });
