@@ -154,24 +154,24 @@ pub fn search(bug: Planted) -> Search {
         | Planted::CommittedAtDelivery => Outcomes("streams_late_requests"),
         Planted::AgeByProducer => Outcomes("streams_clocks"),
         Planted::DamageEndsSegment => Outcomes("streams_damage"),
-        Planted::JointSkipped | Planted::LearnerCommits | Planted::AcksOfLaterMembers => {
-            Worlds("topology_registers")
+        Planted::JointSkipped | Planted::LearnerCommits => Worlds("topology_registers"),
+        Planted::AcksOfLaterMembers => Worlds("topology_receipts"),
+        Planted::ReplicaIdReused | Planted::LeaseOutlivesChange | Planted::SnapshotLacksReceiver => {
+            Directed("core/raft/tests/raft/planted.rs")
         }
-        Planted::ReplicaIdReused => Worlds("topology_new_disks"),
-        Planted::LearnerConfirmsRead => Outcomes("topology_learners"),
-        Planted::LeaseOutlivesChange => Directed("core/raft/tests/raft/planted.rs"),
-        Planted::JointNeverLeft | Planted::SnapshotLacksReceiver => {
-            Breach(Promise::Liveness, "topology_crashes")
-        }
+        Planted::LearnerConfirmsRead
+        | Planted::FloorNotAdopted
+        | Planted::GenerationNotChecked
+        | Planted::BoundEndsWithRemoval => Directed("core/node/tests/scenarios/topology.rs"),
+        Planted::JointNeverLeft => Breach(Promise::Liveness, "topology_crashes"),
         Planted::LaggingPeerRefusesNewDisk => Breach(Promise::Liveness, "topology_new_disks"),
-        Planted::KeysNotDecidedAnew | Planted::FloorNotAdopted | Planted::GenerationNotChecked => {
-            Outcomes("topology_paxos")
-        }
+        Planted::KeysNotDecidedAnew => Outcomes("topology_paxos_exchange"),
         Planted::RetiredBeforeDrained => Worlds("topology_degrade"),
         Planted::LastBlockDeleted => Breach(Promise::Liveness, "topology_last_copy"),
-        Planted::BoundEndsWithRemoval => Outcomes("topology_lost_writes"),
         Planted::FirstNodeFoundsAgain => Outcomes("topology_growth"),
-        Planted::RecoveryReusesNumbers | Planted::RecoveryPicksShorterLog => Outcomes("topology_recovery"),
+        Planted::RecoveryReusesNumbers | Planted::RecoveryPicksShorterLog => {
+            Outcomes("topology_recovery_lagging")
+        }
         Planted::MembersNotCompared => Outcomes("edited_lists"),
         Planted::OtherDiskAccepted | Planted::OldCopyAccepted | Planted::EmptyVotesAtOnce => {
             Directed("core/node/tests/scenarios/disks.rs")

@@ -96,11 +96,14 @@ fn a_follower_of_three_nodes_confirms_the_leader_by_asking() {
     assert_eq!((reply.receipt.delivered, value), (Guarantee::Linearizable, &b"old"[..]));
 }
 
-/// Pauses the leader and one follower while the other three nodes elect a leader and overwrite a key. Returns whether
-/// the follower then reads the old value.
 fn two_of_five_read_an_old_value(mut cluster: Cluster) -> bool {
     let leader = cluster.elect();
-    let follower = NodeId((leader.0 + 1) % 5);
+    reads_an_old_value(cluster, leader, NodeId((leader.0 + 1) % 5))
+}
+
+/// Pauses the leader and one follower while the other nodes elect a leader and overwrite a key. Returns whether the
+/// follower then reads the old value.
+pub fn reads_an_old_value(mut cluster: Cluster, leader: NodeId, follower: NodeId) -> bool {
     cluster.call(leader, put("k", "old")).expect("it leads");
     cluster.run_ms(40);
     let paused = [leader, follower].map(|node| (node, cluster.machines.remove(&node).unwrap()));
@@ -109,7 +112,7 @@ fn two_of_five_read_an_old_value(mut cluster: Cluster) -> bool {
         cluster.cut.extend([(node, other), (other, node)]);
     }
     let next = cluster.elect();
-    cluster.call(next, put("k", "new")).expect("three of five have it");
+    cluster.call(next, put("k", "new")).expect("a majority has it");
     cluster.machines.extend(paused);
     let asked = cluster.ask(follower, get("k"), 2_000);
     cluster.run_ms(2_100);

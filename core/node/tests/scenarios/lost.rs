@@ -10,7 +10,7 @@ use types::{ErrorCode, Limits, NodeId, contract::Ack};
 use crate::cluster::{Cluster, get, put};
 
 /// Limits that keep little of the log in memory: a follower that is far behind gets a snapshot.
-fn limits() -> Limits {
+pub fn limits() -> Limits {
     Limits {
         segment_bytes: 64 * 1024,
         log_bytes_per_checkpoint: 1,
@@ -39,7 +39,11 @@ fn accepted(cluster: &Cluster, at: NodeId, token: u64) -> bool {
 
 /// A cluster whose leader was cut off and then acknowledged `a` and `b`, while the others elected a new leader.
 pub fn deposed() -> (Cluster, NodeId, NodeId) {
-    let mut cluster = Cluster::new(3, limits());
+    depose(Cluster::new(3, limits()))
+}
+
+/// As [`deposed`], in a given cluster of three nodes.
+pub fn depose(mut cluster: Cluster) -> (Cluster, NodeId, NodeId) {
     let old = cluster.elect();
     // The first write notifies all replicas that writes may be acknowledged early from now on.
     let first = early(&mut cluster, old, 1_000, "first", Ack::Leader);

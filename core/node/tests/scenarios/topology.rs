@@ -1,10 +1,10 @@
 //! Nodes join, leave and are replaced while clients use every kind of keyspace.
 
-use keyspace::QueryAnswer;
+use keyspace::{Command, Expect, Outcome, QueryAnswer};
 use node::{CatalogOp, Input, Op, Options, ReplyBody, WatchEvent, lost_writes::LostItem};
 use stream::Change;
 use types::{
-    Acks, Applied, Contract, ErrorCode, Limits, NodeId, ReplicaId,
+    Acks, Applied, Contract, ErrorCode, GroupId, Limits, NodeId, ReplicaId, Role,
     contract::{Ack, Read, Replication, Values},
     topology::{Departure, NodeState, TopologyChange},
     versions,
@@ -12,9 +12,10 @@ use types::{
 use wire::PeerBody;
 
 use super::{
+    follower_reads::reads_an_old_value,
     keyspaces::{call, call_with, created},
     leaderless::accepting,
-    lost::deposed,
+    lost::{self, depose},
     streams::{append, batches, change, fetch},
     watches::of_prefix,
 };
@@ -261,9 +262,9 @@ fn a_learner_votes_only_after_its_hash_has_matched() {
     cluster.run_until("the node votes", Cluster::is_settled);
 }
 
-#[test]
-fn the_bound_of_lost_writes_outlasts_the_lost_node() {
-    let (mut cluster, old, new) = deposed();
+/// Removes a deposed leader as lost. Returns whether a later leader lists exactly the bound of that node's writes.
+fn keeps_the_bound(cluster: Cluster) -> bool {
+    let (mut cluster, old, new) = depose(cluster);
     cluster.kill(old);
     cluster.change_nodes(new, TopologyChange::Remove(old, LOST)).unwrap();
     cluster.run_until("the node is removed", Cluster::is_settled);
@@ -273,7 +274,126 @@ fn the_bound_of_lost_writes_outlasts_the_lost_node() {
     cluster.run_ms(4_000);
     assert_eq!(cluster.leader(), Some(other));
     let listed = cluster.machines[&other].node.known_lost().unwrap();
-    assert!(matches!(&listed[..], [LostItem::Bound(bound)] if bound.nodes == [old]), "{listed:?}");
+    matches!(&listed[..], [LostItem::Bound(bound)] if bound.nodes == [old])
+}
+
+#[test]
+fn the_bound_of_lost_writes_outlasts_the_lost_node() {
+    assert!(keeps_the_bound(Cluster::new(3, lost::limits())));
+}
+
+/// Returns whether a learner reads an old value through a deposed leader.
+fn a_learner_reads_an_old_value(mut cluster: Cluster) -> bool {
+    let leader = cluster.elect();
+    cluster.add_node(leader, NodeId(3), true);
+    cluster.run_until("the learner catches up", |cluster| has_caught_up(cluster, NodeId(3)));
+    cluster.run_ms(1_000);
+    reads_an_old_value(cluster, leader, NodeId(3))
+}
+
+#[test]
+fn a_learner_does_not_confirm_a_deposed_leader() {
+    assert!(!a_learner_reads_an_old_value(Cluster::new(3, Limits::default())));
+}
+
+fn create_paxos_keyspace(cluster: &mut Cluster) {
+    let (leader, paxos) =
+        (cluster.elect(), Contract { replication: Replication::Paxos, ..Contract::default() });
+    assert!(created(call(cluster, leader, "paxos", Op::Catalog(CatalogOp::Create(paxos)))).1);
+    cluster.run_ms(1_000);
+}
+
+/// Writes the key of the Paxos keyspace. Returns its revision.
+fn decide(cluster: &mut Cluster, at: NodeId, value: &str) -> u64 {
+    match call(cluster, at, "paxos", put("k", value)).expect("a majority accepts it").body {
+        ReplyBody::Outcome(Outcome::Put { revision, .. }) => revision,
+        other => panic!("not the answer to a put: {other:?}"),
+    }
+}
+
+/// Deletes a Paxos key on a sole node, and creates it again on two new nodes. Returns whether its revision repeats.
+fn new_acceptors_repeat_a_revision(mut cluster: Cluster) -> bool {
+    create_paxos_keyspace(&mut cluster);
+    let first = decide(&mut cluster, NodeId(0), "first");
+    let delete = Op::Command(Command::Delete { key: "k".into(), expect: Expect::Anything });
+    call(&mut cluster, NodeId(0), "paxos", delete).unwrap();
+    // The acceptor removes the register meanwhile.
+    cluster.run_ms(4_000);
+    for node in [1, 2] {
+        cluster.add_node(NodeId(0), NodeId(node), false);
+    }
+    cluster.run_until("the nodes vote", Cluster::is_settled);
+    cluster.run_ms(1_000);
+    cluster.kill(NodeId(0));
+    decide(&mut cluster, NodeId(1), "again") <= first
+}
+
+#[test]
+fn new_acceptors_adopt_the_floor() {
+    assert!(!new_acceptors_repeat_a_revision(Cluster::new(1, Limits::default())));
+}
+
+/// Lets a node miss the growth from three nodes to five. Returns whether it reads an old value from two old acceptors.
+fn a_lagging_proposer_reads_an_old_value(mut cluster: Cluster) -> bool {
+    create_paxos_keyspace(&mut cluster);
+    decide(&mut cluster, NodeId(0), "old");
+    let follows = |node: &NodeId| {
+        let role = |group| cluster.machines[node].node.raft(group).unwrap().role();
+        [GroupId::META, cluster.group()].map(role) == [Role::Follower; 2]
+    };
+    let lagging = (0..3).map(NodeId).find(follows).expect("two groups have at most two leaders");
+    let [near, far] = [1, 2].map(|distance| NodeId((lagging.0 + distance) % 3));
+    cluster.deaf = Some((lagging, GroupId::META));
+    for node in [3, 4] {
+        cluster.add_node(far, NodeId(node), false);
+    }
+    cluster.run_until("the move ends", |cluster| {
+        let topology = cluster.topology();
+        topology.last_stage().len() == 5 && !topology.is_moving
+    });
+    cluster.run_ms(1_000);
+    for other in [far, NodeId(3), NodeId(4)] {
+        cluster.cut.extend([(lagging, other), (other, lagging), (near, other), (other, near)]);
+    }
+    decide(&mut cluster, far, "new");
+    let answer = call(&mut cluster, lagging, "paxos", get("k"));
+    answer.is_ok() && value(&answer).as_deref() == Some(&b"old"[..])
+}
+
+#[test]
+fn acceptors_ignore_a_proposer_that_missed_a_move() {
+    assert!(!a_lagging_proposer_reads_an_old_value(Cluster::new(3, Limits::default())));
+}
+
+#[cfg(feature = "planted")]
+mod planted {
+    use raft_group::Planted;
+
+    use super::*;
+
+    fn with(size: u64, bug: Planted) -> Cluster {
+        Cluster::planted(size, Limits::default(), bug)
+    }
+
+    #[test]
+    fn a_bound_that_ends_with_the_removal_is_noticed() {
+        assert!(!keeps_the_bound(Cluster::planted(3, lost::limits(), Planted::BoundEndsWithRemoval)));
+    }
+
+    #[test]
+    fn a_leader_that_a_learner_confirmed_is_noticed() {
+        assert!(a_learner_reads_an_old_value(with(3, Planted::LearnerConfirmsRead)));
+    }
+
+    #[test]
+    fn a_floor_that_is_not_adopted_is_noticed() {
+        assert!(new_acceptors_repeat_a_revision(with(1, Planted::FloorNotAdopted)));
+    }
+
+    #[test]
+    fn an_unchecked_generation_is_noticed() {
+        assert!(a_lagging_proposer_reads_an_old_value(with(3, Planted::GenerationNotChecked)));
+    }
 }
 
 #[test]

@@ -500,7 +500,7 @@ const ALONE: [(&str, Planted); 20] = [
     ("streams", Planted::DuplicateIsAGap),
     ("consensus", Planted::LeaseOutlastsRefusal),
     ("durability", Planted::VoteNotPersisted),
-    ("topology", Planted::BoundEndsWithRemoval),
+    ("topology", Planted::RetiredBeforeDrained),
     ("damage", Planted::RefusalLeavesNote),
     ("keyspaces", Planted::DeletionMissed),
     ("liveness", Planted::RoomNeverNoticed),
