@@ -93,7 +93,7 @@ step_seeds() {
     target/ci/sim --scenarios verify/sim/scenarios/degrade --seeds 0..30
     target/ci/sim --scenarios verify/sim/scenarios/streams --seeds 0..35
     target/ci/sim --scenarios verify/sim/scenarios/threads --seeds 0..15
-    target/ci/sim --scenarios verify/sim/scenarios/topology --seeds 0..17
+    target/ci/sim --scenarios verify/sim/scenarios/topology --seeds 0..20
 }
 
 step test "tests of all crates" faketime
