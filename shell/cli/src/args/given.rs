@@ -53,7 +53,11 @@ impl GivenOptions {
     pub fn of(mut matches: &ArgMatches) -> GivenOptions {
         let mut ids = BTreeSet::new();
         loop {
-            let is_given = |id: &&str| matches.value_source(id) == Some(ValueSource::CommandLine);
+            // The IDs include global options of a subcommand, for which `value_source` panics.
+            let is_given = |id: &&str| {
+                matches.try_contains_id(id).is_ok()
+                    && matches.value_source(id) == Some(ValueSource::CommandLine)
+            };
             ids.extend(matches.ids().map(|id| id.as_str()).filter(is_given).map(str::to_owned));
             let Some((_, inner)) = matches.subcommand() else { break };
             matches = inner;
