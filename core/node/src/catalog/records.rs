@@ -194,7 +194,31 @@ pub(crate) fn info(key: &[u8], row: &Row, topology: &Topology) -> Result<Keyspac
 
 #[cfg(test)]
 mod tests {
+    use types::NodeId;
+
     use super::*;
+
+    /// Three founders, and a cluster that has grown to this size since the keyspace was created.
+    fn decode(record: &[u8], size: u64) -> Result<(Contract, Option<u32>), String> {
+        let of_size = |size| Topology::founding(&(0..size).map(NodeId).collect::<Vec<_>>());
+        let mut topology = of_size(3);
+        let grown = types::topology::Stage { from_revision: Some(9), ..of_size(size).stages.remove(0) };
+        topology.stages.push(grown);
+        decode_contract(record, GroupId::of_keyspace(2), &topology)
+    }
+
+    #[test]
+    fn only_a_fixed_number_of_replicas_stays_when_the_cluster_grows() {
+        let replicas = |stored, has_fixed_replicas| {
+            let contract =
+                Contract { replication: Replication::Leaderless, ..Contract::default() }.resolved(stored);
+            let record = KeyspaceRecord::decode(encode_contract(&contract, false, 0).as_slice()).unwrap();
+            let record = KeyspaceRecord { has_fixed_replicas, ..record };
+            decode(&record.encode_to_vec(), 5).unwrap().0.replicas.unwrap()
+        };
+        assert_eq!([replicas(3, Some(true)), replicas(3, Some(false))], [3, 5]);
+        assert_eq!([replicas(2, None), replicas(3, None)], [2, 5], "records of earlier releases");
+    }
 
     #[test]
     fn a_record_without_a_contract_means_the_default() {
@@ -204,11 +228,12 @@ mod tests {
             shards: 1,
             contract: None,
             revisions_from: 0,
+            has_fixed_replicas: None,
         };
-        assert_eq!(decode_contract(&old.encode_to_vec(), 3), Ok(Contract::default().resolved(3)));
+        assert_eq!(decode(&old.encode_to_vec(), 3), Ok((Contract::default().resolved(3), None)));
         let unknown = KeyspaceRecord { replication: "chain".into(), ..old };
-        assert!(decode_contract(&unknown.encode_to_vec(), 3).is_err());
-        assert!(decode_contract(&[0xff], 3).is_err());
+        assert!(decode(&unknown.encode_to_vec(), 3).is_err());
+        assert!(decode(&[0xff], 3).is_err());
     }
 
     #[test]
@@ -216,15 +241,15 @@ mod tests {
         let Command::Put { key, value, .. } = raise_version(2, 0) else { panic!("it is a put") };
         assert_eq!(decode_version(&value), Ok(2));
         assert!(key.starts_with(KEYSPACES));
-        let refused = decode_contract(&value, 3).expect_err("it is no contract");
+        let refused = decode(&value, 3).expect_err("it is no contract");
         assert!(refused.contains("start a release that supports cluster version 2"), "{refused}");
-        assert!(decode_version(&encode_contract(&Contract::default(), 0)).is_err());
+        assert!(decode_version(&encode_contract(&Contract::default(), false, 0)).is_err());
     }
 
     #[test]
     fn a_contract_survives_its_record() {
         let contract = Contract { idempotency_ttl_s: 60, ..Contract::default() }.resolved(3);
-        let record = encode_contract(&contract, 7);
-        assert_eq!((decode_contract(&record, 3), revisions_from(&record)), (Ok(contract), 7));
+        let record = encode_contract(&contract, false, 7);
+        assert_eq!((decode(&record, 3), revisions_from(&record)), (Ok((contract, None)), 7));
     }
 }
