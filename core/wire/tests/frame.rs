@@ -84,6 +84,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         group,
         body,
         hlc,
+        from_replica: group ^ hlc,
     })
 }
 
