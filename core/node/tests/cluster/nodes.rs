@@ -84,8 +84,11 @@ impl Cluster {
                     Input::Admitted { replica: record.replica, founders: topology.founders() },
                 );
                 self.hand_input(node, Input::Standing(Participation::Member));
-            } else if let Some(member) = self.admitted().first() {
-                self.hand_input(member.node, Input::Applicant { node, disk, invitation });
+            } else {
+                // Every member dials an invited node, and some members may lag.
+                for member in self.admitted() {
+                    self.hand_input(member.node, Input::Applicant { node, disk, invitation });
+                }
             }
         }
         for removed in self.admitted().into_iter().filter(|replica| topology.is_removed(*replica)) {

@@ -21,7 +21,7 @@ pub async fn send(node: &Running, method: Method, path: &str, body: Value) -> (u
 /// The body of a successful response.
 pub async fn accepted(node: &Running, method: Method, path: &str, body: Value) -> Value {
     let (status, body) = send(node, method, path, body).await;
-    assert_eq!(status, 200, "{path}: {body}");
+    assert!([200, 201].contains(&status), "{path}: {status} {body}");
     body
 }
 

@@ -53,7 +53,6 @@ pub enum Stage {
 
 impl World {
     pub(crate) fn begin_finale(&mut self) {
-        self.stage = Stage::Probing { by_us: self.now_us + self.plan.progress_us };
         let left = self.remaining_nodes();
         self.paxos_clients.begin_last(&left);
         self.leaderless_clients.begin_last(&left);
@@ -69,6 +68,9 @@ impl World {
                 }
             }
         }
+        // The clients' own pauses between the probes are no delay of the cluster.
+        let pauses_us = self.clients.tasks.len() as u64 * self.plan.think_us / self.plan.clients.max(1);
+        self.stage = Stage::Probing { by_us: self.now_us + self.plan.progress_us + pauses_us };
         self.queue.push(self.now_us + LOOK_EVERY_US, Event::Converge);
     }
 

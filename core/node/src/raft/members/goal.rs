@@ -119,7 +119,16 @@ mod tests {
     /// The members after all changes that are possible, and the number of these changes.
     fn settled(mut members: Members, topology: &Topology, view: &LeaderView) -> (Members, usize) {
         for changes in 0..10 {
-            match next_members(&members, topology, view) {
+            // Only learners are ready.
+            let ready =
+                view.ready.iter().filter(|replica| !members.voters.contains(replica)).copied().collect();
+            let view = LeaderView {
+                ready,
+                answering: view.answering.clone(),
+                running: view.running.clone(),
+                ..*view
+            };
+            match next_members(&members, topology, &view) {
                 Some(next) => members = next,
                 None => return (Members { topology_revision: 0, ..members }, changes),
             }
