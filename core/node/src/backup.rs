@@ -48,10 +48,13 @@ pub(crate) fn view(
     let contract = keyspace.contract;
     let group = keyspace.group.shard(keyspace::checked_shard(Some(shard), contract.shards)?);
     if !engines.runs(group) {
-        return Err(problems::no_copy_here(shard, &config.holders(group, contract.replicas)));
+        return Err(problems::no_copy_here(shard, &directory.holders(group).current));
     }
     if engines.raft.get(group).is_some_and(|group| group.differs().is_some()) {
         return Err(problems::replica_differs(name, config.node));
+    }
+    if engines.raft.get(group).is_some_and(|group| group.is_new()) {
+        return Err(problems::joining(config.node));
     }
     let applied = || store.state(group).applied_index;
     let index = index.unwrap_or_else(applied).max(session.seen(group));
@@ -59,7 +62,7 @@ pub(crate) fn view(
         engines.raft.request_checkpoint();
         return Ok(ViewOutcome::Later(index));
     }
-    let (nodes, node, rows) = (config.nodes(), config.node, store.checkpoint());
+    let (nodes, node, rows) = (directory.topology().size(), config.node, store.checkpoint());
     Ok(ViewOutcome::Now(Box::new(ShardView { group, contract, nodes, node, rows })))
 }
 

@@ -10,6 +10,7 @@
 //!      sync.
 //!    - [`Output::Checkpoint`], [`Output::Install`], [`Output::Reclaim`] and [`Output::Shrink`]: run the jobs one after
 //!      the other on another thread, and report the result of each.
+//!    - [`Output::SendBlock`]: load the block on another thread, in order, and send it.
 //!    - [`Output::Send`], [`Output::Reply`], [`Output::Watch`]: send at once. The node holds back outputs that depend
 //!      on a write that is not on disk yet.
 //! 4. Stop the process when a call returns [`Fatal`], and keep its files.
@@ -31,11 +32,12 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | [`recovery`] | the offline recovery from a lost majority |
 //! | `node` | the coordinator: the driver's calls, and the path of a request through the parts |
 //! | [`watch`], [`backup`], [`status`] | watches, views for backups, and the types of the status |
 //! | `request_path` | the steps of a request that the node and its lanes have in common |
 //! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
-//! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version |
+//! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version and its nodes |
 //! | `engines` | all engines of a node, and the choice among them |
 //! | `raft`, [`paxos`], [`leaderless`] | an engine for each kind of replication; its head describes a write's path |
 //! | [`degrade`] | the fallback of a Raft shard without a majority: old reads and provisional writes |
@@ -68,6 +70,7 @@ pub mod paxos;
 mod planted;
 mod problems;
 mod raft;
+pub mod recovery;
 mod request;
 mod request_path;
 mod router;
@@ -80,7 +83,7 @@ pub use api::{
     space_level::SpaceLevel,
 };
 pub use catalog::{
-    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo,
+    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, TopologyAnswer, TopologyOp,
     cluster_version::{MemberRelease, UpgradeOp, UpgradeStatus},
     facts::{Fact, FactOp},
 };

@@ -1,6 +1,6 @@
 //! Outputs that wait for the end of the next poll.
 
-use types::{GroupId, NodeId, Problem};
+use types::{GroupId, NodeId, Problem, Replica};
 use wire::PeerBody;
 
 use crate::{
@@ -49,16 +49,18 @@ impl Outbox {
     pub fn receivers(&self) -> impl Iterator<Item = NodeId> {
         self.outputs.iter().filter_map(|output| match output {
             Output::Send { to, .. } => Some(*to),
+            Output::SendBlock(response) => Some(response.to),
             _ => None,
         })
     }
 
-    /// Moves all outputs to `out`. The messages among them get one common timestamp.
-    pub fn flush(&mut self, clock: &mut NodeClock, out: &mut Vec<Output>) {
+    /// Moves all outputs to `out`. The messages among them get one common timestamp, and this node's replica ID.
+    pub fn flush(&mut self, own: Replica, clock: &mut NodeClock, out: &mut Vec<Output>) {
         let mut hlc = None;
         for output in &mut self.outputs {
-            if let Output::Send { message, .. } = output {
+            if let Some(message) = output.message_mut() {
                 message.hlc = hlc.get_or_insert_with(|| clock.tick()).0;
+                message.from_replica = own.id.to_field(own.node);
             }
         }
         // Outputs are large, so they are not copied if the buffers can be swapped.

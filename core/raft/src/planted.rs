@@ -290,6 +290,42 @@ catalogue! {
     DamageEndsSegment,
     /// A poll commits its records whatever the contract says.
     CommittedAtDelivery,
+    /// A leader exchanges the voters in one entry, without a joint step.
+    JointSkipped,
+    /// A learner's acknowledgements count towards the commit.
+    LearnerCommits,
+    /// A replica accepts messages that were meant for the node's earlier disk.
+    ReplicaIdReused,
+    /// A read that a learner forwards counts as confirmed by a majority.
+    LearnerConfirmsRead,
+    /// A read lease continues after the members have changed.
+    LeaseOutlivesChange,
+    /// A receipt counts the voters at the time of the response, not those that committed the entry.
+    AcksOfLaterMembers,
+    /// No leader ends a joint change that an earlier leader began.
+    JointNeverLeft,
+    /// A leader sends a snapshot whose members lack its receiver.
+    SnapshotLacksReceiver,
+    /// An acceptor reports its keys as handed over without deciding them anew.
+    KeysNotDecidedAnew,
+    /// A new acceptor does not adopt the floor of the old acceptors.
+    FloorNotAdopted,
+    /// An acceptor answers requests of an earlier generation.
+    GenerationNotChecked,
+    /// A leaving node reports that it has drained while it still has data of its own.
+    RetiredBeforeDrained,
+    /// A node leaves although it may have the last good copy of a block.
+    LastBlockDeleted,
+    /// The bound of lost writes ends when the lost node is removed.
+    BoundEndsWithRemoval,
+    /// A node refuses a new disk whose binding it does not know yet.
+    LaggingPeerRefusesNewDisk,
+    /// The first node of a grown cluster founds a cluster again on an empty disk.
+    FirstNodeFoundsAgain,
+    /// A recovery continues with the survivor's revisions and indexes.
+    RecoveryReusesNumbers,
+    /// A recovery selects the survivor with the shortest log.
+    RecoveryPicksShorterLog,
 }
 
 impl RaftGroup {
@@ -306,13 +342,22 @@ impl RaftGroup {
         }
     }
 
-    /// Commits entries of earlier terms by counting their replicas, if the bug is on (thesis 3.6.2, figure 3.7).
+    /// Commits entries of earlier terms by counting their replicas (thesis 3.6.2, figure 3.7), or counts the copies of
+    /// learners, if one of these bugs is on.
     pub(crate) fn planted_commit(&mut self) {
         let raft = &mut self.engine.raft;
         if self.planted == Some(Planted::PriorTermCommitted) && raft.state == StateRole::Leader {
             let (majority_has, _) = raft.mut_prs().maximal_committed_index();
             let committed = raft.raft_log.committed.max(majority_has);
             raft.raft_log.commit_to(committed);
+        }
+        if self.planted == Some(Planted::LearnerCommits) && raft.state == StateRole::Leader {
+            let mut matched: Vec<u64> = raft.prs().iter().map(|(_, progress)| progress.matched).collect();
+            matched.sort_unstable();
+            let (index, term) = (matched[matched.len() - self.members.quorum_size() as usize], raft.term);
+            if !self.members.learners.is_empty() {
+                raft.raft_log.maybe_commit(index, term);
+            }
         }
     }
 }

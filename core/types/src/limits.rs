@@ -81,6 +81,22 @@ pub const GROUPS_MAX: u64 = 1_024;
 /// Most shards of a keyspace. Each is a group with its own timers and log on every node. Group numbers are spaced
 /// by this number, so it is part of the format of a cluster's data and never changes.
 pub const SHARDS_MAX: u32 = 64;
+/// Most voters that a cluster grows to. Each further voter costs every write a message, and adds little safety.
+pub const VOTERS_MAX: usize = 7;
+
+/// Most nodes and invitations that a cluster grows to, including learners and nodes that leave.
+pub const NODES_MAX: usize = 16;
+
+/// Number of disks that have voted, after which a cluster invites no further node. One row records them all, and each
+/// keeps an entry in the version vectors of leaderless groups.
+pub const DISKS_MAX: usize = 500;
+
+/// Time for which an invitation admits a node, in milliseconds.
+pub const INVITATION_MS: u64 = 60 * 60 * 1_000;
+
+/// Longest address or zone of a node, in bytes.
+pub const ADDRESS_BYTES_MAX: usize = 255;
+
 /// Largest peer frame, in bytes, both before and after decompression.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most peer messages in one frame.
@@ -103,6 +119,8 @@ pub const PROVISIONAL_KEY_BYTES_MAX: usize = 4_000;
 pub const PROVISIONAL_VALUE_BYTES_MAX: usize = 1024 * 1024;
 /// Most starts of nodes whose provisional writes are pending on one node. Each takes an entry in version vectors.
 pub const PROVISIONAL_WRITERS_MAX: usize = 100;
+// Only voters accept provisional writes, so one vector can name the writers of all sides of a partition.
+const _: () = assert!(VOTERS_MAX * PROVISIONAL_WRITERS_MAX <= crate::clock::VERSION_VECTOR_ACTORS_MAX);
 /// Most unacknowledged differences of a shard. At the limit nodes accept no provisional writes, and no difference is
 /// dropped.
 pub const DIFFERENCES_MAX: u64 = 100_000;
@@ -176,6 +194,10 @@ pub struct Limits {
     /// limit applies only while the leader also serves key-value requests. A higher percentage increases stream
     /// throughput, but also increases the latency of key-value requests.
     pub stream_share_percent: u64,
+    /// Maximum rate at which a joining node copies the records of streams, in bytes per second. A leaving node has
+    /// the remaining copies verified at the same rate. A higher rate shortens these changes, but takes more of the
+    /// disks and the network from clients.
+    pub move_bytes_per_s: u64,
     /// Leases that a new leader reads in one poll, before it measures their time.
     pub leases_per_poll: usize,
     /// Size of the rows in one chunk of a sent snapshot, in bytes; at most [`SNAPSHOT_CHUNK_BYTES`].
@@ -203,6 +225,7 @@ impl Default for Limits {
             history_revisions_max: 1_000_000,
             watchers_max: 65_536,
             stream_share_percent: 30,
+            move_bytes_per_s: 50 * MIB,
             leases_per_poll: 8_192,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
             handoff_bytes_max: 16 * MIB as usize,

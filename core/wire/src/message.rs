@@ -14,6 +14,9 @@ pub struct PeerMessage {
     /// is valid with any value.
     #[prost(fixed64, tag = "50")]
     pub hlc: u64,
+    /// The sender's replica ID ([`types::ReplicaId::from_field`]).
+    #[prost(uint64, tag = "51")]
+    pub from_replica: u64,
 }
 
 /// The kinds of message.
@@ -111,6 +114,10 @@ pub struct SegmentBlock {
     /// Absent in a request. Empty if the sender does not have the block intact.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub data: Option<bytes::Bytes>,
+    /// In a request, the receiver only verifies its copy. In a response, that copy is intact and durable, and `data` is
+    /// empty. The field needs cluster version 7.
+    #[prost(bool, tag = "6")]
+    pub is_check: bool,
 }
 
 /// State of the sender's provisional log, with writes that the receiver lacks. Vectors are in the encoding of
@@ -179,6 +186,20 @@ pub struct LeaderlessRequest {
     /// The request (`leaderless`).
     #[prost(bytes = "bytes", tag = "5")]
     pub request: bytes::Bytes,
+    /// The counts from which the sender chose the request's number of copies.
+    #[prost(message, optional, tag = "6")]
+    pub counts: Option<WireCopyCounts>,
+}
+
+/// Size of a leaderless group. While the cluster's nodes have never changed, messages leave it out.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct WireCopyCounts {
+    /// Number of holders.
+    #[prost(uint32, tag = "1")]
+    pub all: u32,
+    /// Number of copies that stands for a quorum.
+    #[prost(uint32, tag = "2")]
+    pub quorum: u32,
 }
 
 /// Response to a [`LeaderlessRequest`].
@@ -190,13 +211,16 @@ pub struct LeaderlessResponse {
     /// Boot number of the sender of the request.
     #[prost(fixed64, tag = "2")]
     pub boot: u64,
-    /// The replica's response (`leaderless`). If it is missing, nothing was done, since the replica has not
-    /// started, or its disk is full.
+    /// The replica's response (`leaderless`). If it is missing, nothing was done, since the replica does
+    /// not serve clients, or its disk is full.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub told: Option<bytes::Bytes>,
     /// Whether the change was rejected because the disk is full.
     #[prost(bool, tag = "4")]
     pub no_space: bool,
+    /// The counts by which the replica answered.
+    #[prost(message, optional, tag = "5")]
+    pub counts: Option<WireCopyCounts>,
 }
 
 /// Heartbeat with the state of the sender.
@@ -245,6 +269,31 @@ pub struct NodeHeartbeat {
     /// The last `mono_ms` that the sender received from the receiver, plus the time since its arrival.
     #[prost(uint64, optional, tag = "15")]
     pub echo_mono_ms: Option<u64>,
+    /// How far the sender has followed the topology; absent while the cluster's nodes have never changed.
+    #[prost(message, optional, tag = "16")]
+    pub report: Option<WireReport>,
+}
+
+/// The fields of a [`types::topology::NodeReport`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[allow(missing_docs, reason = "`NodeReport` documents the fields")]
+pub struct WireReport {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(uint32, tag = "2")]
+    pub groups: u32,
+    #[prost(uint32, tag = "3")]
+    pub groups_caught_up: u32,
+    #[prost(uint32, tag = "4")]
+    pub groups_settled: u32,
+    #[prost(uint64, tag = "5")]
+    pub missing_bytes: u64,
+    #[prost(bool, tag = "6")]
+    pub is_pacing: bool,
+    #[prost(bool, tag = "7")]
+    pub has_handed_over: bool,
+    #[prost(bool, tag = "8")]
+    pub is_drained: bool,
 }
 
 /// A Raft message (Ongaro's thesis, chapters 3, 4, 6 and 9; etcd's message set).
@@ -295,6 +344,16 @@ pub struct RaftMessage {
     /// Sender's election priority.
     #[prost(int64, tag = "15")]
     pub priority: i64,
+    /// The sender's replica ID ([`types::ReplicaId::from_field`]).
+    #[prost(uint64, tag = "16")]
+    pub from_replica: u64,
+    /// The replica ID that the message is meant for, in the same form. Any other replica drops the message.
+    #[prost(uint64, tag = "17")]
+    pub to_replica: u64,
+    /// Members at `snapshot_index`, encoded as in a log entry; empty while the group has the founders as its first
+    /// members.
+    #[prost(bytes = "vec", tag = "18")]
+    pub snapshot_members: Vec<u8>,
 }
 
 /// Kinds of Raft messages that may be sent between nodes. Any other kind from a peer is an error.
@@ -476,6 +535,12 @@ pub struct PaxosAsk {
     /// The register of an accept or settle (`paxos::Register`).
     #[prost(bytes = "bytes", tag = "7")]
     pub register: bytes::Bytes,
+    /// The [generation](types::Topology::generation) whose quorum the sender collects.
+    #[prost(uint64, tag = "8")]
+    pub generation: u64,
+    /// Revision of the sender's topology.
+    #[prost(uint64, tag = "9")]
+    pub topology_revision: u64,
 }
 
 /// An acceptor's response to a [`PaxosAsk`].

@@ -154,6 +154,24 @@ pub fn search(bug: Planted) -> Search {
         | Planted::CommittedAtDelivery => Outcomes("streams_late_requests"),
         Planted::AgeByProducer => Outcomes("streams_clocks"),
         Planted::DamageEndsSegment => Outcomes("streams_damage"),
+        Planted::JointSkipped | Planted::LearnerCommits => Worlds("topology_registers"),
+        Planted::AcksOfLaterMembers => Worlds("topology_receipts"),
+        Planted::ReplicaIdReused | Planted::LeaseOutlivesChange | Planted::SnapshotLacksReceiver => {
+            Directed("core/raft/tests/raft/planted.rs")
+        }
+        Planted::LearnerConfirmsRead
+        | Planted::FloorNotAdopted
+        | Planted::GenerationNotChecked
+        | Planted::BoundEndsWithRemoval => Directed("core/node/tests/scenarios/topology.rs"),
+        Planted::JointNeverLeft => Breach(Promise::Liveness, "topology_crashes"),
+        Planted::LaggingPeerRefusesNewDisk => Breach(Promise::Liveness, "topology_new_disks"),
+        Planted::KeysNotDecidedAnew => Outcomes("topology_paxos_exchange"),
+        Planted::RetiredBeforeDrained => Worlds("topology_degrade"),
+        Planted::LastBlockDeleted => Breach(Promise::Liveness, "topology_last_copy"),
+        Planted::FirstNodeFoundsAgain => Outcomes("topology_growth"),
+        Planted::RecoveryReusesNumbers | Planted::RecoveryPicksShorterLog => {
+            Outcomes("topology_recovery_lagging")
+        }
         Planted::MembersNotCompared => Outcomes("edited_lists"),
         Planted::OtherDiskAccepted | Planted::OldCopyAccepted | Planted::EmptyVotesAtOnce => {
             Directed("core/node/tests/scenarios/disks.rs")
@@ -201,7 +219,7 @@ pub struct Detection {
 pub fn options(like: Planted, bug: Option<Planted>, left_out: OmittedInvariants) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
-        let folder = ["degrade", "streams", "threads"]
+        let folder = ["degrade", "streams", "threads", "topology"]
             .into_iter()
             .find(|folder| name.starts_with(folder))
             .unwrap_or("fast");
