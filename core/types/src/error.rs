@@ -5,6 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// Error codes with stable names. Each has a page under `docs/reference/errors/`.
+///
+/// Messages between nodes encode a code by its position, so new codes go at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum ErrorCode {
@@ -50,6 +52,10 @@ pub enum ErrorCode {
     StreamNotFound,
     /// The consumer group does not exist.
     GroupNotFound,
+    /// The client's user lacks a permission.
+    PermissionDenied,
+    /// The keyspace or stream is protected against deletion.
+    Protected,
 }
 
 impl ErrorCode {
@@ -76,6 +82,8 @@ impl ErrorCode {
         ErrorCode::Unavailable,
         ErrorCode::StreamNotFound,
         ErrorCode::GroupNotFound,
+        ErrorCode::PermissionDenied,
+        ErrorCode::Protected,
     ];
 
     /// The stable name, as used in JSON and in the documentation.
@@ -102,6 +110,8 @@ impl ErrorCode {
             ErrorCode::Unavailable => "UNAVAILABLE",
             ErrorCode::StreamNotFound => "STREAM_NOT_FOUND",
             ErrorCode::GroupNotFound => "GROUP_NOT_FOUND",
+            ErrorCode::PermissionDenied => "PERMISSION_DENIED",
+            ErrorCode::Protected => "PROTECTED",
         }
     }
 
