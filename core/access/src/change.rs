@@ -1,4 +1,4 @@
-//! Changes of the record, with the rules on who may make them.
+//! Changes of the record. [`Record::apply`](crate::Record::apply) has the rules on who may make them.
 
 use std::collections::BTreeSet;
 

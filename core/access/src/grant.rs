@@ -1,6 +1,11 @@
 //! Grants: an action on a resource. Grants only add up, so their order never matters.
+//!
+//! A grant names its keyspace, so it outlives the keyspace and applies to a new keyspace of the same name.
 
 use serde::{Deserialize, Serialize};
+use types::{Problem, SYSTEM_KEYSPACE, contract::check_name};
+
+use crate::invalid;
 
 /// What a grant allows. No action includes another, except for `admin`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -80,4 +85,73 @@ pub struct Grant {
     pub action: Action,
     /// The resource.
     pub resource: Resource,
+}
+
+impl Kind {
+    /// Whether grants on names of this kind can have the action.
+    pub(crate) fn has(self, action: Action) -> bool {
+        matches!(
+            (action, self),
+            (Action::Read | Action::Write, _) | (Action::Manage, Kind::Streams | Kind::Groups)
+        )
+    }
+}
+
+impl Grant {
+    /// Checks that the action applies to the resource, and that the resource is valid. The keyspace need not exist.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`, with the rule.
+    pub fn check(&self) -> Result<(), Problem> {
+        let Grant { action, resource } = self;
+        let applies = match resource {
+            Resource::Cluster => {
+                matches!(action, Action::Monitor | Action::Audit | Action::Operate | Action::Backup)
+            }
+            Resource::Channels(_) => matches!(action, Action::Read | Action::Write),
+            Resource::Keyspace(_) => {
+                matches!(action, Action::Read | Action::Write | Action::Manage | Action::Admin)
+            }
+            Resource::Named { kind, .. } => kind.has(*action),
+        };
+        if !applies {
+            let place = match action {
+                Action::Read | Action::Write => "a keyspace, on names in a keyspace, or on channels",
+                Action::Manage => "a keyspace, or on its streams or groups",
+                Action::Admin => "a whole keyspace",
+                Action::Monitor | Action::Audit | Action::Operate | Action::Backup => {
+                    "the cluster, without a keyspace"
+                }
+            };
+            return Err(invalid(
+                format!("{action} does not apply to {resource}"),
+                format!("grant it on {place}"),
+            ));
+        }
+        if self.keyspace() == Some(SYSTEM_KEYSPACE) {
+            let message = format!("no grant can name the keyspace {SYSTEM_KEYSPACE}");
+            return Err(invalid(message, "grant audit, which allows reading the audit log"));
+        }
+        self.keyspace().map_or(Ok(()), check_name)?;
+        match resource {
+            Resource::Named { kind: Kind::Keys, names: Names::Range { start, end: Some(end) }, .. }
+                if end <= start =>
+            {
+                Err(invalid(format!("the range of {resource} is empty"), "choose an end after the start"))
+            }
+            Resource::Named { kind: Kind::Keys, .. } => Ok(()),
+            Resource::Named { names: Names::Range { .. }, .. } | Resource::Channels(Names::Range { .. }) => {
+                Err(invalid("only grants on keys can have a range", "use a name or a prefix"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The one keyspace to which the grant is confined.
+    pub fn keyspace(&self) -> Option<&str> {
+        match &self.resource {
+            Resource::Keyspace(keyspace) | Resource::Named { keyspace, .. } => keyspace.as_deref(),
+            Resource::Cluster | Resource::Channels(_) => None,
+        }
+    }
 }

@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
-use crate::{Action, Kind};
+use types::SYSTEM_KEYSPACE;
+
+use crate::{Action, Kind, Names};
 
 /// Names that a request touches. A grant must cover all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +77,16 @@ impl<'a> Need<'a> {
         Need::Named { action, keyspace: keyspace.into(), kind, span: Span::Prefix(Cow::Borrowed(&[])) }
     }
 
+    /// Whether the need belongs to reading the audit log, which the action `audit` allows.
+    pub(crate) fn is_of_audit_log(&self) -> bool {
+        match self {
+            Need::Named { action: Action::Read, keyspace, kind: Kind::Streams, .. }
+            | Need::AnyOf(Action::Read, keyspace, Kind::Streams)
+            | Need::Visible(keyspace) => keyspace == SYSTEM_KEYSPACE,
+            _ => false,
+        }
+    }
+
     /// The same need, independent of its request.
     pub fn into_owned(self) -> Need<'static> {
         let own = |keyspace: Cow<'_, str>| Cow::Owned(keyspace.into_owned());
@@ -98,6 +110,16 @@ impl<'a> Need<'a> {
 }
 
 impl Span<'_> {
+    pub(crate) fn to_names(&self) -> Names {
+        match self {
+            Span::One(name) => Names::Exact(name.to_vec()),
+            Span::Prefix(prefix) => Names::Prefix(prefix.to_vec()),
+            Span::Range(start, end) => {
+                Names::Range { start: start.to_vec(), end: end.as_deref().map(<[u8]>::to_vec) }
+            }
+        }
+    }
+
     fn into_owned(self) -> Span<'static> {
         let own = |name: Cow<'_, [u8]>| Cow::Owned(name.into_owned());
         match self {

@@ -17,6 +17,11 @@ pub const HTTP_FILE_USER: &str = "http-token";
 /// The user whom the Redis API's password file logs in.
 pub const REDIS_FILE_USER: &str = "default";
 
+/// The name of a user's personal role.
+pub fn personal_role(user: &str) -> String {
+    format!("{PERSONAL}{user}")
+}
+
 /// A client API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Api {
@@ -82,6 +87,13 @@ pub struct User {
     pub limits: Limits,
 }
 
+impl User {
+    /// The roles, with the user's personal role and `anonymous`.
+    pub(crate) fn all_roles<'a>(&'a self, personal: &'a str) -> impl Iterator<Item = &'a str> {
+        self.roles.iter().map(String::as_str).chain([personal, ANONYMOUS])
+    }
+}
+
 /// What a password is checked against.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verifier {
@@ -117,6 +129,17 @@ pub struct Limits {
     pub bytes_per_s: Option<u64>,
     /// Open connections.
     pub connections: Option<u32>,
+}
+
+impl Limits {
+    /// Each limit with its name.
+    pub(crate) fn named(self) -> [(&'static str, Option<u64>); 3] {
+        [
+            ("requests_per_s", self.requests_per_s.map(u64::from)),
+            ("bytes_per_s", self.bytes_per_s),
+            ("connections", self.connections.map(u64::from)),
+        ]
+    }
 }
 
 /// A role.

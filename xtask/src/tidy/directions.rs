@@ -7,17 +7,19 @@ use serde_json::Value;
 use super::SourceFile;
 
 /// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
-/// is its only way to the node. Each API also has only its own protocol.
-const ALLOWED: [(&str, &[&str]); 9] = [
-    ("etcd", &[]),
-    ("redis", &[]),
-    ("host", &[]),
-    ("gateway", &["host"]),
-    ("api-http", &["gateway"]),
-    ("api-etcd", &["gateway", "etcd"]),
-    ("api-redis", &["gateway", "redis"]),
-    ("api-kafka", &["gateway"]),
-    ("server", &["host", "gateway", "api-http", "api-etcd", "api-redis", "api-kafka"]),
+/// is its only way to the node. Each API also has only its own protocol. The node and its host know no users.
+const ALLOWED: [(&str, &[&str]); 11] = [
+    ("access", &[]),
+    ("node", &[]),
+    ("etcd", &["access"]),
+    ("redis", &["access"]),
+    ("host", &["node"]),
+    ("gateway", &["access", "node", "host"]),
+    ("api-http", &["access", "node", "gateway"]),
+    ("api-etcd", &["access", "node", "gateway", "etcd"]),
+    ("api-redis", &["access", "node", "gateway", "redis"]),
+    ("api-kafka", &["access", "node", "gateway"]),
+    ("server", &["access", "node", "host", "gateway", "api-http", "api-etcd", "api-redis", "api-kafka"]),
 ];
 
 /// Crates whose top-level modules must not import each other in a circle.

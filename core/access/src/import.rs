@@ -1,0 +1,83 @@
+//! The import of another scheme's users into the record.
+
+use types::{ErrorCode, Problem};
+
+use crate::{ANONYMOUS, PERSONAL, ROOT, Record, User, words::quoted};
+
+/// An error lists at most this many names.
+const LISTED_MAX: usize = 10;
+
+impl Record {
+    /// Adds the users, roles and protections of another record, all or none. The imported users and credentials get
+    /// new serial numbers. The mode, the secret and `stale_s` stay as they are.
+    ///
+    /// With `merge`, a user or role of an equal name gets the roles, grants, tokens and certificate names of both. It
+    /// keeps an owner only if both have the same owner. A user who has a password or SCRAM verifiers keeps them.
+    ///
+    /// # Errors
+    /// `CONFLICT` for equal names without `merge`, or if two users would share a certificate name.
+    /// `INVALID_ARGUMENT` if the result exceeds a limit.
+    pub fn import(&mut self, other: Record, merge: bool) -> Result<(), Problem> {
+        if !merge {
+            self.check_names_differ(&other)?;
+        }
+        let mut next = self.clone();
+        for (name, role) in other.roles {
+            let kept = next.roles.entry(name).or_insert_with(|| role.clone());
+            kept.owner.take_if(|owner| Some(&*owner) != role.owner.as_ref());
+            kept.audit = kept.audit.max(role.audit);
+            kept.grants.extend(role.grants);
+        }
+        for (name, user) in other.users {
+            next.check_certificates_are_free(&name, &user.certificates)?;
+            let user = next.renumbered(user)?;
+            let kept = next.users.entry(name).or_insert_with(|| user.clone());
+            kept.owner.take_if(|owner| Some(&*owner) != user.owner.as_ref());
+            kept.password = kept.password.take().or(user.password);
+            kept.scram = kept.scram.take().or(user.scram);
+            kept.roles.extend(user.roles);
+            kept.tokens.extend(user.tokens);
+            kept.certificates.extend(user.certificates);
+        }
+        next.protected.extend(other.protected);
+        next.settle_owners();
+        next.encode()?;
+        *self = next;
+        Ok(())
+    }
+
+    fn renumbered(&mut self, mut user: User) -> Result<User, Problem> {
+        user.serial = self.next_serial()?;
+        for verifier in user.password.iter_mut().chain(&mut user.scram) {
+            verifier.serial = self.next_serial()?;
+        }
+        for token in std::mem::take(&mut user.tokens).into_values() {
+            user.tokens.insert(self.next_serial()?, token);
+        }
+        Ok(user)
+    }
+
+    fn check_names_differ(&self, other: &Record) -> Result<(), Problem> {
+        let users = other.users.keys().filter(|name| self.users.contains_key(*name));
+        let roles = other.roles.keys().filter(|name| {
+            self.roles.contains_key(*name)
+                && *name != ROOT
+                && *name != ANONYMOUS
+                && !name.starts_with(PERSONAL)
+        });
+        let mut equal: Vec<String> = users.map(|name| format!("the user {}", quoted(name))).collect();
+        equal.extend(roles.map(|name| format!("the role {}", quoted(name))));
+        if equal.is_empty() {
+            return Ok(());
+        }
+        if equal.len() > LISTED_MAX {
+            let more = equal.split_off(LISTED_MAX).len();
+            equal.push(format!("and {more} more"));
+        }
+        Err(Problem::not_applied(
+            ErrorCode::Conflict,
+            format!("imported names already exist: {}", equal.join(", ")),
+            "remove one of each pair, or add --merge to give each name the rights of both",
+        ))
+    }
+}

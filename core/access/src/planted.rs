@@ -1,0 +1,85 @@
+//! Deliberate bugs, which prove that the tests of permissions can fail.
+//!
+//! Only a build with the feature `planted` can choose a bug. In all other builds, [`has_bug!`](crate::has_bug) is the
+//! constant `false`. The feature is tested here and not in the macro, so other crates need no feature of their own.
+
+use std::sync::OnceLock;
+
+use types::Problem;
+
+use crate::{invalid, words::words};
+
+/// A deliberate bug.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bug {
+    /// A read that bypasses the event loop is not checked.
+    SharedReadUnchecked,
+    /// Only the first branch of a transaction is checked.
+    ElseBranchUnchecked,
+    /// A range is allowed if its first name is allowed.
+    RangeCheckedByStart,
+    /// Redis commands of several callers run together, with the rights of one caller.
+    TurnMixesCallers,
+    /// A watch continues after its grant is revoked.
+    WatchOutlivesGrant,
+    /// A node that is cut off uses its policy beyond `stale_s`.
+    StalePolicyForever,
+    /// A node that has never read `meta` admits everybody.
+    EmptyMetaIsOpen,
+    /// The administrator of a keyspace can change every user.
+    AdminResetsRoot,
+    /// A certificate's name counts at every API.
+    CertificateOfOtherApi,
+    /// The tokens of a removed user work for a new user of the same name.
+    RecreatedUserKeepsToken,
+    /// A backup has the users, although its caller may only read keyspaces.
+    BackupHasUsers,
+    /// The audit record is written after its change.
+    AuditRowAfterChange,
+}
+
+words!(Bug, "a planted bug", 12, {
+    SharedReadUnchecked = "shared-read-unchecked",
+    ElseBranchUnchecked = "else-branch-unchecked",
+    RangeCheckedByStart = "range-checked-by-start",
+    TurnMixesCallers = "turn-mixes-callers",
+    WatchOutlivesGrant = "watch-outlives-grant",
+    StalePolicyForever = "stale-policy-forever",
+    EmptyMetaIsOpen = "empty-meta-is-open",
+    AdminResetsRoot = "admin-resets-root",
+    CertificateOfOtherApi = "certificate-of-other-api",
+    RecreatedUserKeepsToken = "recreated-user-keeps-token",
+    BackupHasUsers = "backup-has-users",
+    AuditRowAfterChange = "audit-row-after-change",
+});
+
+static CHOSEN: OnceLock<Bug> = OnceLock::new();
+
+/// Switches the bug with this name on, for the rest of the process.
+///
+/// # Errors
+/// If the build has no bugs, the name is unknown, or another bug is already chosen.
+pub fn choose(name: &str) -> Result<(), Problem> {
+    if !cfg!(feature = "planted") {
+        return Err(invalid("this build has no planted bugs", "build with the feature access/planted"));
+    }
+    let bug: Bug = name.parse()?;
+    match *CHOSEN.get_or_init(|| bug) {
+        chosen if chosen == bug => Ok(()),
+        chosen => Err(invalid(format!("the bug {chosen} is already chosen"), "start another process")),
+    }
+}
+
+/// Whether this bug is switched on.
+#[inline]
+pub fn is_chosen(bug: Bug) -> bool {
+    cfg!(feature = "planted") && CHOSEN.get() == Some(&bug)
+}
+
+/// Whether this variant of [`Bug`](crate::planted::Bug) is switched on.
+#[macro_export]
+macro_rules! has_bug {
+    ($bug:ident) => {
+        $crate::planted::is_chosen($crate::planted::Bug::$bug)
+    };
+}
