@@ -6,6 +6,5 @@ use fuzz::Method;
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     if let Some((method, bytes)) = Method::choose(input) {
         (method.read)(bytes);
-        method.needs(bytes);
     }
 });

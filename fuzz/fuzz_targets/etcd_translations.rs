@@ -4,7 +4,6 @@
 
 use bytes::Bytes;
 use etcd::{
-    auth::Store,
     election, json,
     kv::{
         change::{self, Compaction},
@@ -23,10 +22,6 @@ use serde::de::DeserializeOwned;
 // The first byte chooses the method. A message that begins with a brace is JSON.
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let Some((method, bytes)) = Method::choose(input) else { return };
-    if let Some(needs) = method.needs(bytes) {
-        // A store that checks permissions may admit or reject the request; it must not fail.
-        let _ = checking().admits(Some("user"), &needs);
-    }
     let (_, name) = method.path.rsplit_once('/').expect("a path has a service and a method");
     match name {
         "Range" => of(bytes, |request: pb::RangeRequest| range(&request)),
@@ -108,27 +103,4 @@ fn item(number: u8) -> Item {
         value,
     };
     Item { key: vec![b'k', number], row, value_bytes }
-}
-
-/// Creates a store with users whose roles allow some keys.
-fn checking() -> Store {
-    use etcd::pb::authpb::{Permission, permission::Type};
-    let mut store = Store::default();
-    let mut made = || {
-        for (user, role) in [("root", "root"), ("user", "reader")] {
-            store.add_user(user, None)?;
-            store.add_role(role)?;
-            store.grant_role(user, role)?;
-        }
-        for (key, range_end) in [("a", "c"), ("b", "d"), ("k", ""), ("x", "\0")] {
-            let (key, range_end) = (Bytes::from(key), Bytes::from(range_end));
-            store.grant_permission(
-                "reader",
-                Permission { perm_type: Type::Readwrite.into(), key, range_end },
-            )?;
-        }
-        store.enable(vec![7; 32])
-    };
-    made().expect("all of it can be made");
-    store
 }

@@ -50,7 +50,9 @@ fn serve(request: &Request) -> Option<()> {
         }
         Api::AlterUserScramCredentials => drop(users.alter(&round_trip(request)?)),
         Api::AlterConfigs => drop(round_trip::<AlterConfigsRequest<Config>>(request)),
-        Api::DescribeAcls | Api::CreateAcls | Api::DeleteAcls => drop(round_trip::<AclsRequest>(request)),
+        Api::DescribeAcls => drop(round_trip::<AclFilter>(request)),
+        Api::CreateAcls => drop(round_trip::<AclsRequest<Acl>>(request)),
+        Api::DeleteAcls => drop(round_trip::<AclsRequest<AclFilter>>(request)),
         Api::Produce => drop(round_trip::<ProduceRequest>(request)),
         Api::Fetch => drop(round_trip::<FetchRequest>(request)),
         Api::ListOffsets => drop(round_trip::<ListOffsetsRequest>(request)),

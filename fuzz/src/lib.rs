@@ -3,7 +3,6 @@
 use std::fmt::Debug;
 
 use etcd::{
-    auth::Needs,
     json,
     pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock},
 };
@@ -25,12 +24,6 @@ impl Method {
     pub fn choose(input: &[u8]) -> Option<(&'static Method, &[u8])> {
         let (which, bytes) = input.split_first()?;
         Some((&METHODS[usize::from(*which) % METHODS.len()], bytes))
-    }
-
-    /// Returns the permissions that the method needs for this message. Servers determine them before any other code
-    /// reads the message.
-    pub fn needs(&self, bytes: &[u8]) -> Option<Needs> {
-        Needs::of(self.path, bytes.to_vec().into()).ok()
     }
 }
 
