@@ -51,6 +51,8 @@ codes! {
     INVALID_SESSION_TIMEOUT = 26,
     REBALANCE_IN_PROGRESS = 27,
     INVALID_COMMIT_OFFSET_SIZE = 28,
+    TOPIC_AUTHORIZATION_FAILED = 29,
+    GROUP_AUTHORIZATION_FAILED = 30,
     CLUSTER_AUTHORIZATION_FAILED = 31,
     INVALID_TIMESTAMP = 32,
     UNSUPPORTED_SASL_MECHANISM = 33,
@@ -70,6 +72,7 @@ codes! {
     INVALID_TXN_STATE = 48,
     INVALID_PRODUCER_ID_MAPPING = 49,
     INVALID_TRANSACTION_TIMEOUT = 50,
+    TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53,
     SECURITY_DISABLED = 54,
     OPERATION_NOT_ATTEMPTED = 55,
     KAFKA_STORAGE_ERROR = 56,
@@ -171,6 +174,16 @@ impl Failure {
         matches!(self, Failure::Node(problem) if !problem.retry_safe())
     }
 
+    /// Whether the gate has denied the request.
+    pub fn is_denial(&self) -> bool {
+        matches!(self, Failure::Node(problem) if is_denial(problem))
+    }
+
+    /// The same failure, with this code if it is a denial.
+    pub fn denied_with(self, code: Code) -> Failure {
+        if self.is_denial() { code.because(self.to_string()) } else { self }
+    }
+
     /// The code that clients expect from a broker in this role.
     pub fn code(&self, role: Role) -> Code {
         match self {
@@ -225,12 +238,20 @@ fn refusal_code(refusal: &Refusal, role: Role) -> Code {
     }
 }
 
+fn is_denial(problem: &Problem) -> bool {
+    matches!(problem.code, ErrorCode::PermissionDenied | ErrorCode::Unauthenticated)
+}
+
 fn problem_code(problem: &Problem, role: Role) -> Code {
     match (role, problem.code) {
         (Role::Appender | Role::Controller, _) if !problem.retry_safe() => Code::REQUEST_TIMED_OUT,
         (Role::Coordinator, _) if !problem.retry_safe() => Code::COORDINATOR_NOT_AVAILABLE,
+        (Role::Coordinator, _) if is_denial(problem) => Code::GROUP_AUTHORIZATION_FAILED,
+        _ if is_denial(problem) => Code::TOPIC_AUTHORIZATION_FAILED,
         (_, ErrorCode::InvalidArgument) => Code::INVALID_REQUEST,
-        (_, ErrorCode::QuotaExceeded | ErrorCode::UnsupportedVersion) => Code::POLICY_VIOLATION,
+        (_, ErrorCode::QuotaExceeded | ErrorCode::UnsupportedVersion | ErrorCode::Protected) => {
+            Code::POLICY_VIOLATION
+        }
         (Role::Coordinator, ErrorCode::Overloaded) => Code::COORDINATOR_LOAD_IN_PROGRESS,
         (Role::Coordinator, ErrorCode::NoSpace) => Code::COORDINATOR_NOT_AVAILABLE,
         (Role::Coordinator, _) => role.moved(),

@@ -1,6 +1,7 @@
 //! Kafka's protocol without I/O. The server adds sockets, clocks and entropy; `docs/concepts/kafka.md` describes the
 //! behaviour.
 
+pub mod acls;
 mod api;
 pub mod codec;
 mod error;

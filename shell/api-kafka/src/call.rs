@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use gateway::streams::FetchReservation;
+use gateway::{Caller, streams::FetchReservation};
 use kafka::{
     Api, Failure, FrameError, Request,
     codec::Wire,
@@ -33,6 +33,9 @@ pub(super) enum Close {
     Unanswerable(#[from] FrameError),
     #[error("the client is refused: {0}")]
     Denied(&'static str),
+    /// The gate has refused the client, or its login has ended.
+    #[error("the client is refused: {0}")]
+    Refused(Failure),
     /// A client that still waits for the response reconnects and retries.
     #[error("a request about a transaction may be a delayed copy")]
     Stale,
@@ -48,7 +51,7 @@ impl Close {
             Close::Stopping => "stopping",
             Close::TimedOut => "timeout",
             Close::TooLarge { .. } | Close::Unanswerable(_) => "invalid",
-            Close::Denied(_) => "denied",
+            Close::Denied(_) | Close::Refused(_) => "denied",
             Close::Stale => "stale",
             Close::Failed(_) => "failed",
         }
@@ -115,6 +118,11 @@ impl Session {
             number,
             is_librdkafka: Arc::default(),
         }
+    }
+
+    /// Makes further requests on behalf of a caller that has logged in.
+    pub(super) fn log_in(&mut self, caller: Caller) {
+        self.door = Arc::new(self.door.on_behalf_of(caller));
     }
 
     pub(super) fn door(&self) -> &Door {

@@ -25,7 +25,7 @@ pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
     let DescribeConfigsRequest { resources, include_synonyms, include_documentation } = call.decode()?;
     let admin = &Admin::begin(call).await;
     let results = each(resources, |resource| async move {
-        let configs = settings_of(call.door(), admin, &resource);
+        let configs = settings_of(call.door(), admin, &resource).await;
         let (error_code, error_message) = Role::Controller.report(&configs);
         let Resource { resource_type, resource_name, configs: wanted } = resource;
         let mut configs = configs.unwrap_or_default();
@@ -39,14 +39,17 @@ pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
     Ok(call.respond(&DescribeConfigsResponse { throttle_time_ms: 0, results: results.await? }))
 }
 
-fn settings_of(
+async fn settings_of(
     door: &Door,
     admin: &Admin<'_>,
     resource: &Resource<String>,
 ) -> Result<Vec<DescribedConfig>, Failure> {
     let (settings, config) = (door.settings(), door.config());
     match resource.resource_type {
-        TOPIC => Ok(settings.describe(&admin.topics()?.require(&resource.resource_name)?.contract)),
+        TOPIC => {
+            let name = &resource.resource_name;
+            Ok(settings.describe(&admin.topics_for(name).await?.require(name)?.contract))
+        }
         BROKER => Ok(settings.describe_broker(config.auto_create_topics, config.initial_rebalance_delay_ms)),
         _ => Err(Code::INVALID_REQUEST.because("only topics and brokers have settings")),
     }

@@ -43,8 +43,21 @@ pub(super) async fn serve(frames: Frames, session: Session) -> Close {
 
 impl Connection {
     async fn run(&mut self) -> Result<Infallible, Close> {
-        if self.session.door().config().sasl {
-            login::authenticate(&mut self.frames, &self.session).await?;
+        let (caller, first) = login::identify(&mut self.frames, &self.session).await?;
+        let gateway = self.session.door().gateway().clone();
+        let _permit = gateway.connection_of(&caller).map_err(|problem| Close::Refused(problem.into()))?;
+        let revoked = gateway.revoked(&caller);
+        self.session.log_in(caller.clone());
+        tokio::select! {
+            biased;
+            problem = revoked => Err(Close::Refused(problem.into())),
+            ended = self.answer_all(first) => ended,
+        }
+    }
+
+    async fn answer_all(&mut self, first: Option<Bytes>) -> Result<Infallible, Close> {
+        if let Some(frame) = first {
+            self.take(Ok(frame)).await?;
         }
         loop {
             let pipeline_max = if self.submitted_bytes < OVERLAP_BYTES_MIN { 1 } else { PIPELINE_MAX };
@@ -74,7 +87,8 @@ impl Connection {
                 self.submitted_bytes = 0;
             }
             let frames = frames.inspect(|frame| self.submitted_bytes += frame.len());
-            let calls = frames.map(|frame| self.session.call(frame)).collect::<Result<_, _>>()?;
+            let calls: Vec<_> = frames.map(|frame| self.session.call(frame)).collect::<Result<_, _>>()?;
+            calls[0].admit().await?;
             self.pipeline.push_back(produce::submit(self.session.door(), calls).await?.boxed());
             return Ok(());
         }
@@ -82,6 +96,7 @@ impl Connection {
             self.send_with_ready(response?).await?;
         }
         let call = self.session.call(frame?)?;
+        call.admit().await?;
         let may_wait = matches!(call.api(), Api::Fetch | Api::JoinGroup | Api::SyncGroup);
         let response = tokio::select! {
             biased;
@@ -121,7 +136,9 @@ async fn dispatch(call: &Call) -> Result<Response, Close> {
         Api::SaslHandshake | Api::SaslAuthenticate => Ok(login::out_of_turn(call)),
         Api::DescribeUserScramCredentials => security::describe_users(call).await,
         Api::AlterUserScramCredentials => security::alter_users(call).await,
-        Api::DescribeAcls | Api::CreateAcls | Api::DeleteAcls => security::refuse_acls(call),
+        Api::DescribeAcls => security::describe_acls(call).await,
+        Api::CreateAcls => security::create_acls(call).await,
+        Api::DeleteAcls => security::delete_acls(call).await,
         Api::JoinGroup
         | Api::SyncGroup
         | Api::Heartbeat

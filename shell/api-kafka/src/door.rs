@@ -10,7 +10,7 @@ use std::{
 };
 
 use gateway::{
-    Gateway, LogLimit, NodeHandle,
+    Caller, Gateway, LogLimit, NodeHandle,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
 };
 use kafka::{FrameError, messages::Broker, settings::Settings};
@@ -27,8 +27,6 @@ use crate::{config::KafkaDoor, metrics::KafkaMetrics};
 const REQUESTS_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Maximum number of threads that check batches. Each may hold a decompressed record.
 const VERIFIERS_MAX: usize = 8;
-/// Threads that check passwords.
-const HASHERS: usize = 2;
 /// Longest time from an election to the start of the coordinator, if no client starts it.
 const COORDINATE_AFTER: Duration = Duration::from_secs(1);
 
@@ -50,7 +48,6 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
         let api = Arc::new(KafkaApi {
             groups: Coordinator::new(keyspace.clone(), config.initial_rebalance_delay_ms),
             verifiers: Workers::new(available_parallelism().map_or(1, usize::from).min(VERIFIERS_MAX)),
-            hashers: Workers::new(HASHERS),
             memory: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),
             connections: AtomicU64::new(1),
             closes_logged: LogLimit::default(),
@@ -74,7 +71,6 @@ struct KafkaApi {
     metrics: KafkaMetrics,
     groups: Coordinator,
     verifiers: Workers,
-    hashers: Workers,
     memory: Arc<Semaphore>,
     connections: AtomicU64,
     closes_logged: LogLimit,
@@ -90,6 +86,11 @@ pub(super) struct Door {
 }
 
 impl Door {
+    /// The same API for another caller.
+    pub(super) fn on_behalf_of(&self, caller: Caller) -> Door {
+        Door { api: self.api.clone(), keyspace: Arc::new(self.keyspace.on_behalf_of(caller)) }
+    }
+
     pub(super) fn gateway(&self) -> &Gateway {
         &self.api.gateway
     }
@@ -134,10 +135,6 @@ impl Door {
         &self.api.verifiers
     }
 
-    pub(super) fn hashers(&self) -> &Workers {
-        &self.api.hashers
-    }
-
     pub(super) fn metrics(&self) -> &KafkaMetrics {
         &self.api.metrics
     }
@@ -158,29 +155,16 @@ async fn coordinate(door: Door, mut stopped: Stopped) {
     }
 }
 
-fn admits(config: &KafkaDoor, client: &Client) -> bool {
-    let is_local = client.address.ip().to_canonical().is_loopback();
-    config.sasl || config.allow_anonymous || client.certificate.is_some() || is_local
-}
-
 impl Protocol for Door {
-    const DOOR: &'static str = "Kafka";
+    const API: access::Api = access::Api::Kafka;
     /// 0 selects the operating system's default; `frames` limits the time of a write.
     const WRITE_TIMEOUT_MS: u32 = 0;
 
     async fn speak(self, stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
         self.metrics().connections.inc();
-        let close = if admits(self.config(), &client) {
-            let number = self.api.connections.fetch_add(1, Ordering::Relaxed);
-            let keyspace = Arc::new(self.keyspace.on_behalf_of(client.caller()));
-            let session =
-                Session::new(Arc::new(Door { api: self.api.clone(), keyspace }), client.address.ip(), number);
-            connection::serve(Frames::new(stream, self.api.memory.clone(), stopped), session).await
-        } else {
-            Close::Denied(
-                "it is anonymous and on another machine; set `sasl` or `allow_anonymous` in [kafka]",
-            )
-        };
+        let number = self.api.connections.fetch_add(1, Ordering::Relaxed);
+        let session = Session::new(Arc::new(self.on_behalf_of(client.caller())), client.address.ip(), number);
+        let close = connection::serve(Frames::new(stream, self.api.memory.clone(), stopped), session).await;
         self.metrics().disconnected(close.reason());
         let client = client.address;
         let limit = match close {
@@ -192,18 +176,5 @@ impl Protocol for Door {
         } else if let Some(left_out) = limit.admit(Instant::now()) {
             tracing::warn!(%client, left_out, "closed a Kafka connection: {close}");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn anonymous_clients_of_other_machines_need_a_setting() {
-        let client = |address: &str| Client { address: address.parse().unwrap(), certificate: None };
-        let (config, remote) = (KafkaDoor::default(), client("192.0.2.1:1"));
-        assert!(admits(&config, &client("[::ffff:127.0.0.1]:1")) && !admits(&config, &remote));
-        assert!(admits(&KafkaDoor { allow_anonymous: true, ..config }, &remote));
     }
 }

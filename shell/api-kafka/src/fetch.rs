@@ -27,9 +27,10 @@ pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
             ..FetchResponse::default()
         }));
     }
-    let read = match message_sets::format_of_fetch(call.version()) {
-        Some(format) => message_sets::read(call, request.clone(), format).await,
-        None => read(call, &request, 0).await,
+    let read = match read_in_format(call, &request).await {
+        // The gate ends a whole fetch when one of its permissions ends. The repetition finds the topics at fault.
+        Err(failure) if failure.is_denial() => read_in_format(call, &request).await,
+        read => read,
     };
     let (mut results, reserved) = match read {
         Ok((results, reserved)) => (Ok(results.into_iter()), Some(reserved)),
@@ -61,6 +62,13 @@ pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
     Ok(call.respond(&response).holding(reserved))
 }
 
+async fn read_in_format(call: &Call, request: &FetchRequest) -> Result<Fetched, Failure> {
+    match message_sets::format_of_fetch(call.version()) {
+        Some(format) => message_sets::read(call, request.clone(), format).await,
+        None => read(call, request, 0).await,
+    }
+}
+
 /// The result for each partition of a request, and the memory that the results hold.
 pub(super) type Fetched = (Vec<Result<FetchedBatches, Code>>, FetchReservation);
 
@@ -70,9 +78,12 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
     let leader = call.leader().await?;
     let has_all = |topics: &Topics| request.topics.iter().all(|topic| find(topics, topic, by_id).is_ok());
     let topics = keyspace.recent_topics(has_all).await?;
+    let readable = call.topics();
+    readable.prepare(request.topics.iter().filter_map(|topic| name_of(&topics, topic, by_id))).await;
     let (mut parts, mut ids) = (Vec::new(), Vec::new());
     for topic in &request.topics {
-        let stream = find(&topics, topic, by_id);
+        let permitted = name_of(&topics, topic, by_id).map_or(Ok(()), |name| readable.code(name));
+        let stream = permitted.and(find(&topics, topic, by_id));
         ids.extend(topic.partitions.iter().map(|part| {
             let stream = leader.check_epoch(part.current_leader_epoch).and(stream)?;
             // Negative numbers become too large, and are refused as such.
@@ -109,6 +120,10 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
         result => result.map_err(|refusal| Failure::from(refusal).code(Role::Reader)),
     };
     Ok((ids.into_iter().map(|id| id.and_then(&mut next)).collect(), reserved))
+}
+
+fn name_of<'a>(topics: &'a Topics, topic: &'a FetchTopic<FetchPartition>, by_id: bool) -> Option<&'a str> {
+    if by_id { topics.by_id(topic.topic_id).map(|stream| stream.name.as_str()) } else { Some(&topic.topic) }
 }
 
 fn find<'a>(topics: &'a Topics, topic: &FetchTopic<FetchPartition>, by_id: bool) -> Result<&'a Stream, Code> {

@@ -17,7 +17,7 @@ use kafka::{
 use stream::{Answer, Change, Partition, ProducerInfo, Query, Refusal, TransactionInfo, TransactionState};
 use types::contract::Read;
 
-use super::{Call, Close, Leader, Response, keyspace::Keyspace, topics::each};
+use super::{Call, Close, Leader, Response, keyspace::Keyspace, permissions::Permissions, topics::each};
 
 /// Most producers in one response, each counted once for each partition. They take about 10 MiB.
 const PRODUCERS_MAX: usize = 262_144;
@@ -53,7 +53,7 @@ async fn advance_clock(leader: &Leader) {
 pub(super) async fn list_transactions(call: &Call) -> Result<Response, Close> {
     let request: ListTransactionsRequest = call.decode()?;
     let listed = match call.leader().await {
-        Ok(leader) => list(&leader, &request).await,
+        Ok(leader) => list(call, &leader, &request).await,
         // Clients join the lists of all brokers, and a follower coordinates no transaction.
         Err(Failure::Refused(Refusal::OtherTerm)) => Ok(Vec::new()),
         Err(failure) => Err(failure),
@@ -74,12 +74,20 @@ pub(super) async fn list_transactions(call: &Call) -> Result<Response, Close> {
     }))
 }
 
-async fn list(leader: &Leader, request: &ListTransactionsRequest) -> Result<Vec<ListedTransaction>, Failure> {
+async fn list(
+    call: &Call,
+    leader: &Leader,
+    request: &ListTransactionsRequest,
+) -> Result<Vec<ListedTransaction>, Failure> {
+    if !call.transactions().allows_any() {
+        return Ok(Vec::new());
+    }
     let states: BTreeSet<&str> = request.state_filters.iter().map(String::as_str).collect();
     let producers: BTreeSet<i64> = request.producer_id_filters.iter().copied().collect();
     let older_than_ms = u64::try_from(request.duration_filter).ok();
     let is_wanted = |info: &TransactionInfo| {
-        (states.is_empty() || states.contains(name_of(info.state)))
+        call.transactions().allows(&info.id)
+            && (states.is_empty() || states.contains(name_of(info.state)))
             && (producers.is_empty() || producers.contains(&info.producer.id))
             && older_than_ms
                 .is_none_or(|ms| matches!(info.state, TransactionState::Open { age_ms } if age_ms >= ms))
@@ -110,18 +118,25 @@ pub(super) async fn describe_transactions(call: &Call) -> Result<Response, Close
     // A repeated ID is answered once, so that a small request cannot multiply a list of partitions.
     let mut seen = BTreeSet::new();
     ids.retain(|id| seen.insert(id.clone()));
+    call.transactions().prepare(ids.iter().map(String::as_str)).await;
     let leader = &call.leader().await;
-    if let Ok(leader) = leader {
+    if let Ok(leader) = leader
+        && call.transactions().allows_any()
+    {
         advance_clock(leader).await;
     }
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let described = each(ids, |transactional_id| async move {
-        let found = match leader {
+        let permitted = call.transactions().permit(&transactional_id);
+        let found = match permitted.and(leader.as_ref().map_err(Failure::clone)) {
             Ok(leader) => transaction(leader, &transactional_id).await,
-            Err(failure) => Err(failure.clone()),
+            Err(failure) => Err(failure),
         };
         let error_code = match found {
-            Ok(Some((info, partitions))) => return describe(info, &partitions, now_ms),
+            Ok(Some((info, mut partitions))) => {
+                partitions.retain(|at| call.topics().allows(&at.stream));
+                return describe(info, &partitions, now_ms);
+            }
             Ok(None) => Code::TRANSACTIONAL_ID_NOT_FOUND,
             Err(failure) => failure.code(Role::Coordinator),
         };
@@ -138,6 +153,22 @@ pub(super) async fn transaction(
 ) -> Result<Option<(TransactionInfo, Vec<Partition>)>, Failure> {
     match leader.query(Query::Transaction { id: id.to_owned() }).await? {
         Answer::Transaction(found) => Ok(found),
+        _ => Err(Failure::unexpected()),
+    }
+}
+
+/// The producer of a transactional ID that the caller may use, according to the leader's own replica.
+pub(super) async fn producer_of(call: &Call, id: &str) -> Result<i64, Failure> {
+    call.transactions().precheck(id).await?;
+    call.leader().await?;
+    match call
+        .door()
+        .keyspace()
+        .query_prechecked(Query::Transaction { id: id.to_owned() }, Read::Eventual)
+        .await?
+    {
+        Answer::Transaction(Some((info, _))) => Ok(info.producer.id),
+        Answer::Transaction(None) => Err(Refusal::UnknownProducer.into()),
         _ => Err(Failure::unexpected()),
     }
 }
@@ -171,13 +202,17 @@ pub(super) async fn describe_producers(call: &Call) -> Result<Response, Close> {
         let seen = seen.entry(topic.name.clone()).or_default();
         topic.partitions.retain(|index| seen.insert(*index));
     }
-    let keyspace = call.door().keyspace();
+    let (keyspace, readable) = (call.door().keyspace(), call.topics());
+    readable.prepare(topics.iter().map(|topic| topic.name.as_str())).await;
     let mut found = match keyspace.topics(Read::Strong).await {
-        Ok(known) => producers(keyspace, places(&known, &topics)).await.map(|producers| (known, producers)),
+        Ok(known) => {
+            producers(keyspace, places(&known, &topics, readable)).await.map(|producers| (known, producers))
+        }
         Err(failure) => Err(failure),
     };
     let mut answer = |name: &str, partition_index: i32| {
         let result = found.as_mut().map_err(|failure| failure.clone()).and_then(|(known, producers)| {
+            readable.permit(name)?;
             Ok(producers.remove(&place_of(known, name, partition_index)?).unwrap_or_default())
         });
         let (error_code, error_message) = Role::Reader.report(&result);
@@ -196,10 +231,10 @@ fn place_of(known: &Topics, name: &str, index: i32) -> Result<Place, Refusal> {
     Ok((known.require(name)?.id, known.partition(name, index)?.partition))
 }
 
-/// The partitions that exist, in ascending order.
-fn places(known: &Topics, topics: &[Topic<i32>]) -> Vec<Place> {
+/// The partitions that exist and are readable, in ascending order.
+fn places(known: &Topics, topics: &[Topic<i32>], readable: Permissions<'_>) -> Vec<Place> {
     let mut places = BTreeSet::new();
-    for topic in topics {
+    for topic in topics.iter().filter(|topic| readable.allows(&topic.name)) {
         places.extend(topic.partitions.iter().filter_map(|index| place_of(known, &topic.name, *index).ok()));
     }
     Vec::from_iter(places)
@@ -212,7 +247,8 @@ async fn producers(
     let (mut all, mut count, mut after) = (BTreeMap::<Place, Vec<ActiveProducer>>::new(), 0, None);
     loop {
         let page = Query::Producers { partitions: partitions.clone(), after };
-        let Answer::Producers { producers, next } = keyspace.query(page, Read::Strong).await? else {
+        let Answer::Producers { producers, next } = keyspace.query_prechecked(page, Read::Strong).await?
+        else {
             return Err(Failure::unexpected());
         };
         count += producers.len();

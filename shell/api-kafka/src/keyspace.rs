@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use access::Need;
 use gateway::{Caller, Gateway, Lead, LogLimit, NodeHandle, connections::Stopped};
 use kafka::{Failure, Topics};
 use keyspace::{Outcome, QueryAnswer};
@@ -25,15 +26,21 @@ pub(super) struct Keyspace {
     node: NodeHandle,
     /// The handle for Produce and Fetch. Only they count for `requests_per_s`, so that load never breaks up a group.
     paced: NodeHandle,
+    /// The handle for reads whose permissions the Kafka API checks itself, by name. The gate does not filter its
+    /// lists, so they can fill the cache.
+    prechecked: NodeHandle,
     shared: Arc<SharedKeyspace>,
 }
 
 /// The part of a [`Keyspace`] that all callers share.
 struct SharedKeyspace {
+    /// The server's own handle.
+    server: NodeHandle,
     node_id: NodeId,
     cluster: ClusterId,
     name: String,
     stopped: Stopped,
+    /// All streams, whatever the permissions of the caller that caused their listing.
     known: Mutex<TopicCache>,
     /// Held while the streams are listed, so that many clients cause one listing.
     listing: tokio::sync::Mutex<()>,
@@ -53,15 +60,25 @@ impl Keyspace {
     pub(super) fn new(gateway: &Gateway, node: NodeHandle, name: String, stopped: Stopped) -> Keyspace {
         let (known, listing, failures_logged) = Default::default();
         let (node_id, cluster) = (gateway.node_id(), gateway.cluster());
-        let shared =
-            Arc::new(SharedKeyspace { node_id, cluster, name, stopped, known, listing, failures_logged });
-        Keyspace { node: node.unpaced(), paced: node, shared }
+        let server = node.unpaced();
+        let shared = Arc::new(SharedKeyspace {
+            server,
+            node_id,
+            cluster,
+            name,
+            stopped,
+            known,
+            listing,
+            failures_logged,
+        });
+        Keyspace { node: node.unpaced(), prechecked: node.unpaced(), paced: node, shared }
     }
 
-    /// The same keyspace for another caller.
+    /// The same keyspace for a client.
     pub(super) fn on_behalf_of(&self, caller: Caller) -> Keyspace {
         let paced = self.paced.on_behalf_of(caller);
-        Keyspace { node: paced.unpaced(), paced, shared: self.shared.clone() }
+        let node = paced.unpaced();
+        Keyspace { prechecked: node.under(vec![Need::Known]), node, paced, shared: self.shared.clone() }
     }
 
     pub(super) fn node(&self) -> &NodeHandle {
@@ -99,6 +116,20 @@ impl Keyspace {
         time_limit: Duration,
     ) -> impl Future<Output = Result<ChangeResult, Failure>> + use<> {
         let node = if matches!(command.change, Change::Produce { .. }) { &self.paced } else { &self.node };
+        self.submit_through(node, command, time_limit).await
+    }
+
+    /// Applies a coordinator's command as the server. The request behind it must have been checked.
+    pub(super) async fn coordinate(&self, command: Command) -> Result<ChangeResult, Failure> {
+        self.submit_through(&self.shared.server, command, TIME_LIMIT).await.await
+    }
+
+    async fn submit_through(
+        &self,
+        node: &NodeHandle,
+        command: Command,
+        time_limit: Duration,
+    ) -> impl Future<Output = Result<ChangeResult, Failure>> + use<> {
         let request = Request::new(self.shared.name.clone(), Op::Command(keyspace::Command::Stream(command)));
         let submitted = node.submit(Box::new(request), time_limit).await;
         async {
@@ -115,11 +146,19 @@ impl Keyspace {
     }
 
     pub(super) async fn query(&self, query: Query, read: Read) -> Result<Answer, Failure> {
+        self.query_through(&self.node, query, read).await
+    }
+
+    /// A query whose names the request has checked, and whose answer the request filters.
+    pub(super) async fn query_prechecked(&self, query: Query, read: Read) -> Result<Answer, Failure> {
+        self.query_through(&self.prechecked, query, read).await
+    }
+
+    async fn query_through(&self, node: &NodeHandle, query: Query, read: Read) -> Result<Answer, Failure> {
         let time_limit = if read == Read::Strong { CONFIRM_TIMEOUT } else { TIME_LIMIT };
         let (op, options) =
             (Op::Query(keyspace::Query::Stream(query)), Options { read: Some(read), ..Options::default() });
-        match self
-            .node
+        match node
             .request(Request { keyspace: self.shared.name.clone(), op, options }, time_limit)
             .await?
             .body
@@ -143,9 +182,10 @@ impl Keyspace {
         }
     }
 
-    /// The topics at a read level.
+    /// All topics at a read level, also those that the caller may not see.
     pub(super) async fn topics(&self, read: Read) -> Result<Arc<Topics>, Failure> {
-        let answer = self.query(Query::Version, read).await.inspect_err(|failure| self.log(failure))?;
+        let answer =
+            self.query_prechecked(Query::Version, read).await.inspect_err(|failure| self.log(failure))?;
         let Answer::Version(version) = answer else { return Err(Failure::unexpected()) };
         let group = self.lead().ok_or(Refusal::OtherTerm)?.group;
         if let Some(topics) = self.cached(group, version) {
@@ -160,7 +200,7 @@ impl Keyspace {
         let mut all: Vec<stream::Stream> = Vec::new();
         loop {
             let page = Query::Streams { after: all.last().map(|last| last.name.clone()) };
-            let Answer::Streams { streams, more } = self.query(page, read).await? else {
+            let Answer::Streams { streams, more } = self.query_prechecked(page, read).await? else {
                 return Err(Failure::unexpected());
             };
             all.extend(streams);

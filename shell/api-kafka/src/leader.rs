@@ -2,12 +2,12 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
-use gateway::{Caller, Lead};
+use gateway::Lead;
 use kafka::{Code, Failure, Topics};
 use stream::{Answer, Change, ChangeResult, Command, Query, Refusal};
 use types::contract::Read;
 
-use super::keyspace::{Keyspace, TIME_LIMIT};
+use super::keyspace::Keyspace;
 
 /// The leader of a term. Its changes and queries fail with `OtherTerm` once the term is over.
 #[derive(Clone)]
@@ -56,16 +56,15 @@ impl Leader {
     }
 
     /// Applies a coordinator's change. These changes share one flow of the node's queue, so they enter the log in the
-    /// order of their first polls, whichever clients caused them.
+    /// order of their first polls, whichever clients caused them. The gate does not check them.
     pub(super) async fn change(&self, change: Change) -> Result<ChangeResult, Failure> {
         self.check()?;
-        let flow = self.keyspace.on_behalf_of(Caller::server("Kafka coordinator"));
-        flow.submit(Command { term: Some(self.term()), change }, TIME_LIMIT).await.await
+        self.keyspace.coordinate(Command { term: Some(self.term()), change }).await
     }
 
-    /// A strong query, which also confirms the leader.
+    /// A strong query, which also confirms the leader. The request checks its names, and filters its answer.
     pub(super) async fn query(&self, query: Query) -> Result<Answer, Failure> {
-        let answer = self.keyspace.query(query, Read::Strong).await;
+        let answer = self.keyspace.query_prechecked(query, Read::Strong).await;
         self.check().and(answer)
     }
 

@@ -20,6 +20,7 @@ mod message_sets;
 mod metadata;
 mod metrics;
 mod offsets;
+mod permissions;
 mod produce;
 mod security;
 mod topics;

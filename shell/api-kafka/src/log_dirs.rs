@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use access::{Action, Need};
 use gateway::streams::off_runtime;
 use kafka::{
     Code, Failure,
@@ -14,19 +15,25 @@ use kafka::{
 use stream::{Answer, Query, Refusal};
 use types::contract::Read;
 
-use super::{Call, Close, Response, keyspace::Keyspace};
+use super::{Call, Close, Response};
+
+/// The name of the directory for callers without `monitor`.
+const HIDDEN_PATH: &str = "data_dir";
 
 /// Describes the local replica, so a node without a majority answers too.
 pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
     let request: DescribeLogDirsRequest = call.decode()?;
-    let path = call.door().gateway().data_dir();
-    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let mut dir = LogDir { log_dir: path.display().to_string(), ..LogDir::default() };
-    if let Ok(disk) = off_runtime(move || rustix::fs::statvfs(&path)).await {
-        let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(disk.f_frsize)).unwrap_or(i64::MAX);
-        (dir.total_bytes, dir.usable_bytes) = (bytes(disk.f_blocks), bytes(disk.f_bavail));
+    let mut dir = LogDir { log_dir: HIDDEN_PATH.to_owned(), ..LogDir::default() };
+    if call.door().keyspace().node().may(&Need::Cluster(Action::Monitor)) {
+        let path = call.door().gateway().data_dir();
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        dir.log_dir = path.display().to_string();
+        if let Ok(disk) = off_runtime(move || rustix::fs::statvfs(&path)).await {
+            let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(disk.f_frsize)).unwrap_or(i64::MAX);
+            (dir.total_bytes, dir.usable_bytes) = (bytes(disk.f_blocks), bytes(disk.f_bavail));
+        }
     }
-    match sizes(call.door().keyspace(), request.topics.as_deref()).await {
+    match sizes(call, request.topics.as_deref()).await {
         Ok(topics) => dir.topics = topics,
         // Clients expect no other error for a directory.
         Err(_) => dir.error_code = Code::KAFKA_STORAGE_ERROR,
@@ -34,21 +41,23 @@ pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
     Ok(call.respond(&DescribeLogDirsResponse { results: vec![dir], ..Default::default() }))
 }
 
-/// The sizes of the wanted partitions that exist; `None` stands for all.
-async fn sizes(
-    keyspace: &Keyspace,
-    wanted: Option<&[Topic<i32>]>,
-) -> Result<Vec<Topic<StoredPartition>>, Failure> {
+/// The sizes of the wanted partitions that exist and are visible; `None` stands for all.
+async fn sizes(call: &Call, wanted: Option<&[Topic<i32>]>) -> Result<Vec<Topic<StoredPartition>>, Failure> {
+    let keyspace = call.door().keyspace();
     let named = wanted.unwrap_or_default().iter();
     let named: BTreeSet<(&str, i32)> =
         named.flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.as_str(), *index))).collect();
     let (known, mut topics) = (keyspace.topics(Read::Eventual).await?, Vec::new());
     for stream in known.iter() {
         let is_wanted = |index: i32| wanted.is_none() || named.contains(&(stream.name.as_str(), index));
-        if !(0..stream.contract.partitions.cast_signed()).any(is_wanted) {
+        if !(0..stream.contract.partitions.cast_signed()).any(is_wanted)
+            || !call.topics().allows(&stream.name)
+        {
             continue;
         }
-        let bounds = match keyspace.query(Query::Stream { stream: stream.name.clone() }, Read::Eventual).await
+        let bounds = match keyspace
+            .query_prechecked(Query::Stream { stream: stream.name.clone() }, Read::Eventual)
+            .await
         {
             Ok(Answer::Stream { partitions, .. }) => partitions,
             Ok(_) => return Err(Failure::unexpected()),

@@ -1,20 +1,24 @@
-//! The SASL exchange at the start of a connection. Until it succeeds, only ApiVersions is served.
+//! The start of a connection, which establishes its caller: by SASL, by a certificate, or as anonymous.
 
 use std::time::Duration;
 
+use access::Need;
 use bytes::Bytes;
-use gateway::kafka_users as users;
+use gateway::{
+    Caller,
+    access::{Shown, entropy},
+};
 use kafka::{
     Api, Code,
     messages::{
         SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
     },
-    sasl::{Login, MECHANISMS},
+    sasl::{self, Login, MECHANISMS, PLAIN},
 };
 use tokio::time::{sleep, timeout};
-use types::Problem;
+use types::{ErrorCode, Problem};
 
-use super::{Call, Close, Response, call::Session, door::Door, frames::Frames};
+use super::{Call, Close, Response, call::Session, frames::Frames};
 
 /// Time limit of the whole exchange.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -24,86 +28,145 @@ const REQUEST_BYTES_MAX: usize = 16 * 1024;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
 const NOT_AUTHENTICATED: &str = "it sent a request without authenticating; configure SASL in the client";
+const ANONYMOUS: &str = "it is anonymous and on another machine; set `sasl` or `allow_anonymous` in [kafka]";
 const WRONG: &str = "the user name or the password is wrong";
 
-/// Returns once the client has proved its password.
-pub(super) async fn authenticate(frames: &mut Frames, session: &Session) -> Result<(), Close> {
-    let exchange = async {
-        let (login, is_bare) = handshake(frames, session).await?;
-        let mut next = Some(login);
-        while let Some(login) = next {
-            next = round(frames, session, login, is_bare).await?;
-        }
-        Ok(())
-    };
-    timeout(LOGIN_TIMEOUT, exchange).await.map_err(|_| Close::TimedOut)?
-}
-
-/// Agrees on a mechanism. Also returns whether its messages are bare frames, as after version 0.
-async fn handshake(frames: &mut Frames, session: &Session) -> Result<(Login, bool), Close> {
-    let call = loop {
-        let call = session.call(frames.next(REQUEST_BYTES_MAX).await?)?;
-        match call.api() {
-            Api::ApiVersions => frames.send(call.negotiate()).await?,
-            Api::SaslHandshake => break call,
-            _ => return Err(Close::Denied(NOT_AUTHENTICATED)),
-        }
-    };
-    let login = Login::new(&call.decode::<SaslHandshakeRequest>()?.mechanism);
-    let error_code = if login.is_some() { Code::NONE } else { Code::UNSUPPORTED_SASL_MECHANISM };
-    frames
-        .send(
-            call.respond(&SaslHandshakeResponse {
-                error_code,
-                mechanisms: MECHANISMS.map(String::from).into(),
-            }),
-        )
-        .await?;
-    Ok((login.ok_or(Close::Denied("its SASL mechanism is neither PLAIN nor SCRAM"))?, call.version() == 0))
-}
-
-/// Answers one message, and returns the rest of the login.
-async fn round(
+/// Returns the caller, and its first request if that has been read.
+pub(super) async fn identify(
     frames: &mut Frames,
     session: &Session,
-    login: Login,
-    is_bare: bool,
-) -> Result<Option<Login>, Close> {
-    let frame = frames.next(REQUEST_BYTES_MAX).await?;
-    let call = (!is_bare).then(|| session.call(frame.clone())).transpose()?;
-    let message = match &call {
-        None => frame,
-        Some(call) if call.api() == Api::SaslAuthenticate => {
-            call.decode::<SaslAuthenticateRequest>()?.auth_bytes
+) -> Result<(Caller, Option<Bytes>), Close> {
+    let (gateway, node) = (session.door().gateway(), session.door().keyspace().node());
+    let needs_user = session.door().config().sasl;
+    if !needs_user && !gateway.has_stored_users() {
+        let caller = gateway.log_in(node.caller(), Shown::Nothing).await;
+        return Ok((caller.map_err(|problem| refused(problem, ANONYMOUS))?, None));
+    }
+    let may_skip_sasl =
+        !needs_user || (node.caller().certificate_name().is_some() && gateway.has_stored_users());
+    let is_trusted = may_skip_sasl && node.may(&Need::Known);
+    let exchange = async {
+        let bytes_max = if is_trusted { kafka::REQUEST_BYTES_MAX } else { REQUEST_BYTES_MAX };
+        let frame = loop {
+            let frame = frames.next(bytes_max).await?;
+            let call = session.call(frame.clone())?;
+            match call.api() {
+                Api::ApiVersions => frames.send(call.negotiate()).await?,
+                Api::SaslHandshake => return Ok((authenticate(frames, session, &call).await?, None)),
+                _ if may_skip_sasl => break frame,
+                _ => return Err(Close::Denied(NOT_AUTHENTICATED)),
+            }
+        };
+        match gateway.log_in(node.caller(), Shown::Nothing).await {
+            Ok(caller) if needs_user && caller.user().is_none() => Err(Close::Denied(NOT_AUTHENTICATED)),
+            Ok(caller) => Ok((caller, Some(frame))),
+            Err(problem) => Err(refused(problem, NOT_AUTHENTICATED)),
         }
-        Some(_) => return Err(Close::Denied(NOT_AUTHENTICATED)),
     };
-    // Clients never retry a refusal, so a node that cannot read the users only closes the connection.
-    let checked =
-        check(session.door(), login, message).await.map_err(|problem| Close::Failed(problem.into()))?;
-    let Some((reply, rest)) = checked else {
-        sleep(REFUSAL_PAUSE).await;
-        if let Some(call) = call {
-            frames.send(refusal(&call, Code::SASL_AUTHENTICATION_FAILED, WRONG)).await?;
-        }
-        return Err(Close::Denied(WRONG));
-    };
-    let response = match call {
-        Some(call) => {
-            call.respond(&SaslAuthenticateResponse { auth_bytes: reply.into(), ..Default::default() })
-        }
-        None => Response::bare(reply.into()),
-    };
-    frames.send(response).await.map(|()| rest)
+    if is_trusted {
+        exchange.await
+    } else {
+        timeout(LOGIN_TIMEOUT, exchange).await.map_err(|_| Close::TimedOut)?
+    }
 }
 
-async fn check(
-    door: &Door,
-    login: Login,
-    message: Bytes,
-) -> Result<Option<(String, Option<Login>)>, Problem> {
-    let (users, entropy) = (users::read(door.keyspace().node()).await?, users::entropy()?);
-    Ok(door.hashers().run(move || login.step(&message, &users, &entropy)).await)
+fn refused(problem: Problem, reason: &'static str) -> Close {
+    if problem.code == ErrorCode::Unauthenticated {
+        Close::Denied(reason)
+    } else {
+        Close::Failed(problem.into())
+    }
+}
+
+/// Agrees on a mechanism, and runs it.
+async fn authenticate(frames: &mut Frames, session: &Session, handshake: &Call) -> Result<Caller, Close> {
+    let mechanism = handshake.decode::<SaslHandshakeRequest>()?.mechanism;
+    let scram = Login::new(&mechanism);
+    let is_known = scram.is_some() || mechanism == PLAIN;
+    let error_code = if is_known { Code::NONE } else { Code::UNSUPPORTED_SASL_MECHANISM };
+    let mechanisms = MECHANISMS.map(String::from).into();
+    frames.send(handshake.respond(&SaslHandshakeResponse { error_code, mechanisms })).await?;
+    if !is_known {
+        return Err(Close::Denied("its SASL mechanism is neither PLAIN nor SCRAM"));
+    }
+    let mut exchange = Exchange { frames, session, is_bare: handshake.version() == 0, call: None };
+    let proven = match scram {
+        Some(login) => exchange.scram(login).await,
+        None => exchange.plain().await,
+    };
+    // Clients never retry a refusal, so a node that cannot check the password only closes the connection.
+    if let Err(Close::Denied(WRONG)) = proven {
+        sleep(REFUSAL_PAUSE).await;
+        if let Some(call) = &exchange.call {
+            exchange.frames.send(refusal(call, Code::SASL_AUTHENTICATION_FAILED, WRONG)).await?;
+        }
+    }
+    proven
+}
+
+/// The messages of a mechanism.
+struct Exchange<'a> {
+    frames: &'a mut Frames,
+    session: &'a Session,
+    /// Whether the messages are bare frames, as after version 0 of the handshake.
+    is_bare: bool,
+    /// The request with the last message, unless the messages are bare.
+    call: Option<Call>,
+}
+
+impl Exchange<'_> {
+    async fn receive(&mut self) -> Result<Bytes, Close> {
+        let frame = self.frames.next(REQUEST_BYTES_MAX).await?;
+        if self.is_bare {
+            return Ok(frame);
+        }
+        let call = self.call.insert(self.session.call(frame)?);
+        if call.api() != Api::SaslAuthenticate {
+            return Err(Close::Denied(NOT_AUTHENTICATED));
+        }
+        Ok(call.decode::<SaslAuthenticateRequest>()?.auth_bytes)
+    }
+
+    async fn reply(&mut self, reply: String) -> Result<(), Close> {
+        let response = match &self.call {
+            Some(call) => {
+                call.respond(&SaslAuthenticateResponse { auth_bytes: reply.into(), ..Default::default() })
+            }
+            None => Response::bare(reply.into()),
+        };
+        self.frames.send(response).await
+    }
+
+    async fn plain(&mut self) -> Result<Caller, Close> {
+        let (door, message) = (self.session.door(), self.receive().await?);
+        let (user, password) = sasl::plain(&message).ok_or(Close::Denied(WRONG))?;
+        let shown = Shown::Password { user, password: password.as_bytes() };
+        let caller = door.gateway().log_in(door.keyspace().node().caller(), shown).await;
+        let caller = caller.map_err(|problem| refused(problem, WRONG))?;
+        self.reply(String::new()).await.map(|()| caller)
+    }
+
+    async fn scram(&mut self, mut login: Login) -> Result<Caller, Close> {
+        let door = self.session.door();
+        let (gateway, client) = (door.gateway(), door.keyspace().node().caller());
+        let failed = |problem: Problem| Close::Failed(problem.into());
+        let mut message = self.receive().await?;
+        let (users, nonce) = (gateway.scram_users(client).await.map_err(failed)?, entropy().map_err(failed)?);
+        loop {
+            let user = login.user().unwrap_or_default().to_owned();
+            let Some((reply, rest)) = login.step(&message, &users, &nonce) else {
+                gateway.scram_failed(client, &user).await;
+                return Err(Close::Denied(WRONG));
+            };
+            let Some(rest) = rest else {
+                let caller =
+                    gateway.scram_proven(client, &user, &users).map_err(|problem| refused(problem, WRONG))?;
+                return self.reply(reply).await.map(|()| caller);
+            };
+            self.reply(reply).await?;
+            (login, message) = (rest, self.receive().await?);
+        }
+    }
 }
 
 /// The response to a SASL request on a connection that needs none, or is authenticated already.

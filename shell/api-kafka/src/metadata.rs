@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use futures_util::future::join_all;
 use kafka::{
-    Code, Topics,
+    Code, Role, Topics,
     messages::{
         Broker, CurrentLeader, DescribeClusterRequest, DescribeClusterResponse, FindCoordinatorRequest,
         FindCoordinatorResponse, FoundCoordinator, MetadataRequest, MetadataResponse, NewTopic,
@@ -16,16 +16,23 @@ use kafka::{
 use stream::{Change, Stream, validate_name};
 use types::{NodeId, contract::Read};
 
-use super::{Call, Close, Response, door::Door, leader::epoch_of};
+use super::{
+    Call, Close, Response,
+    door::Door,
+    leader::epoch_of,
+    permissions::{MANAGE, Permissions},
+};
 
 /// Maximum number of topics that one request creates. The client's next request creates more.
 const CREATED_MAX: usize = 64;
 /// The endpoint type of brokers, as opposed to controllers.
 const BROKERS: i8 = 1;
+/// The first version of FindCoordinator that has a list of keys.
+const BATCHED_COORDINATORS_FROM: i16 = 4;
 
 pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
     let (door, request) = (call.door(), call.decode::<MetadataRequest>()?);
-    let mut view = View::of(door).await;
+    let (visible, mut view) = (call.topics(), View::of(door).await);
     // Version 0 has no null, and asks for all topics with an empty list.
     let topics = match request.topics.filter(|wanted| call.version() > 0 || !wanted.is_empty()) {
         // An empty list would end the subscriptions of consumers with a pattern.
@@ -34,20 +41,32 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
                 Code::LEADER_NOT_AVAILABLE.because("this node knows neither a leader nor any topic"),
             ));
         }
-        None => view.topics.iter().map(|stream| view.describe(stream)).collect(),
+        None => view
+            .topics
+            .iter()
+            .filter(|stream| visible.allows(&stream.name))
+            .map(|stream| view.describe(stream))
+            .collect(),
         Some(wanted) => {
             let creates = door.config().auto_create_topics && request.allow_auto_topic_creation;
-            if creates && view.leader.is_some() && create_missing(door, &view.topics, &wanted).await {
+            visible.prepare(wanted.iter().filter_map(|wanted| view.name_of(wanted))).await;
+            if creates && view.leader.is_some() && create_missing(call, &view.topics, &wanted).await {
                 view = View::of(door).await;
             }
             let mut seen = BTreeSet::new();
-            let described = wanted.into_iter().filter_map(|wanted| match view.find(&wanted, creates) {
-                Ok(stream) => seen.insert(stream.id).then(|| view.describe(stream)),
-                Err(error_code) => {
-                    let name = wanted.name.or_else(|| (call.version() < 12).then(String::new));
-                    Some(TopicMetadata { error_code, name, topic_id: wanted.topic_id, ..Default::default() })
-                }
-            });
+            let described =
+                wanted.into_iter().filter_map(|wanted| match view.find(&wanted, creates, visible) {
+                    Ok(stream) => seen.insert(stream.id).then(|| view.describe(stream)),
+                    Err(error_code) => {
+                        let name = wanted.name.or_else(|| (call.version() < 12).then(String::new));
+                        Some(TopicMetadata {
+                            error_code,
+                            name,
+                            topic_id: wanted.topic_id,
+                            ..Default::default()
+                        })
+                    }
+                });
             described.collect()
         }
     };
@@ -63,11 +82,14 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
 }
 
 /// Returns whether a topic was missing. A topic that could not be created is reported as having no leader yet.
-async fn create_missing(door: &Door, topics: &Topics, wanted: &[WantedTopic]) -> bool {
-    let mut creations = Vec::new();
+async fn create_missing(call: &Call, topics: &Topics, wanted: &[WantedTopic]) -> bool {
+    let (door, creatable, mut creations) = (call.door(), call.topics().with(MANAGE), Vec::new());
+    let is_missing = |name: &&str| topics.get(name).is_none() && call.topics().allows(name);
+    creatable.prepare(wanted.iter().filter_map(|wanted| wanted.name.as_deref()).filter(is_missing)).await;
     for name in wanted.iter().filter_map(|wanted| wanted.name.as_ref()) {
         if creations.len() < CREATED_MAX
             && topics.get(name).is_none()
+            && creatable.allows(name)
             && let Ok(contract) =
                 door.settings().create(&NewTopic { name: name.clone(), ..NewTopic::default() })
         {
@@ -97,23 +119,38 @@ pub(super) async fn describe_cluster(call: &Call) -> Result<Response, Close> {
 
 pub(super) async fn find_coordinator(call: &Call) -> Result<Response, Close> {
     let request: FindCoordinatorRequest = call.decode()?;
-    let (error_code, Broker { node_id, host, port, .. }) =
-        match (request.key_type, View::of(call.door()).await.leader) {
-            // A group or a transactional ID.
-            (0 | 1, Some(leader)) => (Code::NONE, leader),
-            (0 | 1, None) => (Code::COORDINATOR_NOT_AVAILABLE, Broker::default()),
-            _ => (Code::INVALID_REQUEST, Broker::default()),
+    let permissions = match request.key_type {
+        0 => Some(call.groups()),
+        1 => Some(call.transactions()),
+        _ => None,
+    };
+    let is_batched = call.version() >= BATCHED_COORDINATORS_FROM;
+    let keys = if is_batched { request.coordinator_keys } else { vec![request.key] };
+    if let Some(permissions) = permissions {
+        permissions.prepare(keys.iter().map(String::as_str)).await;
+    }
+    let leader = View::of(call.door()).await.leader;
+    let find = |key: String| {
+        let (error_code, error_message) = match permissions.map(|permissions| permissions.permit(&key)) {
+            None => (Code::INVALID_REQUEST, None),
+            Some(Ok(())) if leader.is_none() => (Code::COORDINATOR_NOT_AVAILABLE, None),
+            Some(permitted) => Role::Coordinator.report(&permitted),
         };
-    let found =
-        |key| FoundCoordinator { key, node_id, host: host.clone(), port, error_code, error_message: None };
-    let coordinators = request.coordinator_keys.into_iter().map(found).collect();
+        let Broker { node_id, host, port, .. } =
+            leader.clone().filter(|_| error_code == Code::NONE).unwrap_or_default();
+        FoundCoordinator { key, node_id, host, port, error_code, error_message }
+    };
+    let coordinators: Vec<_> = keys.into_iter().map(find).collect();
+    let FoundCoordinator { node_id, host, port, error_code, error_message, .. } =
+        coordinators.first().cloned().unwrap_or_default();
     Ok(call.respond(&FindCoordinatorResponse {
+        throttle_time_ms: 0,
         error_code,
+        error_message,
         node_id,
         host,
         port,
         coordinators,
-        ..Default::default()
     }))
 }
 
@@ -182,12 +219,26 @@ impl View {
         View { topics, leader, brokers, replicas, partition }
     }
 
-    fn find(&self, wanted: &WantedTopic, creates: bool) -> Result<&Stream, Code> {
+    fn name_of<'a>(&'a self, wanted: &'a WantedTopic) -> Option<&'a str> {
+        match wanted.name.as_deref().unwrap_or_default() {
+            "" if wanted.topic_id.0 != 0 => {
+                self.topics.by_id(wanted.topic_id).map(|stream| stream.name.as_str())
+            }
+            name => Some(name),
+        }
+    }
+
+    /// A denial does not depend on whether a topic of that name exists.
+    fn find(&self, wanted: &WantedTopic, creates: bool, visible: Permissions<'_>) -> Result<&Stream, Code> {
+        self.name_of(wanted).map_or(Ok(()), |name| visible.code(name))?;
         let name = wanted.name.as_deref().unwrap_or_default();
         let (found, absent) = if name.is_empty() && wanted.topic_id.0 != 0 {
             (self.topics.by_id(wanted.topic_id), Code::UNKNOWN_TOPIC_ID)
         } else {
             validate_name(name).map_err(|_| Code::INVALID_TOPIC_EXCEPTION)?;
+            if creates && self.leader.is_some() && self.topics.get(name).is_none() {
+                visible.with(MANAGE).code(name)?;
+            }
             (
                 self.topics.get(name),
                 if creates { Code::LEADER_NOT_AVAILABLE } else { Code::UNKNOWN_TOPIC_OR_PARTITION },

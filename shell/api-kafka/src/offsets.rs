@@ -16,7 +16,10 @@ use node::Options;
 use stream::{Answer, Bounds, Partition, Query, consume::seek};
 use types::contract::Read;
 
-use super::{Call, Close, Leader, Response, door::Door, fetch::READ_COMMITTED, leader::epoch_of};
+use super::{
+    Call, Close, Leader, Response, door::Door, fetch::READ_COMMITTED, leader::epoch_of,
+    permissions::Permissions,
+};
 
 // Timestamps with a special meaning.
 const LATEST: i64 = -1;
@@ -27,6 +30,7 @@ const LATEST_TIERED: i64 = -5;
 
 pub(super) async fn list(call: &Call) -> Result<Response, Close> {
     let request: ListOffsetsRequest = call.decode()?;
+    call.topics().prepare(request.topics.iter().map(|topic| topic.name.as_str())).await;
     let (log, committed) = (Log::confirmed(call).await, request.isolation_level == READ_COMMITTED);
     let mut topics = Vec::new();
     for topic in request.topics {
@@ -49,6 +53,7 @@ pub(super) async fn list(call: &Call) -> Result<Response, Close> {
 
 pub(super) async fn epoch_ends(call: &Call) -> Result<Response, Close> {
     let request: OffsetForLeaderEpochRequest = call.decode()?;
+    call.topics().prepare(request.topics.iter().map(|topic| topic.name.as_str())).await;
     let log = Log::confirmed(call).await;
     let mut topics = Vec::new();
     for topic in request.topics {
@@ -69,6 +74,7 @@ pub(super) async fn epoch_ends(call: &Call) -> Result<Response, Close> {
 /// The local replica of a leader that was confirmed during the request.
 struct Log<'a> {
     door: &'a Door,
+    readable: Permissions<'a>,
     leader: Leader,
     topics: Arc<Topics>,
 }
@@ -77,10 +83,16 @@ impl Log<'_> {
     async fn confirmed(call: &Call) -> Result<Log<'_>, Code> {
         let leader = call.leader().await.map_err(code)?;
         leader.query(Query::Version).await.map_err(code)?;
-        Ok(Log { door: call.door(), topics: leader.topics().await.map_err(code)?, leader })
+        Ok(Log {
+            door: call.door(),
+            readable: call.topics(),
+            topics: leader.topics().await.map_err(code)?,
+            leader,
+        })
     }
 
     fn partition(&self, topic: &str, index: i32, epoch: i32) -> Result<Partition, Code> {
+        self.readable.code(topic)?;
         self.leader.check_epoch(epoch)?;
         self.topics.partition(topic, index).map_err(code)
     }

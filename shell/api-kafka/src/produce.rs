@@ -1,6 +1,7 @@
 //! Produce: checks batches, and appends them with as few log entries as possible.
 
 use std::{
+    collections::BTreeMap,
     iter, mem,
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -19,7 +20,8 @@ use stream::{
 };
 
 use super::{
-    Call, Close, Leader, Response, door::Door, keyspace::TIME_LIMIT, message_sets, metadata::Redirect,
+    Call, Close, Leader, Response, door::Door, inspection, keyspace::TIME_LIMIT, message_sets,
+    metadata::Redirect,
 };
 
 /// Maximum number of uncompressed bytes that are checked on the connection's task, in about 0.1 ms.
@@ -37,6 +39,8 @@ const JOINS_FROM: i16 = 12;
 
 type Requests = Vec<(Call, ProduceRequest)>;
 type Batch = (Partition, Bytes);
+/// The producer of each transactional ID that requests name, or the reason why the caller cannot use the ID.
+type Producers = BTreeMap<String, Result<i64, Failure>>;
 
 /// A batch before its check.
 struct UncheckedBatch {
@@ -58,8 +62,13 @@ pub(super) async fn submit(
     let timeout_ms = requests.iter().map(|(_, request)| request.timeout_ms.unsigned_abs()).min().unwrap_or(0);
 
     let context = context(door, &requests).await;
+    let (call, _) = &requests[0];
+    call.topics()
+        .prepare(requests.iter().flat_map(|(_, request)| &request.topics).map(|topic| topic.name.as_str()))
+        .await;
+    let producers = transactional_producers(call, &requests).await;
     let topics = context.as_ref().map(|(_, topics)| &**topics);
-    let checked = check(door, admit(&requests, door.settings(), topics)).await;
+    let checked = check(door, admit(&requests, door.settings(), topics, producers.as_ref())).await;
     let mut batches = Vec::with_capacity(checked.len());
     let refusals: Vec<_> = checked.into_iter().map(|batch| batch.map(|batch| batches.push(batch))).collect();
     let (term, mut entries) = (context.ok().map(|(leader, _)| leader.term()), Vec::new());
@@ -101,17 +110,52 @@ async fn context(door: &Door, requests: &Requests) -> Result<(Leader, Arc<Topics
     Ok((Leader::of(door.keyspace()).await?, door.keyspace().recent_topics(has_all).await?))
 }
 
+/// A batch names its transaction only by its producer, so that producer must be the one of the request's transactional
+/// ID. Returns `None` for a caller that may use every ID.
+async fn transactional_producers(call: &Call, requests: &Requests) -> Option<Producers> {
+    if call.transactions().allows_all() {
+        return None;
+    }
+    let mut producers = Producers::new();
+    for (_, request) in requests {
+        if let Some(id) = &request.transactional_id
+            && !producers.contains_key(id)
+        {
+            producers.insert(id.clone(), inspection::producer_of(call, id).await);
+        }
+    }
+    Some(producers)
+}
+
+fn check_transaction(producers: &Producers, id: Option<&String>, batch: &[u8]) -> Result<(), Failure> {
+    let named = id.and_then(|id| producers.get(id)).cloned().transpose()?;
+    match Header::parse(batch) {
+        Ok(header) if header.is_transactional() && named != Some(header.producer_id) => {
+            Err(Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.because(
+                "the batch was not appended: its producer does not have the request's transactional ID",
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Each batch of the requests, with the rules for its records. The state machine checks the rest of the contract.
 fn admit(
     requests: &Requests,
     settings: Settings,
     topics: Result<&Topics, &Failure>,
+    producers: Option<&Producers>,
 ) -> Vec<Result<UncheckedBatch, Failure>> {
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
     let mut batches = Vec::new();
     for (call, request) in requests {
         for topic in &request.topics {
+            let permitted = call.topics().permit(&topic.name);
             batches.extend(topic.partitions.iter().map(|part| {
+                permitted.clone()?;
+                if let Some(producers) = producers {
+                    check_transaction(producers, request.transactional_id.as_ref(), &part.records)?;
+                }
                 if !(-1..=1).contains(&request.acks) {
                     return Err(Code::INVALID_REQUIRED_ACKS.because("acks must be all, 0 or 1"));
                 }

@@ -17,7 +17,7 @@ use kafka::{
 use stream::{Answer, Change, ChangeResult, Cleanup, Contract, Query, Refusal, Stream, limits::STREAMS_MAX};
 use types::contract::Read;
 
-use super::{Call, Close, Response, door::Door};
+use super::{Call, Close, Response, door::Door, permissions::Permissions};
 
 /// Maximum number of changes of one request that run at a time.
 const CONCURRENT_MAX: usize = 16;
@@ -27,6 +27,7 @@ const ATTEMPTS_MAX: usize = 16;
 /// An administrative request, with the topics at its start. Without a majority all its parts fail at once.
 pub(super) struct Admin<'a> {
     door: &'a Door,
+    permissions: Permissions<'a>,
     topics: Result<Arc<Topics>, Failure>,
 }
 
@@ -98,15 +99,25 @@ pub(super) async fn trim(call: &Call) -> Result<Response, Close> {
 
 impl Admin<'_> {
     pub(super) async fn begin(call: &Call) -> Admin<'_> {
-        Admin { door: call.door(), topics: call.door().keyspace().topics(Read::Strong).await }
+        Admin {
+            door: call.door(),
+            permissions: call.topics(),
+            topics: call.door().keyspace().topics(Read::Strong).await,
+        }
     }
 
-    pub(super) fn topics(&self) -> Result<&Topics, Failure> {
+    fn topics(&self) -> Result<&Topics, Failure> {
         self.topics.as_deref().map_err(Failure::clone)
     }
 
+    /// The topics, if the caller may use this name. A denial does not reveal whether the topic exists.
+    pub(super) async fn topics_for(&self, name: &str) -> Result<&Topics, Failure> {
+        self.permissions.precheck(name).await?;
+        self.topics()
+    }
+
     async fn create(&self, topic: &NewTopic, validate_only: bool) -> Result<CreatedTopic, Failure> {
-        let (topics, contract) = (self.topics()?, self.door.settings().create(topic)?);
+        let (topics, contract) = (self.topics_for(&topic.name).await?, self.door.settings().create(topic)?);
         if topics.get(&topic.name).is_some() {
             return Err(Refusal::Exists(topic.name.clone()).into());
         }
@@ -138,12 +149,17 @@ impl Admin<'_> {
 
     /// Returns the name of the deleted topic.
     async fn delete(&self, topic: &TopicToDelete) -> Result<String, Failure> {
-        let topics = self.topics()?;
         let stream = match &topic.name {
-            Some(name) => topics.require(name)?,
-            None => topics
-                .by_id(topic.topic_id)
-                .ok_or_else(|| Code::UNKNOWN_TOPIC_ID.because("no topic has this ID"))?,
+            Some(name) => self.topics_for(name).await?.require(name)?,
+            None => {
+                let stream = self.topics()?.by_id(topic.topic_id);
+                let stream = stream.ok_or_else(|| Code::UNKNOWN_TOPIC_ID.because("no topic has this ID"))?;
+                // The gate's denial would reveal the name.
+                self.permissions.prepare([stream.name.as_str()]).await;
+                let denied = "the topic was not deleted: deleting it needs the permission manage";
+                self.permissions.code(&stream.name).map_err(|code| code.because(denied))?;
+                stream
+            }
         };
         self.door.keyspace().change(Change::Delete { stream: stream.name.clone(), version: None }).await?;
         Ok(stream.name.clone())
@@ -151,7 +167,7 @@ impl Admin<'_> {
 
     /// Returns the new log start offset.
     async fn trim(&self, topic: &str, part: &TrimPartition) -> Result<u64, Failure> {
-        let at = self.topics()?.partition(topic, part.partition_index)?;
+        let at = self.topics_for(topic).await?.partition(topic, part.partition_index)?;
         if self.topics()?.require(topic)?.contract.cleanup == [Cleanup::Compact] {
             return Err(
                 Code::POLICY_VIOLATION.because("the topic keeps each key; add delete to its cleanup.policy")
@@ -171,7 +187,8 @@ impl Admin<'_> {
         validate_only: bool,
         edit: impl Fn(Contract) -> Result<Contract, Failure>,
     ) -> Result<(), Failure> {
-        let (keyspace, mut current) = (self.door.keyspace(), self.topics()?.require(topic)?.clone());
+        let (keyspace, mut current) =
+            (self.door.keyspace(), self.topics_for(topic).await?.require(topic)?.clone());
         for _ in 0..ATTEMPTS_MAX {
             let Stream { name, id, version, contract } = current;
             let contract = edit(contract)?.into();
@@ -182,7 +199,7 @@ impl Admin<'_> {
                 Err(Failure::Refused(Refusal::OtherVersion(_))) => {}
                 result => return result.map(drop),
             }
-            current = match keyspace.query(Query::Stream { stream: name }, Read::Strong).await? {
+            current = match keyspace.query_prechecked(Query::Stream { stream: name }, Read::Strong).await? {
                 Answer::Stream { stream, .. } => *stream,
                 _ => return Err(Failure::unexpected()),
             };

@@ -32,10 +32,11 @@ async fn init(call: &Call, request: InitProducerIdRequest) -> Result<ChangeResul
                 Code::NOT_COORDINATOR | Code::COORDINATOR_NOT_AVAILABLE => {
                     Code::COORDINATOR_LOAD_IN_PROGRESS.because(failure.to_string())
                 }
-                _ => failure,
+                _ => failure.denied_with(Code::CLUSTER_AUTHORIZATION_FAILED),
             }
         });
     };
+    call.transactions().check_write(&id).await?;
     let timeout_ms = u64::from(request.transaction_timeout_ms.cast_unsigned());
     if !(1..=TRANSACTION_MS_MAX).contains(&timeout_ms) {
         return Err(Code::INVALID_TRANSACTION_TIMEOUT.because(format!("use 1 to {TRANSACTION_MS_MAX} ms")));
@@ -70,10 +71,19 @@ async fn add(call: &Call, request: PartitionsToAdd) -> Result<AddedPartitions, C
         });
         Ok(AddedPartitions { transactional_id: transactional_id.clone(), topics: topics.collect() })
     };
-    let known = match async { call.leader().await?.topics().await }.await {
+    let known = async {
+        call.transactions().precheck(&transactional_id).await?;
+        call.leader().await?.topics().await
+    };
+    let known = match known.await {
         Ok(known) => known,
         Err(failure) => return respond(&|_, _| failure.code(Role::Coordinator)),
     };
+    let writable = call.topics();
+    writable.prepare(topics.iter().map(|topic| topic.name.as_str())).await;
+    if !topics.iter().all(|topic| writable.allows(&topic.name)) {
+        return respond(&|name, _| writable.code(name).err().unwrap_or(Code::OPERATION_NOT_ATTEMPTED));
+    }
     let partitions: Result<Vec<_>, _> = topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| known.partition(&topic.name, *index)))
@@ -111,7 +121,15 @@ async fn added(call: &Call, id: &str, producer: Producer) -> Result<BTreeSet<Par
 
 /// Opens the transaction. The group needs no record, since its offsets are in the same state.
 pub(super) async fn add_offsets(call: &Call) -> Result<Response, Close> {
-    let AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, .. } = call.decode()?;
+    let AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id } = call.decode()?;
+    let permitted = async {
+        call.transactions().precheck(&transactional_id).await?;
+        call.groups().precheck(&group_id).await
+    };
+    if let Err(failure) = permitted.await {
+        let error_code = failure.code(Role::Coordinator);
+        return Ok(call.respond(&AddOffsetsToTxnResponse { throttle_time_ms: 0, error_code }));
+    }
     let open = |by| Change::Join { by, partitions: Vec::new() };
     let (error_code, ..) = apply(call, transactional_id, producer_id, producer_epoch, open).await?;
     Ok(call.respond(&AddOffsetsToTxnResponse { throttle_time_ms: 0, error_code }))
@@ -133,6 +151,9 @@ async fn apply(
     epoch: i16,
     change: impl FnOnce(Transactional) -> Change,
 ) -> Result<(Code, i64, i16), Close> {
+    if let Err(failure) = call.transactions().check_write(&id).await {
+        return Ok(outcome(call, Err(failure)));
+    }
     let result = match call.leader().await {
         Ok(leader) => leader.change(change(call.transactional(&leader, id, producer_id, epoch)?)).await,
         Err(failure) => Err(failure),

@@ -15,6 +15,7 @@ sys.path.insert(1, os.path.join(HERE, ".."))
 
 import confluent_admin
 import confluent_groups
+import confluent_permissions
 import confluent_records
 import confluent_security
 import confluent_transactions
@@ -54,6 +55,9 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         parts.run(cluster.start(), [with_kcat.session])
     with Brokers(options.binary, f"{scratch}/secure", secure=True) as brokers:
         parts.run(brokers, [kafkajs, sarama, with_aiokafka.sasl, *confluent_security.PARTS])
+    with Brokers(options.binary, f"{scratch}/enforced") as brokers:
+        confluent_permissions.enforce(brokers)
+        parts.run(brokers, confluent_permissions.PARTS)
     with Brokers(options.binary, f"{scratch}/plain") as brokers:
         modules = (
             confluent_groups,

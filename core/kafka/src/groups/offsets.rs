@@ -9,19 +9,27 @@ use crate::{Code, Failure, Role, Topics, codec::Topic};
 
 /// The code for each partition of a request. A partition that the request repeats gets any of its errors.
 #[derive(Debug, Default)]
-pub struct Verdicts(BTreeMap<Partition, Code>);
+pub struct Verdicts {
+    partitions: BTreeMap<Partition, Code>,
+    topics: BTreeMap<String, Code>,
+}
 
 impl Verdicts {
     /// Refuses a partition that exists.
     pub fn refuse(&mut self, at: Partition, code: Code) {
-        self.0.insert(at, code);
+        self.partitions.insert(at, code);
+    }
+
+    /// Refuses all partitions of a topic, whether they exist or not.
+    pub fn refuse_topic(&mut self, name: &str, code: Code) {
+        self.topics.insert(name.to_owned(), code);
     }
 
     /// Records the outcome of a change of these partitions.
     pub fn record(&mut self, partitions: Vec<Partition>, outcome: ChangeResult) -> Result<(), Failure> {
         let ChangeResult::Each(results) = outcome else { return Err(Failure::unexpected()) };
         for (at, result) in partitions.into_iter().zip(results) {
-            let code = self.0.entry(at).or_default();
+            let code = self.partitions.entry(at).or_default();
             if let Err(refusal) = result {
                 *code = Failure::from(refusal).code(Role::Coordinator);
             }
@@ -63,7 +71,10 @@ pub fn answer<P>(
         topic.map(|partition| {
             at.partition = index(partition).cast_unsigned();
             let error_code = match result {
-                Ok(Verdicts(codes)) => codes.get(&at).copied().unwrap_or(Code::UNKNOWN_TOPIC_OR_PARTITION),
+                Ok(Verdicts { partitions, topics }) => {
+                    let code = topics.get(&at.stream).or(partitions.get(&at));
+                    code.copied().unwrap_or(Code::UNKNOWN_TOPIC_OR_PARTITION)
+                }
                 Err(failure) => failure.code(Role::Coordinator),
             };
             PartitionCode { partition_index: index(partition), error_code }

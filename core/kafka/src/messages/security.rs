@@ -1,12 +1,10 @@
-//! Messages about authentication, users and ACLs. CreateAcls and DeleteAcls both send an `AclsRequest`.
+//! Messages about authentication, users and ACLs. CreateAcls and DeleteAcls both send an `AclsRequest`, and
+//! DescribeAcls sends an `AclFilter`.
 
 use bytes::Bytes;
 
 use super::NamedResult;
-use crate::{
-    Code,
-    codec::{EmptyArray, messages},
-};
+use crate::{Code, codec::messages};
 
 messages! {
     struct SaslHandshakeRequest {
@@ -79,14 +77,39 @@ messages! {
         results: Vec<NamedResult>,
     }
 
-    struct AclsRequest {
-        acls: Vec<Acl>,
+    struct AclsRequest<A> {
+        acls: Vec<A>,
     }
 
     struct Acl {
         resource_type: i8,
         resource_name: String,
-        pattern_type: i8 [1..],
+        pattern_type: i8 [1..] = 3,
+        principal: String,
+        host: String,
+        operation: i8,
+        permission_type: i8,
+    }
+
+    /// A null field matches everything.
+    struct AclFilter {
+        resource_type: i8,
+        resource_name: Option<String>,
+        pattern_type: i8 [1..] = 3,
+        principal: Option<String>,
+        host: Option<String>,
+        operation: i8,
+        permission_type: i8,
+    }
+
+    struct AclResource {
+        resource_type: i8,
+        resource_name: String,
+        pattern_type: i8 [1..] = 3,
+        acls: Vec<AclDescription>,
+    }
+
+    struct AclDescription {
         principal: String,
         host: String,
         operation: i8,
@@ -97,7 +120,7 @@ messages! {
         throttle_time_ms: i32,
         error_code: Code,
         error_message: Option<String>,
-        resources: EmptyArray,
+        resources: Vec<AclResource>,
     }
 
     struct AclsResponse<R> {
@@ -113,6 +136,35 @@ messages! {
     struct DeletedAcls {
         error_code: Code,
         error_message: Option<String>,
-        matching_acls: EmptyArray,
+        matching_acls: Vec<DeletedAcl>,
+    }
+
+    struct DeletedAcl {
+        error_code: Code,
+        error_message: Option<String>,
+        resource_type: i8,
+        resource_name: String,
+        pattern_type: i8 [1..] = 3,
+        principal: String,
+        host: String,
+        operation: i8,
+        permission_type: i8,
+    }
+}
+
+impl From<Acl> for DeletedAcl {
+    fn from(acl: Acl) -> DeletedAcl {
+        let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission_type } =
+            acl;
+        DeletedAcl {
+            resource_type,
+            resource_name,
+            pattern_type,
+            principal,
+            host,
+            operation,
+            permission_type,
+            ..DeletedAcl::default()
+        }
     }
 }

@@ -51,8 +51,9 @@ fn messages_agree_with_the_oracle() {
     let incremental = Api::IncrementalAlterConfigs;
     agree::<AlterConfigsRequest<ConfigChange>, theirs::IncrementalAlterConfigsRequest>(incremental);
     agree::<AlterConfigsResponse, theirs::IncrementalAlterConfigsResponse>(incremental);
-    agree::<AclsRequest, theirs::CreateAclsRequest>(Api::CreateAcls);
-    agree::<AclsRequest, theirs::DeleteAclsRequest>(Api::DeleteAcls);
+    agree::<AclsRequest<Acl>, theirs::CreateAclsRequest>(Api::CreateAcls);
+    agree::<AclFilter, theirs::DescribeAclsRequest>(Api::DescribeAcls);
+    agree::<AclsRequest<AclFilter>, theirs::DeleteAclsRequest>(Api::DeleteAcls);
     agree::<AclsResponse<CreatedAcl>, theirs::CreateAclsResponse>(Api::CreateAcls);
     agree::<AclsResponse<DeletedAcls>, theirs::DeleteAclsResponse>(Api::DeleteAcls);
 }

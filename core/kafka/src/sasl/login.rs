@@ -4,20 +4,27 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 
 use super::{Scram, Users, verifier::Verifier};
 
-const PLAIN: &str = "PLAIN";
+/// The mechanism that sends the password itself.
+pub const PLAIN: &str = "PLAIN";
 /// The mechanisms that clients can choose.
 pub const MECHANISMS: [&str; 3] = [PLAIN, Scram::Sha256.name(), Scram::Sha512.name()];
 
-/// An authentication that waits for the client's next message.
+/// The user and the password in a message of PLAIN. `None` if it is malformed, or asks to act as another user.
+pub fn plain(message: &[u8]) -> Option<(&str, &str)> {
+    let (acts_as, rest) = str::from_utf8(message).ok()?.split_once('\0')?;
+    rest.split_once('\0').filter(|(user, _)| acts_as.is_empty() || acts_as == *user)
+}
+
+/// A SCRAM exchange that waits for the client's next message.
 pub struct Login(LoginStep);
 
 enum LoginStep {
-    Password,
     Name(Scram),
     Proof(Challenge),
 }
 
 struct Challenge {
+    user: String,
     verifier: Verifier,
     /// The header of the client's first message, which its final message repeats in base64.
     binding: String,
@@ -27,10 +34,17 @@ struct Challenge {
 }
 
 impl Login {
-    /// Begins an authentication with one of [`MECHANISMS`].
+    /// Begins an authentication with one of the SCRAM [`MECHANISMS`].
     pub fn new(mechanism: &str) -> Option<Login> {
-        let scram = Scram::ALL.into_iter().find(|scram| scram.name() == mechanism);
-        scram.map(LoginStep::Name).or((mechanism == PLAIN).then_some(LoginStep::Password)).map(Login)
+        Scram::ALL.into_iter().find(|scram| scram.name() == mechanism).map(LoginStep::Name).map(Login)
+    }
+
+    /// The name that the client has claimed in its first message.
+    pub fn user(&self) -> Option<&str> {
+        match &self.0 {
+            LoginStep::Name(_) => None,
+            LoginStep::Proof(challenge) => Some(&challenge.user),
+        }
     }
 
     /// Returns the reply to a message, and the rest of the login unless the client is authenticated now. `None`
@@ -38,12 +52,6 @@ impl Login {
     pub fn step(self, message: &[u8], users: &Users, entropy: &[u8]) -> Option<(String, Option<Login>)> {
         let message = str::from_utf8(message).ok()?;
         match self.0 {
-            LoginStep::Password => {
-                let (acts_as, rest) = message.split_once('\0')?;
-                let (user, password) = rest.split_once('\0')?;
-                let is_right = users.verifier(user, None).accepts_password(password);
-                (is_right && ["", user].contains(&acts_as)).then(|| (String::new(), None))
-            }
             LoginStep::Name(scram) => {
                 let (reply, challenge) = Challenge::new(scram, message, users, entropy)?;
                 Some((reply, Some(Login(LoginStep::Proof(challenge)))))
@@ -61,14 +69,15 @@ impl Challenge {
         if !acts_as.is_empty() && acts_as.strip_prefix("a=") != Some(user) {
             return None;
         }
-        let verifier = users.verifier(&user.replace("=2C", ",").replace("=3D", "="), Some(scram));
+        let user = user.replace("=2C", ",").replace("=3D", "=");
+        let verifier = users.verifier(&user, Some(scram));
         // Hexadecimal, since some clients split fields at every equals sign.
         let nonce = entropy.iter().fold(nonce.to_owned(), |nonce, byte| format!("{nonce}{byte:02x}"));
         let reply =
             format!("r={nonce},s={},i={}", BASE64_STANDARD.encode(verifier.salt()), verifier.iterations());
         let binding = BASE64_STANDARD.encode(message.strip_suffix(bare)?);
         let exchange = format!("{bare},{reply}");
-        Some((reply, Challenge { verifier, binding, nonce, exchange }))
+        Some((reply, Challenge { user, verifier, binding, nonce, exchange }))
     }
 
     fn check(self, message: &str) -> Option<String> {

@@ -1,12 +1,14 @@
-//! Authentication with SASL: PLAIN (RFC 4616) and SCRAM (RFC 5802). Only SCRAM's verifiers are stored, and PLAIN is
-//! checked against them. As in Kafka, names and passwords are not normalized.
+//! Authentication with SASL: PLAIN (RFC 4616) and SCRAM (RFC 5802). As in Kafka, names and passwords are not
+//! normalized.
 
 mod login;
+mod record;
 #[cfg(test)]
 mod tests;
 mod users;
 mod verifier;
 
-pub use login::{Login, MECHANISMS};
-pub use users::{Password, USER_BYTES_MAX, Users};
+pub use login::{Login, MECHANISMS, PLAIN, plain};
+pub use record::changes_of_user;
+pub use users::{CredentialChange, Password, USER_BYTES_MAX, Users, changes_by_user};
 pub use verifier::Scram;

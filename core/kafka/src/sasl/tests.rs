@@ -34,7 +34,9 @@ fn scram_accepts_only_the_proof_of_this_exchange() {
 #[test]
 fn plain_is_checked_against_the_verifiers() {
     let users = users();
-    let accepts = |text: &str| Login::new("PLAIN").unwrap().step(text.as_bytes(), &users, &[]).is_some();
+    let accepts = |text: &str| {
+        plain(text.as_bytes()).is_some_and(|(user, password)| users.accepts_password(user, password))
+    };
     assert!(accepts("\0a,b\0secret") && accepts("a,b\0a,b\0secret"));
     for wrong in ["\0a,b\0Secret", "root\0a,b\0secret", "\0nobody\0", ""] {
         assert!(!accepts(wrong), "{wrong:?}");
@@ -59,4 +61,32 @@ fn the_changes_of_a_user_apply_together() {
     assert_eq!(codes, [Code::UNACCEPTABLE_CREDENTIAL, Code::NONE, Code::RESOURCE_NOT_FOUND]);
     assert_eq!(users.credentials("a,b").count(), 2);
     assert_eq!(users.credentials("c").collect::<Vec<_>>(), [(Scram::Sha256, 8_192)]);
+}
+
+#[test]
+fn a_record_keeps_passwords_and_their_serial_numbers() {
+    let serial = |users: &Users| users.to_record("shop").users["a,b"].scram.as_ref().unwrap().serial;
+    let mut users = users();
+    let first = serial(&users);
+    users.set_password("a", &Password::hash("other", [2; 32])).unwrap();
+    assert_eq!(serial(&users), first);
+    users.set_password("a,b", &Password::hash("new", [3; 32])).unwrap();
+    assert_ne!(serial(&users), first);
+
+    let mut record = users.to_record("shop");
+    assert!(Users::of_record(&record).accepts_password("a,b", "new"));
+    let stored = record.users.get_mut("a,b").unwrap();
+    stored.scram.as_mut().unwrap().hash = Password::hash("newer", [4; 32]).to_secret();
+    assert!(Users::of_record(&record).accepts_password("a,b", "newer"));
+    record.users.get_mut("a,b").unwrap().is_disabled = true;
+    assert!(!Users::of_record(&record).accepts_password("a,b", "newer"));
+}
+
+#[test]
+fn the_salt_of_an_unknown_user_is_not_signed_with_the_secret_of_the_record() {
+    let record = access::Record { secret: access::Secret(vec![9; 32]), ..Default::default() };
+    assert_ne!(
+        Users::of_record(&record).verifier("text", None).salt(),
+        Scram::Sha256.sign(&[9; 32], b"text")
+    );
 }

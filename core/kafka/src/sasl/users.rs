@@ -22,8 +22,11 @@ const SALT_BYTES_MAX: usize = 128;
 const ITERATIONS_MAX: u32 = 16_384;
 const FORMAT: u8 = 1;
 
+/// A mechanism's number with its new credential, or without one for a deletion.
+pub type CredentialChange<'a> = (i8, Option<&'a CredentialUpsertion>);
+
 /// A password's verifiers for all mechanisms.
-pub struct Password([Verifier; 2]);
+pub struct Password(pub(super) [Verifier; 2]);
 
 impl Password {
     /// Hashes a password with a random salt, which takes milliseconds.
@@ -39,8 +42,8 @@ impl Password {
 pub struct Users {
     /// Secret from which the salts of unknown users are derived, so that each salt is the same in every attempt and on
     /// every node.
-    secret: [u8; 32],
-    verifiers: BTreeMap<String, Vec<Verifier>>,
+    pub(super) secret: [u8; 32],
+    pub(super) verifiers: BTreeMap<String, Vec<Verifier>>,
 }
 
 impl Users {
@@ -69,6 +72,11 @@ impl Users {
         self.of(user).iter().map(|verifier| (verifier.scram(), verifier.iterations()))
     }
 
+    /// Checks a password against the user's newest verifier, which takes milliseconds, also for an unknown user.
+    pub fn accepts_password(&self, user: &str, password: &str) -> bool {
+        self.verifier(user, None).accepts_password(password)
+    }
+
     /// Adds a user, or replaces the user's password.
     pub fn set_password(&mut self, user: &str, password: &Password) -> Result<(), Failure> {
         self.store(user, password.0.to_vec())
@@ -81,42 +89,13 @@ impl Users {
 
     /// Applies the changes of each user together or not at all.
     pub fn alter(&mut self, request: &AlterUserScramCredentialsRequest) -> Vec<NamedResult> {
-        let deletions = request.deletions.iter().map(|gone| (&gone.name, gone.mechanism, None));
-        let upsertions = request.upsertions.iter().map(|new| (&new.name, new.mechanism, Some(new)));
-        let mut by_user = BTreeMap::<_, Vec<_>>::new();
-        for (user, mechanism, upsertion) in deletions.chain(upsertions) {
-            by_user.entry(user).or_default().push((mechanism, upsertion));
-        }
-        let results = by_user.into_iter().map(|(user, changes)| {
-            let (error_code, error_message) = Role::Controller.report(&self.alter_user(user, &changes));
-            NamedResult { name: user.clone(), error_code, error_message }
+        let results = changes_by_user(request).into_iter().map(|(user, changes)| {
+            let stored =
+                altered(self.of(user).to_vec(), &changes).and_then(|verifiers| self.store(user, verifiers));
+            let (error_code, error_message) = Role::Controller.report(&stored);
+            NamedResult { name: user.to_owned(), error_code, error_message }
         });
         results.collect()
-    }
-
-    fn alter_user(
-        &mut self,
-        user: &str,
-        changes: &[(i8, Option<&CredentialUpsertion>)],
-    ) -> Result<(), Failure> {
-        let (mut verifiers, mut changed) = (self.of(user).to_vec(), BTreeSet::new());
-        for (mechanism, upsertion) in changes {
-            let Some(scram) = Scram::ALL.into_iter().find(|scram| *scram as i8 == *mechanism) else {
-                return Err(Code::UNSUPPORTED_SASL_MECHANISM.because("use SCRAM-SHA-256 or SCRAM-SHA-512"));
-            };
-            if !changed.insert(scram) {
-                return Err(Code::DUPLICATE_RESOURCE.because("the request changes a credential twice"));
-            }
-            let removed = verifiers.extract_if(.., |verifier| verifier.scram() == scram).count();
-            match upsertion {
-                Some(upsertion) => verifiers.push(accept(scram, upsertion)?),
-                None if removed == 0 => {
-                    return Err(Code::RESOURCE_NOT_FOUND.because("the credential does not exist"));
-                }
-                None => {}
-            }
-        }
-        self.store(user, verifiers)
     }
 
     fn store(&mut self, user: &str, verifiers: Vec<Verifier>) -> Result<(), Failure> {
@@ -147,6 +126,44 @@ impl Users {
             Verifier::decoy(scram.unwrap_or(Scram::Sha512), Scram::Sha256.sign(&self.secret, user.as_bytes()))
         })
     }
+}
+
+/// The changes of a request for each of its users.
+pub fn changes_by_user(
+    request: &AlterUserScramCredentialsRequest,
+) -> BTreeMap<&str, Vec<CredentialChange<'_>>> {
+    let deletions = request.deletions.iter().map(|gone| (&gone.name, gone.mechanism, None));
+    let upsertions = request.upsertions.iter().map(|new| (&new.name, new.mechanism, Some(new)));
+    let mut by_user = BTreeMap::<_, Vec<_>>::new();
+    for (user, mechanism, upsertion) in deletions.chain(upsertions) {
+        by_user.entry(user.as_str()).or_default().push((mechanism, upsertion));
+    }
+    by_user
+}
+
+/// A user's verifiers after the changes.
+pub(super) fn altered(
+    mut verifiers: Vec<Verifier>,
+    changes: &[CredentialChange<'_>],
+) -> Result<Vec<Verifier>, Failure> {
+    let mut changed = BTreeSet::new();
+    for (mechanism, upsertion) in changes {
+        let Some(scram) = Scram::ALL.into_iter().find(|scram| *scram as i8 == *mechanism) else {
+            return Err(Code::UNSUPPORTED_SASL_MECHANISM.because("use SCRAM-SHA-256 or SCRAM-SHA-512"));
+        };
+        if !changed.insert(scram) {
+            return Err(Code::DUPLICATE_RESOURCE.because("the request changes a credential twice"));
+        }
+        let removed = verifiers.extract_if(.., |verifier| verifier.scram() == scram).count();
+        match upsertion {
+            Some(upsertion) => verifiers.push(accept(scram, upsertion)?),
+            None if removed == 0 => {
+                return Err(Code::RESOURCE_NOT_FOUND.because("the credential does not exist"));
+            }
+            None => {}
+        }
+    }
+    Ok(verifiers)
 }
 
 fn accept(scram: Scram, upsertion: &CredentialUpsertion) -> Result<Verifier, Failure> {

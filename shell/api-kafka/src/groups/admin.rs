@@ -8,10 +8,13 @@ use kafka::{
 };
 use stream::{Change, ChangeResult, Refusal};
 
-use super::{LedTerm, term::summaries};
+use super::{Call, LedTerm, term::summaries};
+use crate::permissions::{MANAGE, READ};
 
-/// Kafka's bits for READ, DELETE and DESCRIBE. Without ACLs, each client may do all of them.
-const ALL_OPERATIONS: i32 = (1 << 3) | (1 << 6) | (1 << 8);
+// Kafka's bits for the operations on a group.
+const MAY_READ: i32 = 1 << 3;
+const MAY_DELETE: i32 = 1 << 6;
+const MAY_DESCRIBE: i32 = 1 << 8;
 
 fn distinct(mut names: Vec<String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
@@ -19,16 +22,19 @@ fn distinct(mut names: Vec<String>) -> Vec<String> {
     names
 }
 
-fn operations(requested: bool) -> i32 {
-    if requested { ALL_OPERATIONS } else { i32::MIN }
+fn operations(call: &Call, group: &str, requested: bool) -> i32 {
+    let groups = call.groups();
+    let all = [(groups.with(READ), MAY_READ), (groups.with(MANAGE), MAY_DELETE), (groups, MAY_DESCRIBE)];
+    let allowed = all.into_iter().filter(|(permissions, _)| permissions.allows(group)).map(|(_, bit)| bit);
+    if requested { allowed.sum() } else { i32::MIN }
 }
 
-pub(super) async fn list(term: LedTerm, request: ListGroupsRequest) -> ListGroupsResponse {
+pub(super) async fn list(term: LedTerm, call: &Call, request: ListGroupsRequest) -> ListGroupsResponse {
     // Clients join the lists of all brokers, and a follower coordinates no group.
     if let Err(Failure::Refused(Refusal::OtherTerm)) = term {
         return ListGroupsResponse::default();
     }
-    let Ok(mut groups) = all(term).await else {
+    let Ok(mut groups) = all(term, call).await else {
         return ListGroupsResponse { error_code: Code::COORDINATOR_NOT_AVAILABLE, ..Default::default() };
     };
     let [states, types] = [request.states_filter, request.types_filter].map(|filter| {
@@ -39,9 +45,12 @@ pub(super) async fn list(term: LedTerm, request: ListGroupsRequest) -> ListGroup
     ListGroupsResponse { groups, ..Default::default() }
 }
 
-async fn all(term: LedTerm) -> Result<Vec<ListedGroup>, Failure> {
+async fn all(term: LedTerm, call: &Call) -> Result<Vec<ListedGroup>, Failure> {
     let (term, mut groups) = (term?, Vec::new());
     for (group_id, summary) in summaries(term.leader()).await? {
+        if !call.groups().allows(&group_id) {
+            continue;
+        }
         let state = match summary.members {
             0 => State::Empty,
             _ => term.slot(&group_id)?.with(|group| group.state()).await?,
@@ -57,9 +66,11 @@ async fn all(term: LedTerm) -> Result<Vec<ListedGroup>, Failure> {
 /// Looks at a group without keeping it in memory. Only the stored state says whether an empty group exists.
 async fn view<T>(
     term: LedTerm,
+    call: &Call,
     name: &str,
     look: impl Fn(&Group) -> Option<T>,
 ) -> Result<Option<T>, Failure> {
+    call.groups().check(name).await?;
     let term = term?;
     if let Some(slot) = term.loaded(name)
         && let Some(seen) = slot.with(|group| (!group.is_empty()).then(|| look(group))).await?
@@ -71,12 +82,13 @@ async fn view<T>(
 
 pub(super) async fn describe_classic(
     term: LedTerm,
+    call: &Call,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let authorized_operations = operations(request.include_authorized_operations);
     let mut response = DescribeGroupsResponse::default();
     for group_id in distinct(request.groups) {
-        let result = view(term.clone(), &group_id, Group::describe_classic).await;
+        let result = view(term.clone(), call, &group_id, Group::describe_classic).await;
+        let authorized_operations = operations(call, &group_id, request.include_authorized_operations);
         let (error_code, _) = Role::Coordinator.report(&result);
         let dead = || ClassicDescription { group_state: State::Dead.name(), ..Default::default() };
         let found = result.map(|found| found.unwrap_or_else(dead)).unwrap_or_default();
@@ -87,12 +99,13 @@ pub(super) async fn describe_classic(
 
 pub(super) async fn describe_consumers(
     term: LedTerm,
+    call: &Call,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let authorized_operations = operations(request.include_authorized_operations);
     let mut response = ConsumerGroupDescribeResponse::default();
     for group_id in distinct(request.group_ids) {
-        let result = describe_consumer(term.clone(), &group_id).await;
+        let result = describe_consumer(term.clone(), call, &group_id).await;
+        let authorized_operations = operations(call, &group_id, request.include_authorized_operations);
         let (error_code, error_message) = Role::Coordinator.report(&result);
         let found = ConsumerDescription { group_id, authorized_operations, ..result.unwrap_or_default() };
         response.groups.push(ConsumerDescription { error_code, error_message, ..found });
@@ -100,25 +113,34 @@ pub(super) async fn describe_consumers(
     response
 }
 
-async fn describe_consumer(term: LedTerm, name: &str) -> Result<ConsumerDescription, Failure> {
+async fn describe_consumer(term: LedTerm, call: &Call, name: &str) -> Result<ConsumerDescription, Failure> {
     let topics = term.clone()?.leader().topics().await?;
-    let found = view(term, name, |group| group.describe_consumer(&topics)).await?;
-    found.ok_or_else(|| {
+    let found = view(term, call, name, |group| group.describe_consumer(&topics)).await?;
+    let mut found = found.ok_or_else(|| {
         Code::GROUP_ID_NOT_FOUND.because("the group does not exist, or uses the classic protocol")
-    })
+    })?;
+    for member in &mut found.members {
+        member.subscribed_topic_names.retain(|name| call.topics().allows(name));
+        for assignment in [&mut member.assignment, &mut member.target_assignment] {
+            assignment.topic_partitions.retain(|topic| call.topics().allows(&topic.topic_name));
+        }
+    }
+    Ok(found)
 }
 
-pub(super) async fn delete(term: LedTerm, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub(super) async fn delete(term: LedTerm, call: &Call, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut response = DeleteGroupsResponse::default();
     for group_id in distinct(request.groups_names) {
-        let (error_code, _) = Role::Coordinator.report(&delete_one(term.clone(), &group_id).await);
+        let (error_code, _) = Role::Coordinator.report(&delete_one(term.clone(), call, &group_id).await);
         response.results.push(DeletedGroup { group_id, error_code });
     }
     response
 }
 
-async fn delete_one(term: LedTerm, name: &str) -> Result<ChangeResult, Failure> {
+async fn delete_one(term: LedTerm, call: &Call, name: &str) -> Result<ChangeResult, Failure> {
+    call.groups().precheck(name).await?;
     let (term, change) = (term?, Change::DeleteGroup { group: name.to_owned() });
+    call.groups().check_removal(name, "delete group").await?;
     let outcome = term.slot(name)?.with(|group| group.is_empty().then(|| term.submit(change))).await?;
     outcome.ok_or(Refusal::GroupBusy)?.await
 }

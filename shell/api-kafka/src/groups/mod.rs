@@ -1,5 +1,5 @@
 //! The group coordinator, which runs on the keyspace's leader. Its memory belongs to one Raft term: strong reads load
-//! it, and its changes apply only in that term.
+//! it, and its changes apply only in that term. It works as the server, so each request checks its own permissions.
 
 mod admin;
 mod offsets;
@@ -59,16 +59,18 @@ impl Coordinator {
             api => {
                 let term = self.term(call).await;
                 match api {
-                    Api::OffsetCommit => call.respond(&offsets::commit(term, call.decode()?).await),
+                    Api::OffsetCommit => call.respond(&offsets::commit(term, call, call.decode()?).await),
                     Api::TxnOffsetCommit => call.respond(&offsets::stage(term, call, call.decode()?).await?),
                     Api::OffsetFetch => call.respond(&offsets::fetch(term, call, call.decode()?).await?),
-                    Api::OffsetDelete => call.respond(&offsets::delete(term, call.decode()?).await),
-                    Api::ListGroups => call.respond(&admin::list(term, call.decode()?).await),
-                    Api::DescribeGroups => call.respond(&admin::describe_classic(term, call.decode()?).await),
-                    Api::ConsumerGroupDescribe => {
-                        call.respond(&admin::describe_consumers(term, call.decode()?).await)
+                    Api::OffsetDelete => call.respond(&offsets::delete(term, call, call.decode()?).await),
+                    Api::ListGroups => call.respond(&admin::list(term, call, call.decode()?).await),
+                    Api::DescribeGroups => {
+                        call.respond(&admin::describe_classic(term, call, call.decode()?).await)
                     }
-                    Api::DeleteGroups => call.respond(&admin::delete(term, call.decode()?).await),
+                    Api::ConsumerGroupDescribe => {
+                        call.respond(&admin::describe_consumers(term, call, call.decode()?).await)
+                    }
+                    Api::DeleteGroups => call.respond(&admin::delete(term, call, call.decode()?).await),
                     _ => unreachable!("{api:?} is not a request about groups"),
                 }
             }
@@ -87,16 +89,33 @@ impl Coordinator {
         }
     }
 
-    async fn ask(&self, call: &Call, request: Request) -> Result<Reply, Failure> {
+    async fn ask(&self, call: &Call, mut request: Request) -> Result<Reply, Failure> {
+        let (name, readable) = (request.group().to_owned(), call.topics());
+        call.groups().check(&name).await?;
+        if let Request::Consumer(beat) = &request {
+            for topic in beat.subscribed_topic_names.iter().flatten() {
+                readable.precheck(topic).await?;
+            }
+        }
         let term = self.term(call).await?;
-        let slot = term.slot(request.group())?;
+        let slot = term.slot(&name)?;
         if request.needs_topics() {
             let topics = term.leader().topics().await?;
+            if let Request::Consumer(beat) = &mut request
+                && !readable.allows_all()
+            {
+                let hidden = topics.iter().filter(|stream| !readable.allows(&stream.name));
+                beat.hidden_streams = hidden.map(|stream| stream.id.cast_signed()).collect();
+            }
             slot.with(|group| group.observe(topics, term.cluster_version())).await?;
         }
         // Kafka's tools expect an address as Java prints it.
         let client = Client::new(call.client_id(), format!("/{}", call.host()));
-        slot.ask(&term, client, call.version(), request).await
+        tokio::select! {
+            biased;
+            reply = slot.ask(&term, client, call.version(), request) => reply,
+            failure = call.groups().lost(&name) => Err(failure),
+        }
     }
 }
 

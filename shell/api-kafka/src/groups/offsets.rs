@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use kafka::{
     Code, Failure, Role,
+    codec::Topic,
     groups::{
         Committer, Group,
         messages::*,
@@ -18,6 +19,7 @@ use stream::{
 use types::{contract::Read, versions};
 
 use super::{Call, Close, LedTerm, term::TermOfCall};
+use crate::permissions::MANAGE;
 
 /// From this version a TxnOffsetCommit needs no AddOffsetsToTxn before it (KIP-890).
 const JOINING_VERSION: i16 = 5;
@@ -32,6 +34,20 @@ fn fenced(code: Code) -> Failure {
     code.because("the request was not applied: its sender is not a current member; join the group again")
 }
 
+/// The topics of a request that the caller may use. The partitions of the others get their verdict.
+async fn permitted<P: Clone>(call: &Call, topics: &[Topic<P>], verdicts: &mut Verdicts) -> Vec<Topic<P>> {
+    let permissions = call.topics();
+    permissions.prepare(topics.iter().map(|topic| topic.name.as_str())).await;
+    let mut allowed = Vec::new();
+    for topic in topics {
+        match permissions.code(&topic.name) {
+            Ok(()) => allowed.push(topic.clone()),
+            Err(code) => verdicts.refuse_topic(&topic.name, code),
+        }
+    }
+    allowed
+}
+
 /// Runs `submit` under the group's lock, if the sender may commit.
 async fn admitted<T>(
     term: &TermOfCall,
@@ -43,24 +59,31 @@ async fn admitted<T>(
     term.slot(group)?.with(check).await?.map_err(fenced)
 }
 
-pub(super) async fn commit(term: LedTerm, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    let result = try_commit(term, &request).await;
+pub(super) async fn commit(term: LedTerm, call: &Call, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    let result = try_commit(term, call, &request).await;
     OffsetCommitResponse {
         topics: answer(&request.topics, |new| new.partition_index, &result),
         throttle_time_ms: 0,
     }
 }
 
-async fn try_commit(term: LedTerm, request: &OffsetCommitRequest) -> Result<Verdicts, Failure> {
+async fn try_commit(term: LedTerm, call: &Call, request: &OffsetCommitRequest) -> Result<Verdicts, Failure> {
+    call.groups().check_write(&request.group_id).await?;
     let (term, group, mut verdicts) = (term?, &request.group_id, Verdicts::default());
     let topics = term.leader().topics().await?;
-    let (offsets, mut cleared) = verdicts.sort(&request.topics, &topics);
+    let named = permitted(call, &request.topics, &mut verdicts).await;
+    let (offsets, mut cleared) = verdicts.sort(&named, &topics);
+    let is_exactly_once =
+        |name: &str| topics.get(name).is_some_and(|topic| topic.contract.delivery == Delivery::ExactlyOnce);
+    // A commit without a generation overrides the guarantee of such a stream. For other streams, it is also the
+    // ordinary commit of a consumer that assigns its partitions itself.
+    if request.generation_id_or_member_epoch < 0 && named.iter().any(|topic| is_exactly_once(&topic.name)) {
+        call.groups().with(MANAGE).check_admin(group, "reset offsets").await?;
+    }
     // Clearing the offset of an exactly-once stream would deliver the committed records again, so members may not clear
     // it.
-    let needs_transaction = |at: &mut Partition| {
-        request.generation_id_or_member_epoch >= 0
-            && topics.get(&at.stream).is_some_and(|topic| topic.contract.delivery == Delivery::ExactlyOnce)
-    };
+    let needs_transaction =
+        |at: &mut Partition| request.generation_id_or_member_epoch >= 0 && is_exactly_once(&at.stream);
     cleared.extract_if(.., needs_transaction).for_each(|at| verdicts.refuse(at, Code::POLICY_VIOLATION));
     let by = Committer {
         member: &request.member_id,
@@ -96,11 +119,15 @@ pub(super) async fn stage(
     call: &Call,
     request: TxnOffsetCommitRequest,
 ) -> Result<TxnOffsetCommitResponse, Close> {
-    let result = match term {
+    let checked = async {
+        call.transactions().check_write(&request.transactional_id).await?;
+        call.groups().check_write(&request.group_id).await
+    };
+    let result = match checked.await.and(term) {
         Ok(term) => {
             let id = request.transactional_id.clone();
             let by = call.transactional(term.leader(), id, request.producer_id, request.producer_epoch)?;
-            try_stage(&term, by, call.version() >= JOINING_VERSION, &request).await
+            try_stage(&term, call, by, &request).await
         }
         Err(failure) => Err(failure),
     };
@@ -113,12 +140,13 @@ pub(super) async fn stage(
 
 async fn try_stage(
     term: &TermOfCall,
+    call: &Call,
     by: Transactional,
-    joins: bool,
     request: &TxnOffsetCommitRequest,
 ) -> Result<Verdicts, Failure> {
     let topics: Vec<_> = request.topics.iter().map(|topic| topic.map(|staged| staged.into())).collect();
-    let mut verdicts = Verdicts::default();
+    let (joins, mut verdicts) = (call.version() >= JOINING_VERSION, Verdicts::default());
+    let topics = permitted(call, &topics, &mut verdicts).await;
     let (offsets, negative) = verdicts.sort(&topics, &*term.leader().topics().await?);
     for at in negative {
         verdicts.refuse(at, Code::OFFSET_OUT_OF_RANGE);
@@ -171,16 +199,35 @@ async fn fetch_group(
     wanted: WantedOffsets,
     stable: bool,
 ) -> Result<FetchedOffsets, Close> {
-    if !wanted.member_id.is_empty()
+    let moved = [Code::NOT_COORDINATOR, Code::COORDINATOR_NOT_AVAILABLE];
+    let checked = call.groups().check(&wanted.group_id).await;
+    if checked.is_ok()
+        && !wanted.member_id.is_empty()
         && let Err(failure) = check_member(term, &wanted).await
     {
         return Ok(fetched(wanted, stable, Err(failure)));
     }
-    let moved = [Code::NOT_COORDINATOR, Code::COORDINATOR_NOT_AVAILABLE];
-    match read(call, &wanted).await {
-        Err(failure) if moved.contains(&failure.code(Role::Coordinator)) => Err(Close::Failed(failure)),
-        stored => Ok(fetched(wanted, stable, stored)),
+    let stored = match checked {
+        Ok(()) => read(call, &wanted).await,
+        Err(failure) => Err(failure),
+    };
+    let mut answer = match stored {
+        Err(failure) if moved.contains(&failure.code(Role::Coordinator)) => {
+            return Err(Close::Failed(failure));
+        }
+        stored => fetched(wanted, stable, stored),
+    };
+    if answer.error_code == Code::NONE {
+        for topic in &mut answer.topics {
+            let Err(error_code) = call.topics().code(&topic.name) else { continue };
+            *topic = topic.map(|offset| FetchedOffset {
+                partition_index: offset.partition_index,
+                error_code,
+                ..Default::default()
+            });
+        }
     }
+    Ok(answer)
 }
 
 async fn check_member(term: LedTerm, wanted: &WantedOffsets) -> Result<(), Failure> {
@@ -190,6 +237,7 @@ async fn check_member(term: LedTerm, wanted: &WantedOffsets) -> Result<(), Failu
 
 async fn read(call: &Call, wanted: &WantedOffsets) -> Result<Vec<GroupOffset>, Failure> {
     let (group, mut all) = (&wanted.group_id, Vec::new());
+    call.topics().prepare(wanted.topics.iter().flatten().map(|topic| topic.name.as_str())).await;
     let page = |after| Query::Offsets { group: group.clone(), after };
     let mut queries = match &wanted.topics {
         None => vec![page(None)],
@@ -206,18 +254,19 @@ async fn read(call: &Call, wanted: &WantedOffsets) -> Result<Vec<GroupOffset>, F
         }
     };
     while let Some(query) = queries.pop() {
-        let Answer::Offsets { offsets, next } = call.door().keyspace().query(query, Read::Strong).await?
+        let Answer::Offsets { offsets, next } =
+            call.door().keyspace().query_prechecked(query, Read::Strong).await?
         else {
             return Err(Failure::unexpected());
         };
-        all.extend(offsets);
+        all.extend(offsets.into_iter().filter(|offset| call.topics().allows(&offset.at.stream)));
         queries.extend(next.map(|after| page(Some(after))));
     }
     Ok(all)
 }
 
-pub(super) async fn delete(term: LedTerm, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-    let result = try_delete(term, &request).await;
+pub(super) async fn delete(term: LedTerm, call: &Call, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    let result = try_delete(term, call, &request).await;
     let (error_code, _) = Role::Coordinator.report(&result);
     OffsetDeleteResponse {
         error_code,
@@ -226,11 +275,13 @@ pub(super) async fn delete(term: LedTerm, request: OffsetDeleteRequest) -> Offse
     }
 }
 
-async fn try_delete(term: LedTerm, request: &OffsetDeleteRequest) -> Result<Verdicts, Failure> {
-    let term = term?;
+async fn try_delete(term: LedTerm, call: &Call, request: &OffsetDeleteRequest) -> Result<Verdicts, Failure> {
+    call.groups().precheck(&request.group_id).await?;
+    let (term, mut verdicts) = (term?, Verdicts::default());
+    call.groups().check_removal(&request.group_id, "delete offsets").await?;
     let topics = term.leader().topics().await?;
     let mut named = BTreeSet::new();
-    for topic in &request.topics {
+    for topic in permitted(call, &request.topics, &mut verdicts).await {
         named.extend(topic.partitions.iter().filter_map(|index| topics.partition(&topic.name, *index).ok()));
     }
     let submit = |group: &mut Group| {
@@ -242,7 +293,6 @@ async fn try_delete(term: LedTerm, request: &OffsetDeleteRequest) -> Result<Verd
     };
     let (busy, free, outcome) =
         term.slot(&request.group_id)?.with(submit).await?.ok_or(Refusal::GroupBusy)?;
-    let mut verdicts = Verdicts::default();
     verdicts.record(free, outcome.await?)?;
     for at in busy {
         verdicts.refuse(at, Code::GROUP_SUBSCRIBED_TO_TOPIC);

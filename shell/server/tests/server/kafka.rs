@@ -226,6 +226,46 @@ async fn with_sasl_only_the_password_of_a_current_user_gives_access() {
     node.stop().await;
 }
 
+#[tokio::test]
+async fn a_stored_user_is_held_to_the_grants_and_limits_until_its_removal() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = single(directory.path(), false).await;
+    let http = reqwest::Client::new();
+    let change = async |method: Method, path: &str, body: Value| {
+        let request = http.request(method, node.url(path));
+        let request = if body.is_null() { request } else { request.json(&body) };
+        request.send().await.unwrap().error_for_status().unwrap();
+    };
+    let log_in = async || {
+        let mut client = Client::connect(&node).await;
+        let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into() };
+        client.call::<SaslHandshakeResponse>(Api::SaslHandshake, &handshake).await.unwrap();
+        let request = SaslAuthenticateRequest { auth_bytes: "\0ann\0correct-horse".into() };
+        let response: SaslAuthenticateResponse = client.call(Api::SaslAuthenticate, &request).await.unwrap();
+        assert_eq!(response.error_code, Code::NONE);
+        client
+    };
+    let ann = json!({"name": "ann", "password": "correct-horse", "limits": {"connections": 1}});
+    change(Method::POST, "/v1/users", ann).await;
+    let write = json!({"action": "write", "keyspace": "default", "kind": "streams", "name": TOPIC});
+    change(Method::PATCH, "/v1/roles/user:ann", json!({"grant": [write]})).await;
+
+    let mut ann = log_in().await;
+    let created = ann.metadata().await.unwrap().topics[0].error_code;
+    assert_eq!(created, Code::TOPIC_AUTHORIZATION_FAILED, "creating a topic needs manage");
+    assert_eq!(log_in().await.receive::<MetadataResponse>(Api::Metadata).await, None, "a second connection");
+    let mut local = Client::connect(&node).await;
+    local.metadata().await.unwrap();
+    assert_eq!(ann.fetch_committed().await.error_code, Code::TOPIC_AUTHORIZATION_FAILED);
+    let foreign = local.init().await;
+    assert_eq!(ann.write(foreign).await.error_code, Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+    assert_eq!(local.write(foreign).await.base_offset, 0);
+
+    change(Method::DELETE, "/v1/users/ann", Value::Null).await;
+    assert_eq!(ann.receive::<MetadataResponse>(Api::Metadata).await, None);
+    node.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn brokers_and_replicas_follow_the_voters() {
     let directory = tempfile::tempdir().unwrap();

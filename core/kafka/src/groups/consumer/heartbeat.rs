@@ -1,5 +1,7 @@
 //! ConsumerGroupHeartbeat, by which a member joins, subscribes, reports its partitions and leaves.
 
+use std::{collections::BTreeSet, sync::Arc};
+
 use stream::limits::NAME_BYTES_MAX;
 
 use super::{
@@ -43,6 +45,7 @@ impl Consumer {
             Response { member_epoch: beat.member_epoch, ..Response::default() }
         } else {
             self.update(arrival, &beat, &former, out)?;
+            self.hide(&beat);
             self.retarget(arrival.now_ms, topics, out);
             self.reconcile(arrival.now_ms, &beat, owned.as_ref(), out)
         };
@@ -78,6 +81,24 @@ impl Consumer {
             return Err(Code::FENCED_MEMBER_EPOCH.because(message));
         }
         Ok(id.clone())
+    }
+
+    /// Notes the streams that the sender may not read. They also stand for the members that this leader has not heard
+    /// yet, so that a failover changes no target if the members have the same permissions.
+    fn hide(&mut self, beat: &Beat) {
+        let hidden: BTreeSet<u64> = beat.hidden_streams.iter().map(|id| id.cast_unsigned()).collect();
+        if self.members[&beat.member_id].hidden.as_deref() == Some(&hidden) {
+            return;
+        }
+        let equal =
+            self.members.values().filter_map(|member| member.hidden.clone()).find(|known| **known == hidden);
+        let hidden = equal.unwrap_or_else(|| Arc::new(hidden));
+        for (id, member) in &mut self.members {
+            if *id == beat.member_id || member.hidden.is_none() {
+                member.hidden = Some(hidden.clone());
+            }
+        }
+        self.topics_version = None;
     }
 
     fn depart(&mut self, now_ms: u64, beat: &Beat, out: &mut Effects) {

@@ -1,5 +1,7 @@
 //! A member of a KIP-848 group, and its way from its current assignment to its target.
 
+use std::{collections::BTreeSet, sync::Arc};
+
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -58,9 +60,18 @@ pub(super) struct Member {
     /// Present if the member uses the classic protocol. It is stored after the group.
     #[serde(skip)]
     pub(super) classic: Option<ClassicState>,
+    /// The streams that the member may not read, once a heartbeat in this term has shown them.
+    #[serde(skip)]
+    pub(super) hidden: Option<Arc<BTreeSet<u64>>>,
 }
 
 impl Member {
+    /// The streams that the member's regular expression skips.
+    pub(super) fn skipped(&self) -> &BTreeSet<u64> {
+        static NONE: BTreeSet<u64> = BTreeSet::new();
+        self.hidden.as_deref().filter(|_| self.profile.subscription.pattern.is_some()).unwrap_or(&NONE)
+    }
+
     /// The time of the member's removal unless it acts, and the reason.
     pub(super) fn expiry(&self) -> (u64, Departure) {
         let session_ms =

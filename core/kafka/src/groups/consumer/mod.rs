@@ -110,18 +110,22 @@ impl Consumer {
             (AssignorInput::default(), BTreeMap::new(), BTreeMap::new());
         for member in &members {
             let next = classes.len();
-            demand
-                .members
-                .push((*classes.entry(&member.profile.subscription).or_insert(next), &member.target));
+            let class = classes.entry((&member.profile.subscription, member.skipped())).or_insert(next);
+            demand.members.push((*class, &member.target));
         }
-        for (subscription, class) in classes {
+        for ((subscription, skipped), class) in classes {
             for stream in self.patterns.resolve(subscription, topics) {
+                if skipped.contains(&stream.id) {
+                    continue;
+                }
                 let partitions = stream.contract.partitions.cast_signed();
                 layout.insert(stream.id, (topics.id(stream), partitions));
                 demand.topics.entry(stream.id).or_insert((partitions, BTreeSet::new())).1.insert(class);
             }
         }
-        if same_members && layout == self.layout {
+        let has_skipped =
+            |member: &Member| member.target.iter().any(|(stream, _)| member.skipped().contains(stream));
+        if same_members && layout == self.layout && !members.iter().any(|member| has_skipped(member)) {
             return;
         }
         let targets = assignor.assign(&demand);

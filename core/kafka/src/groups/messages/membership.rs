@@ -113,6 +113,8 @@ messages! {
         subscribed_topic_regex: Option<String> [1..],
         server_assignor: Option<String>,
         topic_partitions: Option<Vec<TopicPartitions>>,
+        /// The IDs of the streams that the sender may not read. The server sets this field, which no version has.
+        hidden_streams: Vec<i64> [i16::MAX],
     }
 
     struct TopicPartitions {

@@ -141,3 +141,21 @@ fn the_stored_format_is_fixed() {
     let profile = b"\x01\x01i\0\x01c\x02/h\xa0\x9c\x01\x01\x01\x03\x01a\x02ab\x01b\0";
     assert_eq!(broker.disk, [group, profile, b"\x02\0\x01\x01\0\x01\x01\0\0"].concat());
 }
+
+#[test]
+fn an_expression_skips_the_streams_that_its_member_may_not_read() {
+    let mut broker = Broker::new([1, 1, 1]);
+    let hiding = |member, member_epoch, hidden: &[i64]| Beat {
+        member_epoch,
+        hidden_streams: hidden.to_vec(),
+        ..matching(member, ".*")
+    };
+    assert_eq!(broker.beat(hiding("x", 0, &[2, 3])), Ok((1, [(1, 0)].into())));
+    assert_eq!(broker.beat(hiding("y", 0, &[1, 3])), Ok((2, [(2, 0)].into())));
+    // A stream moves to the other member, while the group's streams stay the same.
+    assert_eq!(broker.beat(hiding("y", 2, &[3])), Ok((2, [(2, 0)].into())));
+    assert_eq!(broker.beat(hiding("x", 1, &[1, 2, 3])), Ok((3, NOTHING)));
+    assert_eq!(broker.beat(hiding("y", 2, &[3])), Ok((3, [(1, 0), (2, 0)].into())));
+    broker.fail_over();
+    assert_eq!(broker.beat(hiding("y", 3, &[3])), Ok((3, [(1, 0), (2, 0)].into())));
+}
