@@ -25,7 +25,7 @@ pub mod topology;
 pub mod versions;
 
 pub use clock::{Hlc, HybridClock};
-pub use contract::Contract;
+pub use contract::{AUDIT_STREAM, Contract, SYSTEM_KEYSPACE};
 pub use disk::{DiskId, KnownStart, StartHistory};
 pub use entry::{Entry, GroupWrite, HardState, LogPosition, WriteBatch, WriteSeq};
 pub use error::{Applied, ErrorCode, Problem};

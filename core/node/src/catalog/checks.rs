@@ -3,9 +3,10 @@
 use keyspace::Command;
 use storage::{ReadRows, Store};
 use types::{
-    Contract, ErrorCode, GroupId, Now, Problem, Role,
+    Contract, ErrorCode, GroupId, Now, Problem, Role, SYSTEM_KEYSPACE,
     contract::check_name,
     limits::{GROUPS_MAX, KEYSPACES_MAX, SHARDS_MAX},
+    versions,
 };
 
 use super::{
@@ -53,14 +54,16 @@ impl Catalog {
         if !creates_keyspace(command) {
             return Some(not_a_change());
         }
-        if directory.iter().any(|(name, _)| records::keyspace_key(name) == *key) {
+        // No limit rejects the system keyspace, since no keyspace can be deleted without the audit log.
+        let mut admitted = directory.iter().map(|(name, _)| name).chain([SYSTEM_KEYSPACE]);
+        if admitted.any(|name| records::keyspace_key(name) == *key) {
             return None;
         }
         let meta = raft.meta();
         let (state, raft) = (store.state(GroupId::META), meta.raft().status());
         let unapplied = raft.last_index.saturating_sub(state.applied_index) + meta.commands_waiting() as u64;
         let limit = KEYSPACES_MAX as u64;
-        let keyspaces = directory.len() as u64;
+        let keyspaces = directory.len() as u64 - u64::from(directory.contains(SYSTEM_KEYSPACE));
         if keyspaces >= limit {
             let message = format!("the cluster has {limit} keyspaces, which is the limit");
             let next_step = "use a key prefix in an existing keyspace";
@@ -87,7 +90,11 @@ fn refuse_groups(directory: &Directory, shards: u32, unapplied: u64) -> Option<P
 
 /// Why a keyspace cannot be created under this name and contract, in a cluster of this size and version.
 pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32, version: u32) -> Option<Problem> {
-    if let Err(problem) = check_name(name) {
+    let checked = match name {
+        SYSTEM_KEYSPACE => refuse_version("audit log", versions::SEVENTH, version),
+        _ => check_name(name),
+    };
+    if let Err(problem) = checked {
         return Some(problem);
     }
     let invalid = |message: String, next_step| {

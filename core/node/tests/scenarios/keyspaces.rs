@@ -250,6 +250,10 @@ fn their_number_is_limited() {
     assert!(refused.message.contains("256"), "{refused}");
     assert!(!created(call(&mut cluster, at, "made-7", create(60))).1, "those that exist still do");
     assert_eq!(listed(&mut cluster, at).len(), limit);
+
+    assert!(created(call(&mut cluster, at, types::SYSTEM_KEYSPACE, create(60))).1, "also at the limit");
+    call(&mut cluster, at, "made-7", Op::Catalog(CatalogOp::Delete { version: None })).expect("it exists");
+    assert!(created(call(&mut cluster, at, "one-more", create(60))).1, "the system keyspace does not count");
 }
 
 /// Writes to the keyspace `home` through a node, and returns the groups of the response's session token.

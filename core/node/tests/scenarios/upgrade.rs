@@ -66,6 +66,17 @@ fn a_request_that_waits_for_the_first_election_does_not_keep_the_first_version()
 }
 
 #[test]
+fn the_system_keyspace_needs_a_finalized_upgrade() {
+    let mut cluster = upgraded(3_600);
+    let rejected = call(&mut cluster, NodeId(0), types::SYSTEM_KEYSPACE, create(60)).expect_err("too early");
+    assert_eq!((rejected.code, rejected.applied), (ErrorCode::UnsupportedVersion, Applied::NotApplied));
+    change(&mut cluster, NodeId(0), UpgradeOp::Finalize).expect("all nodes run this release");
+    cluster.run_ms(HEARD_MS);
+    assert!(created(call(&mut cluster, NodeId(0), types::SYSTEM_KEYSPACE, create(60))).1);
+    assert!(!created(call(&mut cluster, NodeId(1), types::SYSTEM_KEYSPACE, create(60))).1);
+}
+
+#[test]
 fn an_upgrade_finalizes_once_all_nodes_have_run_it_for_long_enough() {
     let mut cluster = upgraded(20);
     let pending = status(&cluster, NodeId(1));

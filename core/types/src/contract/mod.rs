@@ -282,6 +282,10 @@ impl Contract {
 
 /// Name of the group with the cluster's own records, which no keyspace may have.
 pub const RESERVED_NAME: &str = "meta";
+/// The keyspace that the nodes create for the audit log. [`check_name`] rejects the name, so no user's keyspace has it.
+pub const SYSTEM_KEYSPACE: &str = "quorate.system";
+/// The stream of [`SYSTEM_KEYSPACE`] that holds the audit log, in one partition.
+pub const AUDIT_STREAM: &str = "audit";
 
 /// Checks that a keyspace may be created under this name: 1 to [`KEYSPACE_NAME_BYTES_MAX`] of `a-z`, `0-9`,
 /// `_` and `-`, and not [`RESERVED_NAME`].
