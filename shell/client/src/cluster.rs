@@ -137,7 +137,7 @@ impl Client {
         self.administer(change(Method::DELETE, &kafka_user(name))).repeatable()
     }
 
-    fn query<T: DeserializeOwned>(&self, path: &str) -> ReadCall<T> {
+    pub(crate) fn query<T: DeserializeOwned>(&self, path: &str) -> ReadCall<T> {
         ReadCall::new(
             self.clone(),
             Outgoing::new("", Class::Read, Method::GET, path.to_owned()),
@@ -151,7 +151,7 @@ impl Client {
     }
 }
 
-fn change(method: Method, path: &str) -> Outgoing {
+pub(crate) fn change(method: Method, path: &str) -> Outgoing {
     Outgoing::new("", Class::Write, method, path.to_owned())
 }
 

@@ -6,9 +6,10 @@ use std::{sync::atomic::Ordering, time::Duration};
 use futures_util::future::join_all;
 
 use crate::{
-    Client,
-    api::status::Status,
-    wire::{AttemptError, Reply},
+    Client, Code,
+    api::{keyspaces::ShardLeaders, status::Status},
+    outgoing::encode,
+    wire::{AttemptError, Endpoint, Reply},
 };
 
 /// Time for which a degraded or silent node is avoided, unless there is no other.
@@ -56,14 +57,30 @@ impl Client {
     /// nodes are avoided: a client on the minority side must not wait for the other side in every call.
     async fn search(&self, keyspace: &str) -> Vec<usize> {
         let nodes = self.nodes_in_use();
-        let ask = |endpoint| self.explicit().status().response_of(endpoint, SEARCH_INTERVAL);
-        let statuses = join_all(nodes.iter().map(|(_, endpoint)| endpoint).map(ask)).await;
-        let is_led = |at: &usize| statuses[*at].as_ref().is_ok_and(|status| knows_leaders(status, keyspace));
-        let (led, others): (Vec<usize>, Vec<usize>) = (0..statuses.len()).partition(is_led);
-        for at in others.into_iter().filter(|at| !led.is_empty() || statuses[*at].is_err()) {
+        let answers = join_all(nodes.iter().map(|(_, endpoint)| self.is_led(endpoint, keyspace))).await;
+        let (led, others): (Vec<usize>, Vec<usize>) =
+            (0..answers.len()).partition(|at| answers[*at] == Some(true));
+        for at in others.into_iter().filter(|at| !led.is_empty() || answers[*at].is_none()) {
             self.rest(nodes[at].0, AVOIDED);
         }
         led.into_iter().map(|at| nodes[at].0).collect()
+    }
+
+    /// Whether a node knows the leaders of a keyspace; `None` if the node does not say.
+    async fn is_led(&self, endpoint: &Endpoint, keyspace: &str) -> Option<bool> {
+        let (client, path) =
+            (self.explicit(), format!("/v1/keyspaces/{}/leaders", encode(keyspace.as_bytes())));
+        match client.query::<ShardLeaders>(&path).response_of(endpoint, SEARCH_INTERVAL).await {
+            Ok(shards) => Some(!shards.leaders.is_empty() && shards.leaders.iter().all(Option::is_some)),
+            // Nodes of 0.2.0 lack that route. Their status needs no permission.
+            Err(AttemptError::Problem(problem))
+                if Code::from_name(&problem.code) == Code::InvalidArgument =>
+            {
+                let status = client.status().response_of(endpoint, SEARCH_INTERVAL).await.ok()?;
+                Some(knows_leaders(&status, keyspace))
+            }
+            Err(_) => None,
+        }
     }
 }
 

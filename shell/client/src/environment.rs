@@ -24,9 +24,18 @@ fn transport_from_env() -> Result<Transport, Error> {
         certificate.as_deref().zip(key.as_deref()),
         token.as_deref(),
     );
-    transport.map_err(|error| {
+    let transport = transport.map_err(|error| {
         Error::invalid(error.to_string(), "correct the variables QUORATE_TLS_… and QUORATE_TOKEN_FILE")
-    })
+    })?;
+    let user = std::env::var("QUORATE_USER").ok().filter(|user| !user.is_empty());
+    match (user, file("QUORATE_PASSWORD_FILE"), token) {
+        (None, None, _) => Ok(transport),
+        (Some(user), Some(password), None) => transport.logging_in_from_file(&user, &password),
+        _ => Err(Error::invalid(
+            "the environment names an incomplete login, or both a password and a token",
+            "set either QUORATE_USER and QUORATE_PASSWORD_FILE, or QUORATE_TOKEN_FILE",
+        )),
+    }
 }
 
 impl Client {
@@ -34,7 +43,7 @@ impl Client {
     /// nodes' addresses, separated by commas; the default is the nodes of `quorate dev`. `QUORATE_TLS_CA` is the
     /// file with the certificate of the nodes' authority. `QUORATE_TLS_CERT` and `QUORATE_TLS_KEY` are the client's
     /// certificate and key, `QUORATE_TOKEN_FILE` is the file with the token, and `QUORATE_ZONE` is this process's
-    /// [zone](Client::in_zone).
+    /// [zone](Client::in_zone). `QUORATE_USER` and `QUORATE_PASSWORD_FILE` log in without a token.
     ///
     /// # Errors
     /// If an address is invalid, or a file cannot be used.

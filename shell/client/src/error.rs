@@ -63,7 +63,7 @@ codes! {
     IdempotencyKeyReused = "IDEMPOTENCY_KEY_REUSED",
     /// The write would exceed the keyspace's quota.
     QuotaExceeded = "QUOTA_EXCEEDED",
-    /// The nodes require a token, and the request has no valid one.
+    /// The request has no valid token, password or certificate.
     Unauthenticated = "UNAUTHENTICATED",
     /// The key does not exist.
     KeyNotFound = "KEY_NOT_FOUND",
@@ -86,6 +86,10 @@ codes! {
     StreamNotFound = "STREAM_NOT_FOUND",
     /// The consumer group does not exist.
     GroupNotFound = "GROUP_NOT_FOUND",
+    /// The user lacks a permission. The next step has the command that grants it.
+    PermissionDenied = "PERMISSION_DENIED",
+    /// The keyspace or stream is protected against deletion.
+    Protected = "PROTECTED",
 }
 
 /// Error of a call. Check [`applied`](Error::applied) first.
@@ -324,6 +328,11 @@ impl Error {
     pub(crate) fn in_trace(mut self, trace_id: String) -> Error {
         self.0.trace_id = Some(trace_id);
         self
+    }
+
+    /// Whether the client's credential or permissions are the cause.
+    pub fn is_denial(&self) -> bool {
+        matches!(self.0.code, Code::Unauthenticated | Code::PermissionDenied)
     }
 
     /// Whether the same call may succeed later without any correction.

@@ -115,7 +115,11 @@ async fn keep(keyspace: Keyspace, id: LeaseId, ttl: Duration, lives_until: Arc<M
             }
             Err(error) => {
                 tracing::warn!(target: "quorate", lease = %id, %error, "a lease was not renewed");
-                pause = ttl / 20;
+                if error.is_denial() && *lock(&lives_until) <= keyspace.client.now() {
+                    return;
+                }
+                // A denied renewal is not repeated before the next one is due.
+                pause = if error.is_denial() { ttl / 3 } else { ttl / 20 };
             }
         }
     }

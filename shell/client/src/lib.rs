@@ -2,6 +2,7 @@
 
 #![doc = include_str!("../README.md")]
 
+mod access;
 mod answers;
 pub mod blocking;
 mod cached;

@@ -15,7 +15,7 @@ const IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key"
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Longest wait for records that a node accepts.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Time for a node's response besides its wait for records. A node without a majority reports that after 2.5 s.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 

@@ -150,7 +150,7 @@ fn begun(settings: WatchedSettings, watch: &Watch) -> Watched<Option<Version>> {
     Watched::new(settings, watch.next_revision() - 1)
 }
 
-/// Applies the watch's events as long as the cache exists.
+/// Applies the watch's events as long as the cache exists. A denial empties the cache, and ends the task.
 async fn keep(request: WatchRequest, mut watch: Watch, state: State) {
     loop {
         let error = match watch.next_notification().await {
@@ -162,12 +162,16 @@ async fn keep(request: WatchRequest, mut watch: Watch, state: State) {
             None => return,
         };
         tracing::warn!(target: "quorate", %error, "a cache receives no changes at the moment");
+        if error.is_denial() {
+            return empty(&state, &watch);
+        }
         let mut from = error.is_temporary().then(|| watch.next_revision());
         watch = loop {
             let again = from.map_or(request.clone(), |from| request.clone().from_revision(from));
             match again.await {
                 Ok(watch) => break watch,
                 Err(error) if error.is_temporary() => {}
+                Err(error) if error.is_denial() => return empty(&state, &watch),
                 Err(_) => {
                     from = None;
                     tokio::time::sleep(PAUSE).await;
@@ -176,10 +180,14 @@ async fn keep(request: WatchRequest, mut watch: Watch, state: State) {
         };
         if from.is_none() {
             // The new watch does not deliver the changes made while no watch ran, so the cache is emptied.
-            let mut state = lock(&state);
-            *state = begun(*state.settings(), &watch);
+            empty(&state, &watch);
         }
     }
+}
+
+fn empty(state: &State, watch: &Watch) {
+    let mut state = lock(state);
+    *state = begun(*state.settings(), watch);
 }
 
 fn take(state: &mut Watched<Option<Version>>, notification: Notification) {

@@ -7,6 +7,21 @@
 import logging
 
 from . import ops, txn
+from ._access import (
+    AccessChange,
+    AccessCheck,
+    AccessEnabled,
+    AccessStatus,
+    AuditPage,
+    CreatedToken,
+    Grant,
+    Identity,
+    Role,
+    Token,
+    User,
+    UserLimits,
+)
+from ._async.access import AsyncAccess
 from ._async.client import AsyncClient
 from ._async.groups import AsyncConsumer, AsyncGroup
 from ._async.keyspace import AsyncKeyspace
@@ -30,6 +45,8 @@ from ._errors import (
     NotFoundError,
     NotLeaderError,
     OverloadedError,
+    PermissionDeniedError,
+    ProtectedError,
     QuorateError,
     QuotaExceededError,
     TooStaleError,
@@ -78,6 +95,7 @@ from ._streams import (
     StreamInfo,
     Trimmed,
 )
+from ._sync.access import Access
 from ._sync.client import Client
 from ._sync.groups import Consumer, Group
 from ._sync.keyspace import Keyspace
@@ -90,9 +108,15 @@ from ._together import Follow, Followed
 
 __all__ = [
     "Absent",
+    "Access",
+    "AccessChange",
+    "AccessCheck",
+    "AccessEnabled",
+    "AccessStatus",
     "Acks",
     "Appended",
     "Applied",
+    "AsyncAccess",
     "AsyncClient",
     "AsyncClusterNodes",
     "AsyncConsumer",
@@ -106,6 +130,7 @@ __all__ = [
     "AsyncReservation",
     "AsyncStream",
     "AsyncWatch",
+    "AuditPage",
     "Change",
     "Client",
     "ClusterNodes",
@@ -113,6 +138,7 @@ __all__ = [
     "ConflictError",
     "Consumer",
     "CorruptError",
+    "CreatedToken",
     "Credentials",
     "DeadlineExceededError",
     "Deleted",
@@ -128,9 +154,11 @@ __all__ = [
     "Follow",
     "Followed",
     "Found",
+    "Grant",
     "Group",
     "GroupInfo",
     "IdempotencyKeyReusedError",
+    "Identity",
     "InvalidArgumentError",
     "Item",
     "Keyspace",
@@ -152,7 +180,9 @@ __all__ = [
     "OverloadedError",
     "Page",
     "PartitionInfo",
+    "PermissionDeniedError",
     "Progress",
+    "ProtectedError",
     "Provisional",
     "ProvisionalError",
     "ProvisionalWrites",
@@ -165,15 +195,19 @@ __all__ = [
     "Reserved",
     "Result",
     "RetryPolicy",
+    "Role",
     "Session",
     "Stream",
     "StreamInfo",
     "StreamPosition",
+    "Token",
     "TooStaleError",
     "Transacted",
     "Trimmed",
     "UnauthenticatedError",
     "UnavailableError",
+    "User",
+    "UserLimits",
     "Version",
     "Watch",
     "Written",

@@ -1,7 +1,8 @@
-"""The token and the certificates with which a client reaches secured nodes."""
+"""The token, password and certificates with which a client reaches secured nodes."""
 
 from __future__ import annotations
 
+import base64
 import codecs
 import os
 import pathlib
@@ -13,6 +14,7 @@ from typing import NoReturn
 
 import httpx
 
+from ._bytes import to_bytes
 from ._errors import invalid
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
@@ -21,7 +23,7 @@ FILE_BYTES_MAX = 4 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credentials:
-    """A token, certificates, or both. A client reads the files once, when it is created.
+    """A token or a user with a password, and certificates. A client reads the files once, when it is created.
 
     The files may be UTF-8, or UTF-16 with a byte order mark, and may have any line ending.
     """
@@ -30,6 +32,11 @@ class Credentials:
     """The token, for nodes that require one."""
     token_file: str | os.PathLike[str] | None = None
     """A file whose first line is the token."""
+    user: str | None = None
+    """The user's name, for a login with a password."""
+    password: str | None = field(default=None, repr=False)
+    password_file: str | os.PathLike[str] | None = None
+    """A file whose first line is the password."""
     tls_ca: str | os.PathLike[str] | None = None
     """A PEM file with the authority that signs the nodes' certificates. It replaces the public authorities."""
     tls_cert: str | os.PathLike[str] | None = None
@@ -39,19 +46,36 @@ class Credentials:
 
     @classmethod
     def from_env(cls) -> Credentials:
-        """Returns the files that `QUORATE_TOKEN_FILE`, `QUORATE_TLS_CA`, `QUORATE_TLS_CERT` and `QUORATE_TLS_KEY`
-        name. An empty variable counts as unset.
+        """Returns the credentials that `QUORATE_TOKEN_FILE`, `QUORATE_USER`, `QUORATE_PASSWORD_FILE`, `QUORATE_TLS_CA`,
+        `QUORATE_TLS_CERT` and `QUORATE_TLS_KEY` name. An empty variable counts as unset.
         """
         return cls(
             token_file=os.environ.get("QUORATE_TOKEN_FILE") or None,
+            user=os.environ.get("QUORATE_USER") or None,
+            password_file=os.environ.get("QUORATE_PASSWORD_FILE") or None,
             tls_ca=os.environ.get("QUORATE_TLS_CA") or None,
             tls_cert=os.environ.get("QUORATE_TLS_CERT") or None,
             tls_key=os.environ.get("QUORATE_TLS_KEY") or None,
         )
 
 
-def token_header(credentials: Credentials) -> dict[str, str]:
-    """Returns the header with the token, if there is a token. No error quotes the token."""
+def authorization_header(credentials: Credentials) -> dict[str, str]:
+    """Returns the header with the token or the password, if there is one. No error quotes a secret."""
+    user, password = credentials.user, credentials.password
+    if (user, password, credentials.password_file) == (None, None, None):
+        return _token_header(credentials)
+    if credentials.token is not None or credentials.token_file is not None:
+        raise invalid("both a token and a user or password are given", "give only one kind of login")
+    if credentials.password_file is not None:
+        if password is not None:
+            raise invalid("both `password` and `password_file` are given", "give only one of them")
+        password = _text(credentials.password_file).partition("\n")[0]
+    if not user or ":" in user or password is None:
+        raise invalid("a login needs a password, and a user's name without a colon", "give both, or use a token")
+    return {"authorization": f"Basic {base64.b64encode(to_bytes(f'{user}:{password}')).decode()}"}
+
+
+def _token_header(credentials: Credentials) -> dict[str, str]:
     token, source = credentials.token, "`token`"
     if credentials.token_file is not None:
         if token is not None:

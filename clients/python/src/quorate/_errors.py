@@ -147,7 +147,15 @@ class InvalidArgumentError(QuorateError):
 
 
 class UnauthenticatedError(QuorateError):
-    """The nodes require a token, and the request had no valid one."""
+    """The request had no valid token, password or certificate."""
+
+
+class PermissionDeniedError(QuorateError):
+    """The user lacks a permission. `next_step` has the command that grants it."""
+
+
+class ProtectedError(QuorateError):
+    """The keyspace or stream is protected against deletion."""
 
 
 class CorruptError(QuorateError):
@@ -173,6 +181,8 @@ CLASSES: dict[str, type[QuorateError]] = {
     "QUOTA_EXCEEDED": QuotaExceededError,
     "NO_SPACE": QuotaExceededError,
     "UNAUTHENTICATED": UnauthenticatedError,
+    "PERMISSION_DENIED": PermissionDeniedError,
+    "PROTECTED": ProtectedError,
     "INVALID_ARGUMENT": InvalidArgumentError,
     "UNSUPPORTED_VERSION": InvalidArgumentError,
     "CORRUPT": CorruptError,

@@ -4,6 +4,7 @@
 
 use std::{error::Error, path::Path, time::Duration};
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
@@ -114,6 +115,31 @@ impl Transport {
         // Hides the token in logs.
         value.set_sensitive(true);
         Ok(Transport { authorization: Some(value), ..self })
+    }
+
+    /// Sends this user's name and password with every request, instead of a token.
+    ///
+    /// # Errors
+    /// If the name is empty or has a colon.
+    pub fn logging_in(self, user: &str, password: &str) -> Result<Transport, crate::Error> {
+        if user.is_empty() || user.contains(':') {
+            let next_step = "give the name and the password separately, or use a token of the user";
+            return Err(crate::Error::invalid("the user's name is empty or has a colon", next_step));
+        }
+        let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
+        let mut value = HeaderValue::try_from(value).expect("base64 is printable ASCII");
+        value.set_sensitive(true);
+        Ok(Transport { authorization: Some(value), ..self })
+    }
+
+    /// Like [`Transport::logging_in`], with the first line of a file as the password.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or the name is invalid.
+    pub fn logging_in_from_file(self, user: &str, file: &Path) -> Result<Transport, crate::Error> {
+        let unreadable =
+            |error: AccessError| crate::Error::invalid(error.to_string(), "name a file with the password");
+        self.logging_in(user, tls::read(file).map_err(unreadable)?.lines().next().unwrap_or_default())
     }
 
     /// A transport with the files from a command line or environment: the certificate of the nodes' authority, the

@@ -1,5 +1,6 @@
 //! Tests of the client: its policies alone, and its calls to real servers.
 
+mod access;
 #[path = "../../../server/tests/server/certificates/authority.rs"]
 mod authority;
 mod batches;

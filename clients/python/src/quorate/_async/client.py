@@ -23,6 +23,7 @@ from .._results import KeyspaceInfo
 from .._runtime import AsyncRepeater, async_pause
 from .._session import Session
 from .._transport import CONNECTION_ERRORS, Deadline, lost, unsent
+from .access import AsyncAccess
 from .connections import AsyncConnections, AsyncLoan, AsyncOpenResponse
 from .keyspace import AsyncKeyspace
 from .nodes import AsyncClusterNodes
@@ -73,6 +74,11 @@ class AsyncClient:
     def nodes(self) -> AsyncClusterNodes:
         """The calls that list and change the cluster's nodes."""
         return AsyncClusterNodes(self)
+
+    @property
+    def access(self) -> AsyncAccess:
+        """The calls about users, roles, tokens, protections and the audit log."""
+        return AsyncAccess(self)
 
     @property
     def current_endpoints(self) -> list[str]:

@@ -23,6 +23,7 @@ from .._results import KeyspaceInfo
 from .._runtime import Repeater, pause
 from .._session import Session
 from .._transport import CONNECTION_ERRORS, Deadline, lost, unsent
+from .access import Access
 from .connections import Connections, Loan, OpenResponse
 from .keyspace import Keyspace
 from .nodes import ClusterNodes
@@ -73,6 +74,11 @@ class Client:
     def nodes(self) -> ClusterNodes:
         """The calls that list and change the cluster's nodes."""
         return ClusterNodes(self)
+
+    @property
+    def access(self) -> Access:
+        """The calls about users, roles, tokens, protections and the audit log."""
+        return Access(self)
 
     @property
     def current_endpoints(self) -> list[str]:

@@ -13,7 +13,7 @@ from types import TracebackType
 
 import httpx
 
-from .._credentials import Credentials, tls_context, token_header
+from .._credentials import Credentials, authorization_header, tls_context
 from .._runtime import Slots
 from .._session import Session
 
@@ -31,7 +31,7 @@ class Connections:
     def __init__(self, credentials: Credentials) -> None:
         self.closed = False
         self._slots = Slots(CONNECTIONS_MAX)
-        self._tls, self._headers = tls_context(credentials), token_header(credentials)
+        self._tls, self._headers = tls_context(credentials), authorization_header(credentials)
         self._lock = threading.Lock()
         self._open: set[httpx.Client] = set()
         self._idle: list[tuple[float, str, httpx.Client]] = []

@@ -122,7 +122,10 @@ class Lease:
             return None
         except QuorateError as failure:
             log.warning("lease %s was not renewed, %.1f s are left: %s", self.id, self.left_s, failure)
-            return self.ttl_s / 20
+            if failure.code not in ("UNAUTHENTICATED", "PERMISSION_DENIED"):
+                return self.ttl_s / 20
+            # A denied renewal is not repeated before the next one is due.
+            return self.ttl_s / 3 if self.left_s > 0 else None
         except RuntimeError:
             if not self.keyspace.client.closed:
                 raise

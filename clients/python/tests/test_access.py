@@ -1,0 +1,128 @@
+"""Logins, denials and the calls about users, against a node that enforces its users."""
+
+import asyncio
+import json
+import pathlib
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from cluster import Cluster
+from conftest import binary, endpoints_of
+
+from quorate import (
+    AsyncClient,
+    Client,
+    Credentials,
+    Grant,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    ProtectedError,
+    UnauthenticatedError,
+    UserLimits,
+)
+from quorate._credentials import authorization_header
+from quorate._request import Request
+
+WORD = "pass: wörd 1234"
+READ, WRITE = (Grant(action, "default", "keys", prefix="shop/") for action in ("read", "write"))
+
+
+def logged_in(endpoints: list[str], user: str) -> Client:
+    return Client(endpoints, credentials=Credentials(user=user, password=WORD), deadline_s=30)
+
+
+@pytest.fixture(scope="module")
+def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
+    with Cluster(binary(), str(tmp_path_factory.mktemp("access") / "data"), nodes=1).start() as running:
+        with Client(endpoints_of(running), deadline_s=30) as first:
+            first.access.add_user("admin", password=WORD, roles=["root"])
+        with logged_in(endpoints_of(running), "admin") as client:
+            assert client.access.enable(reject_unknown=True).enforced
+            yield client
+
+
+def test_a_denial_is_final_ends_a_watch_and_is_audited(admin: Client) -> None:
+    admin.access.update_role("shop", grant=[READ, WRITE])
+    admin.access.add_user("ann", password=WORD, roles=["shop"])
+    assert admin.access.check(READ, user="ann").because == [("shop", READ)]
+    with logged_in(admin.endpoints, "ann") as ann:
+        revision = ann.keyspace().put("shop/pen", "1").revision
+        with pytest.raises(PermissionDeniedError) as denied:
+            ann.keyspace().put("bank/pen", "1")
+        assert (denied.value.applied, denied.value.problem.attempts) == ("not_applied", 1)
+        changes = iter(ann.keyspace().watch("shop/pen", from_revision=revision))
+        assert next(changes).revision == revision
+        admin.access.update_role("shop", revoke=[READ])
+        with pytest.raises(PermissionDeniedError):
+            next(changes)
+    records: list[dict[str, Any]] = []
+    while not any(record["outcome"] == "denied" and "bank/pen" in json.dumps(record) for record in records):
+        page = admin.access.audit(len(records), wait_s=30)
+        assert page.records
+        records += page.records.values()
+    assert WORD not in json.dumps(records, ensure_ascii=False)
+
+
+def test_users_roles_and_tokens_are_administered(admin: Client) -> None:
+    access, raw = admin.access, Grant("read", "default", "keys", name="\udcff")
+    access.update_role("raw", grant=[raw], audit="all")
+    access.add_user("bob", password=WORD, certificates=[("http", "bob")])
+    access.update_user("bob", add_roles=["raw"], limits=UserLimits(requests_per_s=500), remove_password=True)
+    bob = access.user("bob")
+    assert (bob.password, bob.certificates, bob.limits.requests_per_s) == (False, [("http", "bob")], 500)
+    assert bob in access.users()
+    assert (access.role("raw").grants, access.role("raw").users) == ([raw], ["bob"])
+
+    created = access.create_token("bob", label="robot", ttl_s=3600)
+    assert access.tokens("bob") == [created.token]
+    assert created.secret not in repr(created)
+
+    async def whoami() -> str | None:
+        async with AsyncClient(admin.endpoints, credentials=Credentials(token=created.secret)) as robot:
+            return (await robot.access.whoami()).user
+
+    assert asyncio.run(whoami()) == "bob"
+    access.revoke_token(created.token.id)
+    with pytest.raises(UnauthenticatedError):
+        asyncio.run(whoami())
+    access.remove_role("raw")
+    access.remove_user("bob")
+    assert "raw" not in [role.name for role in access.roles()]
+    assert "bob" not in [user.name for user in access.users()]
+    access.configure(stale_s=600)
+    assert access.status().stale_s == 600
+
+
+def test_a_protected_keyspace_is_not_deleted(admin: Client) -> None:
+    admin.create_keyspace("books")
+    admin.access.protect("books")
+    assert admin.access.protections() == [("books", None)]
+    delete = Request("DELETE", "/v1/keyspaces/books", lambda answer: answer.status, changes=True)
+    with pytest.raises(ProtectedError):
+        admin.call(delete)
+    admin.access.unprotect("books")
+    assert admin.call(delete) == 200
+
+
+def test_the_environment_names_a_user_and_a_password(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "password").write_text(f" {WORD}\r\nanother\r\n", encoding="utf-16", newline="")
+    monkeypatch.setenv("QUORATE_USER", "ann")
+    monkeypatch.setenv("QUORATE_PASSWORD_FILE", str(tmp_path / "password"))
+    assert authorization_header(Credentials.from_env()) == {"authorization": "Basic YW5uOiBwYXNzOiB3w7ZyZCAxMjM0"}
+
+
+@pytest.mark.parametrize(
+    "credentials",
+    [
+        Credentials(user="ann"),
+        Credentials(password=WORD),
+        Credentials(user="a:b", password=WORD),
+        Credentials(user="ann", password=WORD, token=WORD),
+        Credentials(user="ann", password=WORD, password_file=__file__),
+    ],
+)
+def test_an_ambiguous_login_is_rejected_without_its_password(credentials: Credentials) -> None:
+    with pytest.raises(InvalidArgumentError) as rejected:
+        Client(credentials=credentials)
+    assert WORD not in f"{rejected.value} {credentials!r}"
