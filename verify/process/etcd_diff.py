@@ -3,12 +3,15 @@
 watches, and the order in queues.
 
 There are four subjects, each on new clusters: keys, leases and watches; users and their permissions; locks and
-elections; members and maintenance. The test starts one node of etcd, and one or several of Quorate, which are asked
-in turn. For members, both systems have the same number of nodes. Then it runs `etcd-diff` (`cargo build --release -p
-etcd-diff`, beside the binary) on both. The stores are in memory if there is /dev/shm, since responses are compared,
-not speed. Users need etcd 3.5.16, which `.ci/download etcd-3.5 DIRECTORY` downloads.
+elections; members and maintenance. Users are compared twice: before and after `quorate access enable`.
+
+The test starts one node of etcd, and one or several of Quorate, which are asked in turn. For members, both systems have
+the same number of nodes. Then it runs `etcd-diff` (`cargo build --release -p etcd-diff`, beside the binary) on both.
+The stores are in memory if there is /dev/shm, since responses are compared, not speed. Users need etcd 3.5.16, which
+`.ci/download etcd-3.5 DIRECTORY` downloads.
 """
 
+import json
 import os
 import shutil
 import subprocess
@@ -37,6 +40,8 @@ def run(options, scratch, _dice):
     )
     for subject in options.about:
         compare(options, scratch, subject, binary, differ)
+        if subject == "users":
+            compare(options, scratch, subject, binary, differ, is_enforced=True)
     return (
         f"etcd {etcd_servers.version(binary)} and Quorate ({options.nodes} nodes) agree on {options.seeds} x "
         f"{options.operations} operations "
@@ -44,7 +49,26 @@ def run(options, scratch, _dice):
     )
 
 
-def compare(options, scratch, subject, binary, differ):
+def enforce(quorate: etcd_servers.Quorate, directory: str) -> str:
+    """Enforces access control. Returns the path of a file with a token of the cluster's root."""
+    headers = {"Content-Type": "application/json"}
+
+    def post(path: str, body: dict) -> dict:
+        status, _, answer = quorate.http(0, "POST", path, json.dumps(body), headers)
+        assert status // 100 == 2, (path, status, answer)
+        return json.loads(answer)
+
+    post("/v1/users", {"name": "operator", "roles": ["root"]})
+    token = post("/v1/tokens", {"user": "operator"})["secret"]
+    headers["Authorization"] = f"Bearer {token}"
+    post("/v1/access/enable", {"reject_unknown": True})
+    path = os.path.join(directory, "operator.token")
+    with open(path, "w") as file:
+        file.write(token)
+    return path
+
+
+def compare(options, scratch, subject, binary, differ, is_enforced=False):
     memory = tempfile.mkdtemp(prefix="quorate-etcd-diff-", dir="/dev/shm" if os.path.isdir("/dev/shm") else scratch)
     # etcd hashes the passwords with its lowest cost, since there are many.
     etcds = etcd_servers.Etcd(
@@ -58,12 +82,14 @@ def compare(options, scratch, subject, binary, differ):
             ).start() as quorate,
         ):
             command = [differ, "--about", subject]
+            if is_enforced:
+                command += ["--other-root-token-file", enforce(quorate, memory)]
             command += [word for endpoint in etcd.endpoints() for word in ("--etcd", endpoint)]
             command += [word for endpoint in quorate.endpoints() for word in ("--other", endpoint)]
             command += ["--seed", str(options.seed % 1_000_000), "--seeds", str(options.seeds)]
             command += ["--operations", str(options.operations)] + (["--go-on"] if options.go_on else [])
             if subprocess.run(command, timeout=60 + options.seeds * options.operations * 0.2).returncode != 0:
-                raise AssertionError(f"the answers about {subject} differ")
+                raise AssertionError(f"the answers about {subject} differ{' once enforced' if is_enforced else ''}")
     finally:
         shutil.rmtree(memory, ignore_errors=True)
 

@@ -138,7 +138,8 @@ impl From<&Problem> for Refused {
             ErrorCode::LeaseNotFound => LEASE_NOT_FOUND,
             ErrorCode::QuotaExceeded | ErrorCode::NoSpace => NO_SPACE,
             ErrorCode::Corrupt => CORRUPT,
-            ErrorCode::Unauthenticated => in_our_words(Code::Unauthenticated, problem),
+            ErrorCode::Unauthenticated => INVALID_AUTH_TOKEN,
+            ErrorCode::PermissionDenied => PERMISSION_DENIED,
             ErrorCode::KeyNotFound => KEY_NOT_FOUND,
             ErrorCode::InvalidArgument | ErrorCode::IdempotencyKeyReused => {
                 in_our_words(Code::InvalidArgument, problem)
@@ -146,7 +147,9 @@ impl From<&Problem> for Refused {
             ErrorCode::KeyspaceNotFound | ErrorCode::StreamNotFound | ErrorCode::GroupNotFound => {
                 in_our_words(Code::NotFound, problem)
             }
-            ErrorCode::Conflict | ErrorCode::Fenced => in_our_words(Code::FailedPrecondition, problem),
+            ErrorCode::Conflict | ErrorCode::Fenced | ErrorCode::Protected => {
+                in_our_words(Code::FailedPrecondition, problem)
+            }
             ErrorCode::TooStale | ErrorCode::UnsupportedVersion => in_our_words(Code::Unavailable, problem),
         }
     }

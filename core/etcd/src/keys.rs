@@ -3,7 +3,7 @@
 use keyspace::{KeyRange, Keys};
 
 /// End of a range that extends to the last key.
-const TO_THE_LAST: &[u8] = &[0];
+pub(crate) const TO_THE_LAST: &[u8] = &[0];
 
 /// The keys that `key` and `range_end` select together. Without an end it is one key. If the end is one zero byte,
 /// it is all keys from `key` on. Otherwise it is the keys before the end, which are none if the end is not after

@@ -3,14 +3,16 @@
 
 use std::{fmt::Display, str::FromStr, time::Duration};
 
+use access::Need;
 use axum::http::{Extensions, HeaderMap};
+use etcd::error::USER_EMPTY;
 use gateway::Caller;
 use keyspace::IdempotencyKey;
 use node::{Op, Options};
 use tonic::{Request, Status};
-use types::contract::Read;
+use types::{ErrorCode, Problem, contract::Read};
 
-use super::door::{TIME_LIMIT_DEFAULT, status};
+use super::door::{TIME_LIMIT_DEFAULT, status, status_as};
 
 /// Prefix of Quorate's own metadata.
 pub(super) const OWN_PREFIX: &str = "quorate-";
@@ -33,6 +35,8 @@ pub(super) struct Call {
     pub time_limit: Duration,
     /// The client's own time limit, for calls that otherwise wait without limit.
     pub asked_time_limit: Option<Duration>,
+    /// Permissions that the call's requests need instead of their own; empty for their own.
+    pub needs: Vec<Need<'static>>,
     once: Option<IdempotencyKey>,
 }
 
@@ -49,6 +53,7 @@ impl Call {
             options: Options::default(),
             time_limit: TIME_LIMIT_DEFAULT,
             asked_time_limit: None,
+            needs: Vec::new(),
             once: None,
         }
     }
@@ -69,13 +74,26 @@ impl Call {
         options.validate().map_err(|problem| status(&problem))?;
         let once = text(metadata, IDEMPOTENCY_KEY)?.map(|key| IdempotencyKey::new(key.as_bytes().to_vec()));
         let once = once.transpose().map_err(|problem| status(&problem))?;
-        Ok(Call { caller, options, time_limit, asked_time_limit, once })
+        Ok(Call { caller, options, time_limit, asked_time_limit, needs: Vec::new(), once })
     }
 
     /// Allows this node's replica to serve a read, unless the call requests another level.
     pub fn serializable(mut self) -> Call {
         self.options.read.get_or_insert(Read::Eventual);
         self
+    }
+
+    /// The same call, whose requests need this permission instead of their own.
+    pub fn under(self, need: Need<'static>) -> Call {
+        Call { needs: vec![need], ..self }
+    }
+
+    /// The gRPC status of a problem of this call.
+    pub fn status(&self, problem: &Problem) -> Status {
+        match problem.code {
+            ErrorCode::Unauthenticated if self.caller.user().is_none() => status_as(USER_EMPTY, problem),
+            _ => status(problem),
+        }
     }
 
     /// A change, with the call's idempotency key if there is one.

@@ -1,4 +1,4 @@
-//! The path of every gRPC call, in this order: metrics, compression, the need for a leader, permissions, the service.
+//! The path of every gRPC call, in this order: metrics, compression, the need for a leader, the login, the service.
 //!
 //! These steps are one function and not a stack of layers, since each layer would allocate a future and a body for
 //! each call.
@@ -15,14 +15,13 @@ use axum::{
     http::{Request, Response},
 };
 use futures_util::future::BoxFuture;
-use gateway::Caller;
 use http_body_util::Either;
 use tonic::Status;
 use tower::Service;
 
 use super::{
-    auth::{self, Keeper},
-    call::{Call, caller_of},
+    auth::Connection,
+    call::Call,
     direct,
     door::Door,
     kv::Kv,
@@ -42,25 +41,24 @@ pub(super) struct Services(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     door: Door,
-    keeper: Keeper,
     kv: Arc<Kv>,
     /// Routes of all services, `KV` included.
     router: Router,
 }
 
 impl Services {
-    pub fn new(door: Door, keeper: Keeper, kv: Arc<Kv>, router: Router) -> Services {
-        Services(Arc::new(Inner { door, keeper, kv, router }))
+    pub fn new(door: Door, kv: Arc<Kv>, router: Router) -> Services {
+        Services(Arc::new(Inner { door, kv, router }))
     }
 
     /// Responds to a call.
-    pub async fn answer(&self, caller: &Caller, request: Request<Body>) -> Response<AnyBody> {
+    pub async fn answer(&self, connection: &Connection, request: Request<Body>) -> Response<AnyBody> {
         let metrics = &self.0.door.metrics().grpc;
         let Some(call) = metrics.begin(request.uri().path()) else {
             return unknown(metrics, request.uri().path()).into_http().map(Either::Right);
         };
         let mut sending = OutgoingResponse::new(call, ReceiptTrailers::of(request.headers()));
-        let response = self.0.respond(caller, request, &mut sending).await;
+        let response = self.0.respond(connection, request, &mut sending).await;
         sending
             .begin(response.unwrap_or_else(|status| status.into_http().map(Content::Frames)))
             .map(Either::Left)
@@ -70,25 +68,25 @@ impl Services {
 impl Inner {
     async fn respond(
         &self,
-        caller: &Caller,
+        connection: &Connection,
         mut request: Request<Body>,
         sending: &mut OutgoingResponse,
     ) -> Result<Response<Content>, Status> {
         let is_compressed = messages::negotiate(request.headers_mut())?;
         sending.end_on(leader::require(&self.door, request.headers())?);
         let received = &self.door.metrics().grpc.received_bytes;
-        if !is_compressed && let Some((call, message)) = direct::take(&mut request).await {
-            received.inc_by((messages::PREFIX_BYTES + message.len()) as u64);
+        let (parts, body) = request.into_parts();
+        let caller = connection.caller(&self.door, parts.uri.path(), &parts.headers).await?;
+        let mut request = Request::from_parts(parts, body);
+        if !is_compressed && let Some((call, message_bytes)) = direct::take(&mut request).await {
+            received.inc_by((messages::PREFIX_BYTES + message_bytes) as u64);
             let (parts, _) = request.into_parts();
-            if self.keeper.is_enabled()? {
-                Box::pin(auth::check_message(&self.keeper, caller, &parts, message)).await?;
-            }
-            let (content, trailing) =
-                call.answer(&self.kv, Call::new(caller.clone(), &parts.headers)?).await?;
+            let (content, trailing) = call.answer(&self.kv, Call::new(caller, &parts.headers)?).await?;
             sending.end_with(Some(trailing));
             return Ok(messages::response(content, false));
         }
-        request.extensions_mut().insert(caller.clone());
+        request.extensions_mut().insert(caller);
+        request.extensions_mut().insert(connection.clone());
         // Boxed, so that the future of a direct call stays small.
         Box::pin(self.route(messages::plain(request, is_compressed, received.clone()), sending)).await
     }
@@ -98,8 +96,6 @@ impl Inner {
         request: Request<Body>,
         sending: &mut OutgoingResponse,
     ) -> Result<Response<Content>, Status> {
-        let (request, refusals) = auth::check(&self.keeper, request).await?;
-        sending.merge(refusals);
         let Ok(mut response) = self.router.clone().call(request).await;
         let mut trailing = ResponseExtras::take(response.extensions_mut());
         let long = trailing.as_mut().and_then(ResponseExtras::take_long_body);
@@ -108,7 +104,7 @@ impl Inner {
     }
 }
 
-/// For the JSON gateway, which adds the caller to its requests.
+/// For the JSON gateway, which adds the connection to its requests.
 impl Service<Request<Body>> for Services {
     type Response = Response<Body>;
     type Error = Infallible;
@@ -121,7 +117,7 @@ impl Service<Request<Body>> for Services {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let services = self.clone();
         Box::pin(async move {
-            Ok(services.answer(&caller_of(request.extensions()), request).await.map(Body::new))
+            Ok(services.answer(&Connection::of(request.extensions()), request).await.map(Body::new))
         })
     }
 }

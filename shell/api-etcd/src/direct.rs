@@ -24,8 +24,8 @@ pub(super) enum Direct {
 
 type Decode = fn(Bytes) -> Option<Direct>;
 
-/// The message of a direct call, decoded and as bytes. The body of any other call keeps its content.
-pub(super) async fn take(request: &mut Request<Body>) -> Option<(Direct, Bytes)> {
+/// The message of a direct call, with its length in bytes. The body of any other call keeps its content.
+pub(super) async fn take(request: &mut Request<Body>) -> Option<(Direct, usize)> {
     let decode: Decode = match request.uri().path().strip_prefix("/etcdserverpb.KV/")? {
         "Range" => |bytes| Message::decode(bytes).ok().map(Direct::Range),
         "Put" => |bytes| Message::decode(bytes).ok().map(Direct::Put),
@@ -40,7 +40,7 @@ pub(super) async fn take(request: &mut Request<Body>) -> Option<(Direct, Bytes)>
     {
         second = next_frame(body).await;
         if second.is_none() {
-            return Some((direct, bytes));
+            return Some((direct, bytes.len()));
         }
     }
     let taken = stream::iter([first].into_iter().chain(second));

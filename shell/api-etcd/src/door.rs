@@ -2,7 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use etcd::{error::Refused, pb::etcdserverpb::ResponseHeader, revision};
+use access::{Action, Need, Span};
+use etcd::{
+    error::{INVALID_AUTH_TOKEN, PERMISSION_DENIED, Refused, USER_EMPTY, USER_NOT_FOUND},
+    pb::etcdserverpb::ResponseHeader,
+    revision,
+};
 use gateway::{Caller, Gateway, NodeHandle, NodeView, ReplicaView, WatchHandle};
 use node::{NodeStatus, Op, Reply, Request};
 use tonic::{Code, Status};
@@ -10,6 +15,9 @@ use types::{ErrorCode, NodeId, Problem, Receipt, topology::NodeState, versions};
 
 use super::{call::Call, health};
 use crate::{member_id::member_id, metrics::EtcdMetrics};
+
+/// Longest problem in metadata. A denial can name a long key, and gRPC's clients drop a status with more than 8 KiB.
+const PROBLEM_BYTES_MAX: usize = 6 * 1024;
 
 /// State of one etcd API. Clones share it.
 #[derive(Clone, Debug)]
@@ -46,6 +54,46 @@ impl Door {
     /// The node, for requests on behalf of this caller.
     pub(super) fn node(&self, caller: &Caller) -> Result<NodeHandle, Status> {
         self.0.gateway.node(caller).map_err(|problem| status(&problem))
+    }
+
+    /// The node, for the requests of this call.
+    pub(super) fn handle(&self, call: &Call) -> Result<NodeHandle, Status> {
+        let node = self.node(&call.caller)?;
+        Ok(if call.needs.is_empty() { node } else { node.under(call.needs.clone()) })
+    }
+
+    /// Checks permissions ahead of a call's requests, since a denial precedes the call's other errors.
+    pub(super) async fn check(&self, call: &Call, needs: &[Need<'_>]) -> Result<(), Status> {
+        self.node(&call.caller)?.check(needs).await.map_err(|problem| call.status(&problem))
+    }
+
+    /// Checks the permission for a call that needs the role root in etcd.
+    pub(super) async fn check_role(&self, call: &Call, need: Need<'_>) -> Result<(), Status> {
+        let Err(problem) = self.node(&call.caller)?.check(&[need]).await else { return Ok(()) };
+        // A certificate can name a user who does not exist.
+        let name = call.caller.user().filter(|_| call.caller.is_of_old_scheme());
+        let is_unknown = name.is_some_and(|name| self.0.gateway.etcd_store().user(name).is_none());
+        Err(match problem.code {
+            ErrorCode::PermissionDenied if is_unknown => status_as(USER_NOT_FOUND, &problem),
+            _ => call.status(&problem),
+        })
+    }
+
+    /// Checks the actions on the keys of a lock or an election, and returns the call for its requests.
+    pub(super) async fn admit(
+        &self,
+        mut call: Call,
+        actions: &[Action],
+        keys: Span<'_>,
+    ) -> Result<Call, Status> {
+        let need = |action: &Action| Need::keys(*action, self.keyspace(), keys.clone()).into_owned();
+        let needs: Vec<_> = actions.iter().map(need).collect();
+        self.check(&call, &needs).await?;
+        // etcd's own users need no permission for the other keys of the lease.
+        if call.caller.is_of_old_scheme() {
+            call.needs = needs;
+        }
+        Ok(call)
     }
 
     /// The state that the node publishes; `None` while it starts.
@@ -85,16 +133,20 @@ impl Door {
     pub(super) async fn ask_with_room(&self, call: &Call, op: Op, bytes: usize) -> Result<Reply, Status> {
         let proposal = matches!(op, Op::Command(_) | Op::Once(..)).then(|| Proposal::begin(&self.0.metrics));
         let request = Request { keyspace: self.0.keyspace.clone(), op, options: call.options.clone() };
-        let reply = self.node(&call.caller)?.request_with_room(request, bytes, call.time_limit).await;
+        let reply = self.handle(call)?.request_with_room(request, bytes, call.time_limit).await;
         if let (Some(proposal), Err(problem)) = (&proposal, &reply) {
             proposal.failed(problem);
         }
-        reply.map_err(|problem| status(&problem))
+        reply.map_err(|problem| call.status(&problem))
     }
 
     /// Status of this node, and of its replica of the keyspace's first shard.
-    pub(super) async fn known(&self, caller: &Caller) -> Result<(NodeStatus, ReplicaView), Status> {
-        let known = self.node(caller)?.status().await.map_err(|problem| status(&problem))?;
+    pub(super) async fn known(&self, call: &Call) -> Result<(NodeStatus, ReplicaView), Status> {
+        self.with_replica(self.handle(call)?.status().await.map_err(|problem| call.status(&problem))?)
+    }
+
+    /// A status of this node, with its replica of the keyspace's first shard.
+    pub(super) fn with_replica(&self, known: NodeStatus) -> Result<(NodeStatus, ReplicaView), Status> {
         let replica = ReplicaView::of(&known, self.keyspace(), 0);
         let replica = replica.ok_or_else(|| {
             status(&Problem::not_applied(
@@ -107,8 +159,12 @@ impl Door {
     }
 
     /// Begins a watch.
-    pub(super) fn watch(&self, caller: &Caller, request: node::WatchRequest) -> Result<WatchHandle, Status> {
-        self.node(caller)?.watch(request).map_err(|problem| status(&problem))
+    pub(super) async fn watch(
+        &self,
+        call: &Call,
+        request: node::WatchRequest,
+    ) -> Result<WatchHandle, Status> {
+        self.node(&call.caller)?.watch(request).await.map_err(|problem| call.status(&problem))
     }
 
     /// Interval of progress notifications for idle watches.
@@ -163,9 +219,16 @@ impl Drop for Proposal<'_> {
 /// The gRPC status of a problem, with etcd's message. The problem itself is in the metadata `quorate-problem` as
 /// JSON.
 pub(super) fn status(problem: &Problem) -> Status {
-    let mut status = refused(Refused::from(problem));
+    status_as(Refused::from(problem), problem)
+}
+
+/// Like [`status`], with this code and message.
+pub(super) fn status_as(error: Refused, problem: &Problem) -> Status {
+    let mut status = refused(error);
     let json = serde_json::to_vec(problem).expect("a problem is plain data");
-    if let Ok(value) = tonic::metadata::AsciiMetadataValue::try_from(json) {
+    if json.len() <= PROBLEM_BYTES_MAX
+        && let Ok(value) = tonic::metadata::AsciiMetadataValue::try_from(json)
+    {
         status.metadata_mut().insert("quorate-problem", value);
     }
     if let Some(wait_ms) = problem.retry_after_ms {
@@ -178,6 +241,13 @@ pub(super) fn status(problem: &Problem) -> Status {
 /// The gRPC status of an error.
 pub(super) fn refused(refused: Refused) -> Status {
     Status::new(Code::from_i32(refused.code as i32), refused.message)
+}
+
+/// Whether a call has failed for lack of a valid token or of a permission.
+pub(super) fn is_denial(status: &Status) -> bool {
+    [PERMISSION_DENIED, INVALID_AUTH_TOKEN, USER_EMPTY]
+        .iter()
+        .any(|denial| denial.message == status.message())
 }
 
 /// Error for a response that does not match the request.

@@ -2,6 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
+use access::{Action, Span};
 use etcd::{
     election::{self, MISSING_LEADER_KEY, NO_LEADER, NOT_LEADER},
     error, item,
@@ -40,6 +41,17 @@ impl Election {
         Election { door }
     }
 
+    /// Checks the permission for a leader's key.
+    async fn admit(
+        &self,
+        call: Call,
+        leader: Option<pb::LeaderKey>,
+    ) -> Result<(Call, pb::LeaderKey), Status> {
+        let key = leader.as_ref().map_or(&[][..], |leader| &leader.key[..]);
+        let call = self.door.admit(call, &[Action::Read, Action::Write], Span::One(key.into())).await?;
+        Ok((call, leader.ok_or_else(|| refused(MISSING_LEADER_KEY))?))
+    }
+
     /// Runs a transaction on a leader's key. Returns whether the key still belongs to the leader.
     async fn run(&self, call: &Call, txn: Txn) -> Result<(bool, Receipt), Status> {
         txn.validate().map_err(|problem| status(&problem))?;
@@ -65,6 +77,7 @@ impl election_server::Election for Election {
         let call = Call::of(&request)?;
         let stopped = Stopped::of(request.extensions());
         let asked = request.into_inner();
+        let call = self.door.admit(call, &[Action::Read, Action::Write], place::keys_of(&asked.name)).await?;
         let (name, value) = (asked.name.to_vec(), Some(asked.value.to_vec()));
         let wanted = LockClaim { name, lease: item::lease(asked.lease), value };
         let held = place::hold(&self.door, call, stopped, wanted).await.map_err(of_recipe)?;
@@ -79,7 +92,7 @@ impl election_server::Election for Election {
     ) -> Result<Response<pb::ProclaimResponse>, Status> {
         let call = Call::of(&request)?;
         let pb::ProclaimRequest { leader, value } = request.into_inner();
-        let leader = leader.ok_or_else(|| refused(MISSING_LEADER_KEY))?;
+        let (call, leader) = self.admit(call, leader).await?;
         let (leads, receipt) =
             self.run(&call, election::proclaim(&leader, value.into())).await.map_err(of_recipe)?;
         if !leads {
@@ -93,7 +106,9 @@ impl election_server::Election for Election {
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<pb::LeaderResponse>, Status> {
         let call = Call::of(&request)?;
-        let found = leader(&self.door, &call, &request.get_ref().name).await.map_err(of_recipe)?;
+        let name = &request.get_ref().name;
+        let call = self.door.admit(call, &[Action::Read], place::keys_of(name)).await?;
+        let found = leader(&self.door, &call, name).await.map_err(of_recipe)?;
         let ElectedLeader { kv, receipt, .. } = found.ok_or_else(|| refused(NO_LEADER))?;
         Ok(answer(pb::LeaderResponse { header: Some(self.door.header(&receipt)), kv: Some(kv) }, receipt))
     }
@@ -104,6 +119,7 @@ impl election_server::Election for Election {
         let call = Call::of(&request)?;
         let stopped = Stopped::of(request.extensions());
         let name = request.into_inner().name.to_vec();
+        let call = self.door.admit(call, &[Action::Read], place::keys_of(&name)).await?;
         let observing =
             Observer { door: self.door.clone(), call, stopped, name, following: None, over: false };
         Ok(Response::new(Box::pin(stream::unfold(observing, Observer::next))))
@@ -114,7 +130,7 @@ impl election_server::Election for Election {
         request: Request<pb::ResignRequest>,
     ) -> Result<Response<pb::ResignResponse>, Status> {
         let call = Call::of(&request)?;
-        let leader = request.into_inner().leader.ok_or_else(|| refused(MISSING_LEADER_KEY))?;
+        let (call, leader) = self.admit(call, request.into_inner().leader).await?;
         // A candidate that does not lead has nothing to resign from, and gets no error.
         let (_, receipt) = self.run(&call, election::resign(&leader)).await.map_err(of_recipe)?;
         Ok(answer(pb::ResignResponse { header: Some(self.door.header(&receipt)) }, receipt))
@@ -187,7 +203,7 @@ impl Observer {
     async fn next_leader(&mut self) -> Result<pb::LeaderResponse, Status> {
         loop {
             match &mut self.following {
-                Some(following) => match following.next().await? {
+                Some(following) => match following.next(&self.call).await? {
                     Some((kv, revision)) => return Ok(self.answer(kv, revision)),
                     None => self.following = None,
                 },
@@ -195,7 +211,8 @@ impl Observer {
                     if let Some(ElectedLeader { kv, revision, .. }) =
                         leader(&self.door, &self.call, &self.name).await?
                     {
-                        self.following = Some(self.follow(&kv, revision)?);
+                        let watching = self.door.watch(&self.call, self.watch_of(&kv, revision)).await?;
+                        self.following = Some(LeaderWatch { watching, untaken: 0 });
                         return Ok(self.answer(kv, revision));
                     }
                     place::wait(&self.door, &self.call, election::any_leader(&self.name)).await?;
@@ -204,20 +221,16 @@ impl Observer {
         }
     }
 
-    fn follow(&self, kv: &KeyValue, revision: u64) -> Result<LeaderWatch, Status> {
-        let watching = self.door.watch(
-            &self.call.caller,
-            WatchRequest {
-                keyspace: self.door.keyspace().to_owned(),
-                keys: Keys::One(kv.key.to_vec()),
-                shard: None,
-                from: Some(revision + 1),
-                prev: false,
-                session: self.call.options.session.clone(),
-                buffer_bytes: WATCH_BUFFER_BYTES_MAX,
-            },
-        )?;
-        Ok(LeaderWatch { watching, untaken: 0 })
+    fn watch_of(&self, kv: &KeyValue, revision: u64) -> WatchRequest {
+        WatchRequest {
+            keyspace: self.door.keyspace().to_owned(),
+            keys: Keys::One(kv.key.to_vec()),
+            shard: None,
+            from: Some(revision + 1),
+            prev: false,
+            session: self.call.options.session.clone(),
+            buffer_bytes: WATCH_BUFFER_BYTES_MAX,
+        }
     }
 
     fn answer(&self, kv: KeyValue, revision: u64) -> pb::LeaderResponse {
@@ -228,7 +241,7 @@ impl Observer {
 
 impl LeaderWatch {
     /// The leader's next value; `None` when its leadership ends.
-    async fn next(&mut self) -> Result<Option<(KeyValue, u64)>, Status> {
+    async fn next(&mut self, call: &Call) -> Result<Option<(KeyValue, u64)>, Status> {
         loop {
             self.watching.taken(std::mem::take(&mut self.untaken));
             let event = self.watching.next().await.ok_or_else(|| refused(error::STOPPED))?;
@@ -244,7 +257,7 @@ impl LeaderWatch {
                         .map(|kv| (kv, revision)));
                 }
                 WatchEvent::Ended(problem) if problem.code == ErrorCode::Compacted => return Ok(None),
-                WatchEvent::Ended(problem) => return Err(status(&problem)),
+                WatchEvent::Ended(problem) => return Err(call.status(&problem)),
                 WatchEvent::Started { .. } | WatchEvent::Progress(_) | WatchEvent::Reached(_) => {}
             }
         }

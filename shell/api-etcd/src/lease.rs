@@ -2,6 +2,7 @@
 
 use std::{pin::Pin, sync::Arc, task::Poll};
 
+use access::Action;
 use etcd::{
     error,
     item::{lease, lease_shown},
@@ -18,6 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 use types::{LeaseId, Receipt};
 
 use super::{
+    auth::Connection,
     call::Call,
     door::{Door, refused, unexpected},
     receipt::answer,
@@ -102,8 +104,21 @@ impl lease_server::Lease for Lease {
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        let call = Call::of(&request)?;
-        let pb::LeaseTimeToLiveRequest { id, keys: with_keys } = request.into_inner();
+        let mut call = Call::of(&request)?;
+        let pb::LeaseTimeToLiveRequest { id, keys: with_keys } = *request.get_ref();
+        if with_keys {
+            let connection = Connection::of(request.extensions());
+            call.caller = connection.log_in(&self.door, request.metadata().as_ref()).await?;
+            let gateway = self.door.gateway();
+            // etcd lists no keys for an anonymous caller, even if the lease has none.
+            if call.caller.user().is_none() && gateway.etcd_has_auth() && !gateway.is_enforced() {
+                return Err(refused(error::USER_EMPTY));
+            }
+            let node = self.door.node(&call.caller)?;
+            let checked =
+                node.check_lease(self.door.keyspace(), named(id), Action::Read, call.time_limit).await;
+            checked.map_err(|problem| call.status(&problem))?;
+        }
         let shown = ask(&self.door, &call, LeaseQuery::Show { id: named(id) }).await?;
         let (LeaseAnswer::Lease { lease, remaining_ms, keys, .. }, receipt) = shown else {
             return Err(unexpected());

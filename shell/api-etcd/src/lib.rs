@@ -59,12 +59,10 @@ fn services(door: &Door, stopped: Stopped) -> Services {
                 .send_compressed(CompressionEncoding::Gzip)
         };
     }
-    let keeper = auth::Keeper::new(door.clone());
     let kv = Arc::new(kv::Kv::new(door.clone()));
-    let cluster = cluster::Cluster::new(door.clone(), keeper.clone());
     let router = Routes::new(service!(KvServer, kv.clone()))
-        .add_service(service!(AuthServer, Arc::new(auth::Auth::new(keeper.clone()))))
-        .add_service(service!(ClusterServer, Arc::new(cluster)))
+        .add_service(service!(AuthServer, Arc::new(auth::Auth::new(door.clone()))))
+        .add_service(service!(ClusterServer, Arc::new(cluster::Cluster::new(door.clone()))))
         .add_service(service!(MaintenanceServer, Arc::new(maintenance::Maintenance::new(door.clone()))))
         .add_service(service!(LeaseServer, Arc::new(lease::Lease::new(door.clone()))))
         .add_service(service!(LockServer, Arc::new(lock::Lock::new(door.clone()))))
@@ -73,5 +71,5 @@ fn services(door: &Door, stopped: Stopped) -> Services {
         .into_axum_router()
         .route(watch::PATH, watch::route(door.clone()))
         .layer(Extension(stopped));
-    Services::new(door.clone(), keeper, kv, router)
+    Services::new(door.clone(), kv, router)
 }

@@ -1,6 +1,7 @@
 //! The service `Lock`, on the keyspace's locks (guarantee G-FENCE). Calls of this service, the recipes of etcd's
 //! clients and Quorate's own clients wait in the same queue.
 
+use access::{Action, Span};
 use etcd::{item::lease, lock, pb::v3lockpb as pb};
 use etcd_rpc::v3lockpb::lock_server;
 use gateway::connections::Stopped;
@@ -33,6 +34,7 @@ impl lock_server::Lock for Lock {
         let call = Call::of(&request)?;
         let stopped = Stopped::of(request.extensions());
         let asked = request.into_inner();
+        let call = self.door.admit(call, &[Action::Read, Action::Write], place::keys_of(&asked.name)).await?;
         let wanted = LockClaim { name: asked.name.to_vec(), lease: lease(asked.lease), value: None };
         let held = place::hold(&self.door, call, stopped, wanted).await.map_err(of_recipe)?;
         let key = lock_key(&asked.name, held.lease).into();
@@ -44,7 +46,9 @@ impl lock_server::Lock for Lock {
         request: Request<pb::UnlockRequest>,
     ) -> Result<Response<pb::UnlockResponse>, Status> {
         let call = Call::of(&request)?;
-        let command = lock::unlock(&request.get_ref().key).map_err(|refusal| of_recipe(refused(refusal)))?;
+        let key = &request.get_ref().key[..];
+        let call = self.door.admit(call, &[Action::Write], Span::One(key.into())).await?;
+        let command = lock::unlock(key).map_err(|refusal| of_recipe(refused(refusal)))?;
         let receipt = self.door.ask(&call, Op::Command(command)).await.map_err(of_recipe)?.receipt;
         Ok(answer(pb::UnlockResponse { header: Some(self.door.header(&receipt)) }, receipt))
     }

@@ -1,5 +1,5 @@
 //! Decodes messages of gRPC calls before they reach the services: checks the length of each, and decompresses it.
-//! The services and the checks before them see plain messages only.
+//! The services see plain messages only.
 //!
 //! As in etcd, gzip is the only compression, and a compressed request gets a compressed response.
 

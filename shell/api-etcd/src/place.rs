@@ -8,8 +8,9 @@
 
 use std::time::Duration;
 
+use access::{Need, Span};
 use etcd::{error, lease as leases, lock};
-use gateway::connections::Stopped;
+use gateway::{access::Shown, connections::Stopped};
 use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer};
 use node::{Op, ReplyBody, Request};
 use tokio::{
@@ -21,7 +22,7 @@ use types::{ErrorCode, LeaseId, Receipt};
 
 use super::{
     call::Call,
-    door::{Door, refused, status, unexpected},
+    door::{Door, is_denial, refused, unexpected},
     lease,
 };
 
@@ -49,11 +50,17 @@ pub(super) struct LockClaim {
     pub value: Option<Vec<u8>>,
 }
 
+/// The keys of a lock or an election.
+pub(super) fn keys_of(name: &[u8]) -> Span<'static> {
+    Span::Prefix([name, b"/"].concat().into())
+}
+
 /// The error as etcd's recipes report it. etcd's services are clients of their own store, so they lose the code of
-/// its errors. Errors that allow a retry keep their code, so that clients retry.
+/// its errors. Errors that allow a retry keep their code, so that clients retry, and so do denials.
 pub(super) fn of_recipe(mut refused: Status) -> Status {
     match refused.code() {
         Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable | Code::ResourceExhausted => refused,
+        _ if is_denial(&refused) => refused,
         _ => {
             let mut status = Status::new(Code::Unknown, refused.message());
             std::mem::swap(status.metadata_mut(), refused.metadata_mut());
@@ -85,7 +92,7 @@ pub(super) async fn wait(
 ) -> Result<Option<(LeaseAnswer, Receipt)>, Status> {
     let op = Op::Query(Query::Lease(query));
     let request = Request { keyspace: door.keyspace().to_owned(), op, options: call.options.clone() };
-    match door.node(&call.caller)?.request(request, WAIT).await {
+    match door.handle(call)?.request(request, WAIT).await {
         Ok(reply) => match reply.body {
             ReplyBody::Answer(QueryAnswer::Lease(answer)) => Ok(Some((answer, reply.receipt))),
             _ => Err(unexpected()),
@@ -96,7 +103,7 @@ pub(super) async fn wait(
                 sleep(PAUSE).await;
                 Ok(None)
             }
-            _ => Err(status(&problem)),
+            _ => Err(call.status(&problem)),
         },
     }
 }
@@ -191,7 +198,14 @@ impl Acquisition {
                 Command::Lease(LeaseCommand::StopWaiting { name, lease, token: self.token })
             }
         };
-        if let Err(status) = self.door.ask(&self.call, Op::Command(command)).await {
+        // A caller who has lost the permission for the lock must not stay in its queue. A removed user of etcd's own
+        // scheme can still renew the lease, and so leaves anonymously.
+        let mut call = self.call.under(Need::Leases(self.door.keyspace().to_owned().into()));
+        if call.caller.is_of_old_scheme() {
+            let nobody = call.caller.without_certificate();
+            call.caller = self.door.gateway().log_in(&nobody, Shown::Nothing).await.unwrap_or(nobody);
+        }
+        if let Err(status) = self.door.ask(&call, Op::Command(command)).await {
             tracing::debug!(%status, %lease, "a place in a lock's queue stays until its lease ends");
         }
     }

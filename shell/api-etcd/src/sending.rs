@@ -14,7 +14,6 @@ use hyper::body::Frame;
 use tonic::{Code, Status};
 
 use super::{
-    auth::Refusals,
     leader::LeaderLost,
     receipt::{ReceiptTrailers, ResponseExtras},
 };
@@ -39,20 +38,12 @@ pub(super) struct OutgoingResponse {
     call: GrpcCall,
     wanted: ReceiptTrailers,
     trailing: Option<ResponseExtras>,
-    refusals: Option<Refusals>,
     leader_lost: Option<LeaderLost>,
 }
 
 impl OutgoingResponse {
     pub fn new(call: GrpcCall, wanted: ReceiptTrailers) -> OutgoingResponse {
-        OutgoingResponse {
-            content: Content::Nothing,
-            call,
-            wanted,
-            trailing: None,
-            refusals: None,
-            leader_lost: None,
-        }
+        OutgoingResponse { content: Content::Nothing, call, wanted, trailing: None, leader_lost: None }
     }
 
     /// Ends the response with an error if the leader is lost before its end.
@@ -65,11 +56,6 @@ impl OutgoingResponse {
         self.trailing = trailing;
     }
 
-    /// Sends the responses to rejected watches between the service's messages.
-    pub fn merge(&mut self, refusals: Option<Refusals>) {
-        self.refusals = refusals;
-    }
-
     /// The response with this body.
     pub fn begin(mut self, response: Response<Content>) -> Response<OutgoingResponse> {
         // A call that fails immediately has its status in the headers.
@@ -78,11 +64,6 @@ impl OutgoingResponse {
     }
 
     fn poll_content(&mut self, context: &mut Context<'_>) -> FramePoll {
-        if let Some(refusals) = &mut self.refusals
-            && let Poll::Ready(Some(refusal)) = refusals.poll_next(context)
-        {
-            return Poll::Ready(Some(Ok(Frame::data(refusal))));
-        }
         let (frame, rest) = match &mut self.content {
             Content::Message(message) => (Frame::data(std::mem::take(message)), Content::Success),
             Content::Success => (Frame::trailers(success()), Content::Nothing),

@@ -2,9 +2,10 @@
 
 use std::{convert::Infallible, pin::pin, time::Duration};
 
+use access::Api;
 use axum::body::Body;
 use gateway::{
-    Caller, Gateway,
+    Gateway,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
     idle::{self, HEAD_TIMEOUT, IDLE_TIMEOUT},
 };
@@ -14,6 +15,7 @@ use tokio::time::timeout;
 
 use super::{
     App, Door,
+    auth::Connection,
     http2::{self, Responder},
     opening::PeekedStream,
     services,
@@ -26,7 +28,7 @@ pub fn serve(port: Port, gateway: Gateway, keyspace: String, progress_every: Dur
 }
 
 impl Protocol for App {
-    const DOOR: &'static str = "etcd";
+    const API: Api = Api::Etcd;
     const WRITE_TIMEOUT_MS: u32 = 20_000;
 
     async fn speak(self, stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
@@ -40,15 +42,15 @@ impl Protocol for App {
                 return tracing::debug!("a client of the etcd API did not start HTTP/1.1 or HTTP/2 in time");
             }
         };
-        let caller = client.caller();
+        let origin = Connection::new(client.caller());
         let ended = if stream.is_http2() {
             let call = |request, responder: Responder| {
-                let (app, caller) = (&self, &caller);
-                async move { responder.send(pin!(app.answer(caller, request))).await }
+                let (app, origin) = (&self, &origin);
+                async move { responder.send(pin!(app.answer(origin, request))).await }
             };
             http2::serve(stream, http2::SILENCE_CHECK, stopped, call).await.map_err(axum::Error::new)
         } else {
-            serve_http1(stream, &self, &caller, stopped).await.map_err(axum::Error::new)
+            serve_http1(stream, &self, &origin, stopped).await.map_err(axum::Error::new)
         };
         if let Err(error) = ended {
             tracing::debug!(%error, "a connection to the etcd API ended with an error");
@@ -59,12 +61,12 @@ impl Protocol for App {
 async fn serve_http1(
     stream: impl Socket,
     app: &App,
-    caller: &Caller,
+    origin: &Connection,
     mut stopped: Stopped,
 ) -> hyper::Result<()> {
     let (stream, timer) = idle::limited(stream);
     let service = service_fn(|request: hyper::Request<_>| async {
-        Ok::<_, Infallible>(app.answer(caller, request.map(Body::new)).await.map(Body::new))
+        Ok::<_, Infallible>(app.answer(origin, request.map(Body::new)).await.map(Body::new))
     });
     let mut builder = http1::Builder::new();
     builder.timer(timer).header_read_timeout(IDLE_TIMEOUT);

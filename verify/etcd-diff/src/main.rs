@@ -15,7 +15,7 @@ mod side;
 mod users;
 mod watching;
 
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Parser, ValueEnum};
 use compare::{Difference, narrow, run};
@@ -38,10 +38,10 @@ enum Subject {
 }
 
 impl Subject {
-    fn operations(self, seed: u64, count: usize) -> Vec<Operation> {
+    fn operations(self, seed: u64, count: usize, is_enforced: bool) -> Vec<Operation> {
         match self {
             Subject::Keys => Generator::new(seed).take(count),
-            Subject::Users => users::operations(seed, count),
+            Subject::Users => users::operations(seed, count, is_enforced),
             Subject::Queues => queues::operations(seed, count),
             Subject::Members => members::operations(seed, count),
         }
@@ -61,6 +61,10 @@ struct Args {
     /// Kind of operations
     #[arg(long, value_enum, default_value_t = Subject::Keys)]
     about: Subject,
+    /// File with a token of the cluster's root, if the other system is Quorate with enforced access control. It works
+    /// only with `--about users`
+    #[arg(long)]
+    other_root_token_file: Option<PathBuf>,
     /// The first seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -93,9 +97,16 @@ async fn main() -> ExitCode {
 
 async fn compare_seeds(args: &Args) -> Result<u64, Status> {
     let (mut first, mut second) = (Side::connect(&args.etcd).await?, Side::connect(&args.other).await?);
+    if let Some(path) = &args.other_root_token_file {
+        if !matches!(args.about, Subject::Users) {
+            return Err(Status::invalid_argument("--other-root-token-file needs --about users"));
+        }
+        first.compare_enforced(None);
+        second.compare_enforced(Some(users::token(std::fs::read_to_string(path)?.trim().to_owned())?));
+    }
     let mut differing = 0;
     for seed in args.seed..args.seed.saturating_add(args.seeds) {
-        let operations = args.about.operations(seed, args.operations);
+        let operations = args.about.operations(seed, args.operations, args.other_root_token_file.is_some());
         let Some(difference) = run(&mut first, &mut second, &operations).await? else {
             println!("seed {seed}: {} operations about {:?}, no difference", operations.len(), args.about);
             continue;
@@ -134,8 +145,8 @@ mod tests {
     #[test]
     fn a_seed_is_a_run_whatever_it_is_about() {
         for about in Subject::value_variants() {
-            assert_eq!(about.operations(7, 300), about.operations(7, 300), "{about:?}");
-            assert_ne!(about.operations(7, 300), about.operations(8, 300), "{about:?}");
+            assert_eq!(about.operations(7, 300, false), about.operations(7, 300, false), "{about:?}");
+            assert_ne!(about.operations(7, 300, false), about.operations(8, 300, false), "{about:?}");
         }
     }
 }

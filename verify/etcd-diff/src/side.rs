@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::{StreamExt, once};
 use tonic::{
     Response, Status,
+    metadata::AsciiMetadataValue,
     service::interceptor::InterceptedService,
     transport::{Channel, Endpoint},
 };
@@ -72,11 +73,17 @@ impl Side {
         })
     }
 
+    /// Prepares the comparison with enforced access control. `cluster_root` is the token of that system's root.
+    pub fn compare_enforced(&mut self, cluster_root: Option<AsciiMetadataValue>) {
+        self.users.compare_enforced(cluster_root);
+    }
+
     /// Resets the system to an empty store without users, leases or history.
     pub async fn reset(&mut self) -> Result<(), Status> {
         self.watching = None;
         self.at = 0;
         let transport = self.transport();
+        self.caller.show(self.users.cluster_root());
         self.users.clear(transport).await?;
         for lease in self.lease().lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner().leases {
             self.lease().lease_revoke(pb::LeaseRevokeRequest { id: lease.id }).await?;
@@ -95,6 +102,7 @@ impl Side {
         let compact = pb::CompactionRequest { revision: self.base, physical: true };
         self.kv().compact(compact).await?;
         self.watching = Some(WatchStream::open(self.through(&self.members[0].channel), self.base).await?);
+        self.caller.show(None);
         Ok(())
     }
 

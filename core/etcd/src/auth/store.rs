@@ -2,17 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
-    cover::{TO_THE_LAST, covered},
-    needs::{Access, LeaseKeys, Needs},
-};
 use crate::{
     error::{
-        INVALID_AUTH_MANAGEMENT, PERMISSION_DENIED, PERMISSION_NOT_GRANTED, ROLE_ALREADY_EXIST, ROLE_EMPTY,
-        ROLE_NOT_FOUND, ROLE_NOT_GRANTED, ROOT_ROLE_NOT_EXIST, ROOT_USER_NOT_EXIST, Refused,
-        USER_ALREADY_EXIST, USER_EMPTY, USER_NOT_FOUND,
+        INVALID_AUTH_MANAGEMENT, PERMISSION_NOT_GRANTED, ROLE_ALREADY_EXIST, ROLE_EMPTY, ROLE_NOT_FOUND,
+        ROLE_NOT_GRANTED, ROOT_ROLE_NOT_EXIST, ROOT_USER_NOT_EXIST, Refused, USER_ALREADY_EXIST, USER_EMPTY,
+        USER_NOT_FOUND,
     },
-    pb::authpb::{Permission, permission::Type},
+    keys::TO_THE_LAST,
+    pb::authpb::Permission,
 };
 
 /// Name of the superuser, and of the role that permits everything. The user needs that role.
@@ -68,6 +65,12 @@ impl Store {
         &self.secret
     }
 
+    /// The same users and roles with another secret for signing tokens. There is no secret while checks are off.
+    #[must_use]
+    pub fn with_secret(self, secret: Vec<u8>) -> Store {
+        Store { secret: if self.enabled { secret } else { Vec::new() }, ..self }
+    }
+
     /// The user with this name.
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.get(name)
@@ -89,65 +92,6 @@ impl Store {
     /// If the role does not exist.
     pub fn role(&self, name: &str) -> Result<Vec<Permission>, Refused> {
         self.roles.get(name).cloned().ok_or(ROLE_NOT_FOUND)
-    }
-
-    /// Checks whether a user, or an anonymous caller, has a permission. The caller of this function looks up the
-    /// keys of leases.
-    ///
-    /// # Errors
-    /// etcd's error if not.
-    pub fn admits(&self, user: Option<&str>, needs: &Needs) -> Result<(), Refused> {
-        match needs {
-            _ if !self.enabled => Ok(()),
-            Needs::Nothing | Needs::Anyone => Ok(()),
-            Needs::Admin => self.admits_admin(user),
-            // An anonymous caller may ask about the empty user name, and learns that this user does not exist.
-            Needs::AdminOrUser(name) if user.unwrap_or_default() == name => Ok(()),
-            Needs::AdminOrRole(role) if user.is_some_and(|user| self.has_role(user, role)) => Ok(()),
-            Needs::AdminOrUser(_) | Needs::AdminOrRole(_) => self.admits_admin(user),
-            // An anonymous caller may not list the keys of a lease, even if it has none.
-            Needs::Keys { lease: Some(LeaseKeys { write: false, .. }), .. }
-                if user.unwrap_or_default().is_empty() =>
-            {
-                Err(USER_EMPTY)
-            }
-            Needs::Keys { accesses, .. } => accesses.iter().try_for_each(|access| self.permits(user, access)),
-        }
-    }
-
-    /// Checks whether a user, or an anonymous caller, may access these keys.
-    ///
-    /// # Errors
-    /// etcd's error if not.
-    pub fn permits(&self, user: Option<&str>, access: &Access) -> Result<(), Refused> {
-        if !self.enabled {
-            return Ok(());
-        }
-        let name = user.filter(|name| !name.is_empty()).ok_or(USER_EMPTY)?;
-        let user = self.users.get(name).ok_or(PERMISSION_DENIED)?;
-        if user.roles.contains(ROOT) {
-            return Ok(());
-        }
-        let (wanted, key, range_end) = match access {
-            Access::Read { key, range_end } => (Type::Read, key, range_end),
-            Access::Write { key, range_end } => (Type::Write, key, range_end),
-        };
-        let granted = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
-        let granted = granted.filter(|permission| {
-            let of = permission.perm_type;
-            of == wanted as i32 || of == Type::Readwrite as i32
-        });
-        if covered(granted, key, range_end) { Ok(()) } else { Err(PERMISSION_DENIED) }
-    }
-
-    fn admits_admin(&self, user: Option<&str>) -> Result<(), Refused> {
-        let name = user.filter(|name| !name.is_empty()).ok_or(USER_EMPTY)?;
-        let user = self.users.get(name).ok_or(USER_NOT_FOUND)?;
-        if user.roles.contains(ROOT) { Ok(()) } else { Err(PERMISSION_DENIED) }
-    }
-
-    fn has_role(&self, user: &str, role: &str) -> bool {
-        self.users.get(user).is_some_and(|user| user.roles.contains(role))
     }
 
     /// Switches checks on. This secret signs tokens from now on.

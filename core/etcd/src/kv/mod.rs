@@ -6,4 +6,5 @@ pub mod check;
 pub mod compare;
 pub mod outcome;
 pub mod range;
+pub mod touched;
 pub mod txn;

@@ -1,235 +1,318 @@
-//! Users, roles and permissions: the service `Auth`, and the check before all services that authenticates callers
-//! and checks their permissions. The rules are in `etcd::auth`.
-//!
-//! The users and roles are a record in the meta group: replicated, the same on every node, changed by
-//! compare-and-set. While checks are on, a call is checked against the newest version, confirmed by the meta
-//! group's leader. A serializable read that this node answers alone is checked against the node's own copy. That
-//! copy also says whether checks are on, so an API without users has no extra cost. A call that was checked before
-//! a change of permissions may still run after it.
+//! The service `Auth`, and the logins of calls. etcd's rules for changes of users and roles are in `etcd::auth`. The
+//! gateway keeps the users, checks their credentials and enforces their permissions.
 
-mod check;
-mod keeper;
-mod passwords;
-mod refusals;
-mod token;
+mod login;
+mod users;
 
+use access::Need;
+use base64::{Engine, prelude::BASE64_STANDARD};
+use bcrypt::HashParts;
 use etcd::{
     auth::Store,
-    error::{AUTH_FAILED, AUTH_NOT_ENABLED, Code, NO_PASSWORD_USER, PERMISSION_NOT_GIVEN, Refused},
-    pb::{authpb::Permission, etcdserverpb as pb},
+    error::{
+        AUTH_FAILED, AUTH_NOT_ENABLED, Code, NO_PASSWORD_USER, PERMISSION_NOT_GIVEN, Refused, USER_NOT_FOUND,
+    },
+    pb::{
+        authpb::{Permission, permission::Type},
+        etcdserverpb as pb,
+    },
 };
 use etcd_rpc::etcdserverpb::auth_server;
+use gateway::{access::Shown, kafka_users::entropy};
+use keyspace::Query;
+use node::Op;
 use tonic::{Request, Response, Status};
+use types::ErrorCode;
 
-pub(super) use self::{
-    check::{check, check_message},
-    keeper::Keeper,
-    refusals::Refusals,
+pub(super) use self::login::Connection;
+use super::{
+    call::{Call, caller_of},
+    door::{Door, refused, status, status_as},
 };
-use super::{call::caller_of, door::refused};
 
 /// The service `Auth`.
 #[derive(Debug)]
 pub(super) struct Auth {
-    keeper: Keeper,
+    door: Door,
 }
 
 impl Auth {
-    pub fn new(keeper: Keeper) -> Auth {
-        Auth { keeper }
+    pub fn new(door: Door) -> Auth {
+        Auth { door }
+    }
+
+    /// The call and the message of a request by an administrator of the keyspace.
+    async fn of_admin<T>(&self, request: Request<T>) -> Result<(Call, T), Status> {
+        let (call, message) = plain(request);
+        self.door.check_role(&call, users::admin(&self.door)).await?;
+        Ok((call, message))
+    }
+
+    /// The caller's name, if it can be one of the users that etcd's clients see.
+    fn own_name<'a>(&self, call: &'a Call) -> Option<&'a str> {
+        call.caller.user().filter(|_| self.door.gateway().is_enforced() || call.caller.is_of_old_scheme())
+    }
+
+    /// Header of a response about users and roles, with the keyspace's revision as in etcd.
+    async fn header(&self, call: &Call) -> Option<pb::ResponseHeader> {
+        let call = call.clone().serializable().under(Need::Known);
+        Some(match self.door.ask(&call, Op::Query(Query::Get { key: b"auth".to_vec() })).await {
+            Ok(reply) => self.door.header(&reply.receipt),
+            Err(_) => self.door.plain_header(),
+        })
+    }
+
+    /// Changes the users and roles, and returns the header of the response.
+    async fn change(
+        &self,
+        call: &Call,
+        what: String,
+        change: impl Fn(&mut Store) -> Result<(), Refused> + Send + Sync,
+    ) -> Result<Option<pb::ResponseHeader>, Status> {
+        // The change may end the caller's own login.
+        let header = self.header(call).await;
+        users::change(&self.door, call, &what, change).await?;
+        Ok(header)
     }
 
     /// The password hash to store: of the password in the request, or the hash that the client sent instead.
-    async fn hashed(&self, password: String, hashed: &str) -> Result<Vec<u8>, Status> {
+    async fn hashed(&self, password: &str, hashed: &str) -> Result<Vec<u8>, Status> {
         if password.is_empty() && !hashed.is_empty() {
-            return passwords::given(hashed).map_err(refused);
+            return given_hash(hashed).map_err(refused);
         }
-        self.keeper.passwords().hash(password).await.map_err(refused)
+        let hash = self.door.gateway().hash_password(password.as_bytes()).await;
+        Ok(hash.map_err(|problem| status(&problem))?.0)
     }
+}
+
+fn plain<T>(request: Request<T>) -> (Call, T) {
+    (Call::plain(caller_of(request.extensions())), request.into_inner())
+}
+
+/// A hash that the client computed, in base64.
+fn given_hash(hashed: &str) -> Result<Vec<u8>, Refused> {
+    let bytes = BASE64_STANDARD.decode(hashed).ok();
+    let hash = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+    let hash = hash.filter(|hash| hash.parse::<HashParts>().is_ok());
+    hash.map(String::into_bytes).ok_or_else(|| {
+        let message = "quorate: hashedPassword is not the base64 of a bcrypt hash; send one, or the password";
+        Refused::new(Code::InvalidArgument, message)
+    })
+}
+
+fn keys_text(Permission { key, range_end, .. }: &Permission) -> String {
+    format!("key \"{}\", range end \"{}\"", key.escape_ascii(), range_end.escape_ascii())
 }
 
 type Answer<T> = Result<Response<T>, Status>;
 
-macro_rules! changes {
-    ($self:ident, $caller:ident, $response:ident, $change:expr) => {{
-        $self.keeper.change(&$caller, $change).await?;
-        let header = Some($self.keeper.header(&$caller).await);
-        Ok(Response::new(pb::$response { header }))
-    }};
-}
-
 #[tonic::async_trait]
 impl auth_server::Auth for Auth {
     async fn auth_enable(&self, request: Request<pb::AuthEnableRequest>) -> Answer<pb::AuthEnableResponse> {
-        let caller = caller_of(request.extensions());
-        let secret = token::secret()?;
-        changes!(self, caller, AuthEnableResponse, |store: &mut Store| store.enable(secret.clone()))
+        let (call, _) = self.of_admin(request).await?;
+        let is_enforced = self.door.gateway().is_enforced();
+        let secret = entropy().map_err(|problem| status(&problem))?;
+        let enable = |store: &mut Store| {
+            if is_enforced {
+                store.close();
+                return Ok(());
+            }
+            store.enable(secret.to_vec())
+        };
+        let header = self.change(&call, "enable authentication".to_owned(), enable).await?;
+        Ok(Response::new(pb::AuthEnableResponse { header }))
     }
 
     async fn auth_disable(
         &self,
         request: Request<pb::AuthDisableRequest>,
     ) -> Answer<pb::AuthDisableResponse> {
-        let caller = caller_of(request.extensions());
-        changes!(self, caller, AuthDisableResponse, |store: &mut Store| {
+        let (call, _) = plain(request);
+        let need = if self.door.gateway().is_enforced() { Need::Root } else { users::admin(&self.door) };
+        self.door.check_role(&call, need).await?;
+        let disable = |store: &mut Store| {
             store.disable();
             Ok(())
-        })
+        };
+        let header = self.change(&call, "disable authentication".to_owned(), disable).await?;
+        Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
     async fn auth_status(&self, request: Request<pb::AuthStatusRequest>) -> Answer<pb::AuthStatusResponse> {
-        let caller = caller_of(request.extensions());
-        let store = self.keeper.newest(&caller).await?;
-        Ok(Response::new(pb::AuthStatusResponse {
-            header: Some(self.keeper.header(&caller).await),
-            enabled: store.is_enabled(),
-            auth_revision: store.revision(),
-        }))
+        let (call, _) = self.of_admin(request).await?;
+        let store = users::read(&self.door, &call).await?;
+        let auth_revision = match self.door.gateway().is_enforced() {
+            true => self.door.node(&call.caller)?.access_revision(),
+            false => store.revision(),
+        };
+        let header = self.header(&call).await;
+        Ok(Response::new(pb::AuthStatusResponse { header, enabled: store.is_enabled(), auth_revision }))
     }
 
     async fn authenticate(
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Answer<pb::AuthenticateResponse> {
-        let caller = caller_of(request.extensions());
-        let pb::AuthenticateRequest { name, password } = request.into_inner();
-        let store = self.keeper.newest(&caller).await?;
-        if !store.is_enabled() {
-            return Err(refused(AUTH_NOT_ENABLED));
+        let (call, pb::AuthenticateRequest { name, password }) = plain(request);
+        let gateway = self.door.gateway();
+        let mut failure = AUTH_FAILED;
+        if !gateway.is_enforced() {
+            let store = users::read(&self.door, &call).await?;
+            if !store.is_enabled() {
+                failure = AUTH_NOT_ENABLED;
+            } else if store.user(&name).is_some_and(|user| user.password.is_none()) {
+                failure = NO_PASSWORD_USER;
+            }
+            if failure != AUTH_FAILED && !gateway.has_stored_users() {
+                return Err(refused(failure));
+            }
         }
-        let hash = match store.user(&name).map(|user| user.password.clone()) {
-            Some(None) => return Err(refused(NO_PASSWORD_USER)),
-            Some(Some(hash)) => Some(hash),
-            None => None,
-        };
-        if !self.keeper.passwords().verify(password, hash).await.map_err(refused)? {
-            return Err(refused(AUTH_FAILED));
-        }
-        let token = token::issue(&store, &name)?;
-        Ok(Response::new(pb::AuthenticateResponse { header: Some(self.keeper.header(&caller).await), token }))
+        let shown = Shown::Password { user: &name, password: password.as_bytes() };
+        let caller = gateway.log_in(&call.caller, shown).await.map_err(|problem| match problem.code {
+            ErrorCode::Unauthenticated => status_as(failure, &problem),
+            _ => status(&problem),
+        })?;
+        let token = gateway.etcd_session(&caller).map_err(|problem| status(&problem))?;
+        Ok(Response::new(pb::AuthenticateResponse { header: self.header(&Call::plain(caller)).await, token }))
     }
 
     async fn user_add(&self, request: Request<pb::AuthUserAddRequest>) -> Answer<pb::AuthUserAddResponse> {
-        let caller = caller_of(request.extensions());
-        let pb::AuthUserAddRequest { name, password, options, hashed_password } = request.into_inner();
+        let (call, user) = self.of_admin(request).await?;
+        let pb::AuthUserAddRequest { name, password, options, hashed_password } = user;
         let by_certificate = options.is_some_and(|options| options.no_password);
-        let password =
-            if by_certificate { None } else { Some(self.hashed(password, &hashed_password).await?) };
-        changes!(self, caller, AuthUserAddResponse, |store: &mut Store| store
-            .add_user(&name, password.clone()))
+        let hash = if by_certificate { None } else { Some(self.hashed(&password, &hashed_password).await?) };
+        let what = format!("add user {name:?}");
+        let header = self.change(&call, what, |store| store.add_user(&name, hash.clone())).await?;
+        Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
     async fn user_get(&self, request: Request<pb::AuthUserGetRequest>) -> Answer<pb::AuthUserGetResponse> {
-        let caller = caller_of(request.extensions());
-        let store = self.keeper.newest(&caller).await?;
-        let user = store.user(&request.get_ref().name);
-        let user = user.ok_or_else(|| refused(etcd::error::USER_NOT_FOUND))?;
-        Ok(Response::new(pb::AuthUserGetResponse {
-            header: Some(self.keeper.header(&caller).await),
-            roles: user.roles.iter().cloned().collect(),
-        }))
+        let (call, pb::AuthUserGetRequest { name }) = plain(request);
+        // To etcd, an anonymous caller is the user with the empty name.
+        if name.is_empty() && call.caller.user().is_none() {
+            return Err(refused(USER_NOT_FOUND));
+        }
+        if self.own_name(&call) != Some(name.as_str()) {
+            self.door.check_role(&call, users::admin(&self.door)).await?;
+        }
+        let store = users::read(&self.door, &call).await?;
+        let roles = store.user(&name).ok_or_else(|| refused(USER_NOT_FOUND))?.roles.iter().cloned().collect();
+        Ok(Response::new(pb::AuthUserGetResponse { header: self.header(&call).await, roles }))
     }
 
     async fn user_list(&self, request: Request<pb::AuthUserListRequest>) -> Answer<pb::AuthUserListResponse> {
-        let caller = caller_of(request.extensions());
-        let users = self.keeper.newest(&caller).await?.users();
-        Ok(Response::new(pb::AuthUserListResponse { header: Some(self.keeper.header(&caller).await), users }))
+        let (call, _) = self.of_admin(request).await?;
+        let users = users::read(&self.door, &call).await?.users();
+        Ok(Response::new(pb::AuthUserListResponse { header: self.header(&call).await, users }))
     }
 
     async fn user_delete(
         &self,
         request: Request<pb::AuthUserDeleteRequest>,
     ) -> Answer<pb::AuthUserDeleteResponse> {
-        let caller = caller_of(request.extensions());
-        let user = request.into_inner();
-        changes!(self, caller, AuthUserDeleteResponse, |store: &mut Store| store.delete_user(&user.name))
+        let (call, pb::AuthUserDeleteRequest { name }) = self.of_admin(request).await?;
+        let header =
+            self.change(&call, format!("remove user {name:?}"), |store| store.delete_user(&name)).await?;
+        Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
 
     async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Answer<pb::AuthUserChangePasswordResponse> {
-        let caller = caller_of(request.extensions());
-        let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = request.into_inner();
-        let password = self.hashed(password, &hashed_password).await?;
-        changes!(self, caller, AuthUserChangePasswordResponse, |store: &mut Store| {
-            store.change_password(&name, password.clone())
-        })
+        let (call, change) = self.of_admin(request).await?;
+        let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = change;
+        let hash = self.hashed(&password, &hashed_password).await?;
+        let what = format!("change the password of user {name:?}");
+        let header = self.change(&call, what, |store| store.change_password(&name, hash.clone())).await?;
+        Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
     async fn user_grant_role(
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Answer<pb::AuthUserGrantRoleResponse> {
-        let caller = caller_of(request.extensions());
-        let grant = request.into_inner();
-        changes!(self, caller, AuthUserGrantRoleResponse, |store: &mut Store| store
-            .grant_role(&grant.user, &grant.role))
+        let (call, pb::AuthUserGrantRoleRequest { user, role }) = self.of_admin(request).await?;
+        let what = format!("give role {role:?} to user {user:?}");
+        let header = self.change(&call, what, |store| store.grant_role(&user, &role)).await?;
+        Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }
 
     async fn user_revoke_role(
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Answer<pb::AuthUserRevokeRoleResponse> {
-        let caller = caller_of(request.extensions());
-        let revoke = request.into_inner();
-        changes!(self, caller, AuthUserRevokeRoleResponse, |store: &mut Store| {
-            store.revoke_role(&revoke.name, &revoke.role)
-        })
+        let (call, pb::AuthUserRevokeRoleRequest { name, role }) = self.of_admin(request).await?;
+        let what = format!("take role {role:?} from user {name:?}");
+        let header = self.change(&call, what, |store| store.revoke_role(&name, &role)).await?;
+        Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
     }
 
     async fn role_add(&self, request: Request<pb::AuthRoleAddRequest>) -> Answer<pb::AuthRoleAddResponse> {
-        let caller = caller_of(request.extensions());
-        let role = request.into_inner();
-        changes!(self, caller, AuthRoleAddResponse, |store: &mut Store| store.add_role(&role.name))
+        let (call, pb::AuthRoleAddRequest { name }) = self.of_admin(request).await?;
+        let header = self.change(&call, format!("add role {name:?}"), |store| store.add_role(&name)).await?;
+        Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
     async fn role_get(&self, request: Request<pb::AuthRoleGetRequest>) -> Answer<pb::AuthRoleGetResponse> {
-        let caller = caller_of(request.extensions());
-        let perm = self.keeper.newest(&caller).await?.role(&request.get_ref().role).map_err(refused)?;
-        Ok(Response::new(pb::AuthRoleGetResponse { header: Some(self.keeper.header(&caller).await), perm }))
+        let (call, pb::AuthRoleGetRequest { role }) = plain(request);
+        let mut store = None;
+        if let Some(name) = self.own_name(&call) {
+            let has_role = |store: &Store| store.user(name).is_some_and(|user| user.roles.contains(&role));
+            store = Some(users::read(&self.door, &call).await?).filter(has_role);
+        }
+        let store = match store {
+            Some(store) => store,
+            None => {
+                self.door.check_role(&call, users::admin(&self.door)).await?;
+                users::read(&self.door, &call).await?
+            }
+        };
+        let perm = store.role(&role).map_err(refused)?;
+        Ok(Response::new(pb::AuthRoleGetResponse { header: self.header(&call).await, perm }))
     }
 
     async fn role_list(&self, request: Request<pb::AuthRoleListRequest>) -> Answer<pb::AuthRoleListResponse> {
-        let caller = caller_of(request.extensions());
-        let roles = self.keeper.newest(&caller).await?.roles();
-        Ok(Response::new(pb::AuthRoleListResponse { header: Some(self.keeper.header(&caller).await), roles }))
+        let (call, _) = self.of_admin(request).await?;
+        let roles = users::read(&self.door, &call).await?.roles();
+        Ok(Response::new(pb::AuthRoleListResponse { header: self.header(&call).await, roles }))
     }
 
     async fn role_delete(
         &self,
         request: Request<pb::AuthRoleDeleteRequest>,
     ) -> Answer<pb::AuthRoleDeleteResponse> {
-        let caller = caller_of(request.extensions());
-        let role = request.into_inner();
-        changes!(self, caller, AuthRoleDeleteResponse, |store: &mut Store| store.delete_role(&role.role))
+        let (call, pb::AuthRoleDeleteRequest { role }) = self.of_admin(request).await?;
+        let header =
+            self.change(&call, format!("remove role {role:?}"), |store| store.delete_role(&role)).await?;
+        Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
     }
 
     async fn role_grant_permission(
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Answer<pb::AuthRoleGrantPermissionResponse> {
-        let caller = caller_of(request.extensions());
-        let pb::AuthRoleGrantPermissionRequest { name, perm } = request.into_inner();
+        let (call, pb::AuthRoleGrantPermissionRequest { name, perm }) = self.of_admin(request).await?;
         let permission = perm.ok_or_else(|| refused(PERMISSION_NOT_GIVEN))?;
-        if etcd::pb::authpb::permission::Type::try_from(permission.perm_type).is_err() {
+        let kind = Type::try_from(permission.perm_type).map_err(|_| {
             let message = "quorate: the permission type is invalid; use READ, WRITE or READWRITE";
-            return Err(refused(Refused::new(Code::InvalidArgument, message)));
-        }
-        changes!(self, caller, AuthRoleGrantPermissionResponse, |store: &mut Store| {
-            store.grant_permission(&name, permission.clone())
-        })
+            refused(Refused::new(Code::InvalidArgument, message))
+        })?;
+        let what = format!("grant {} on {} to role {name:?}", kind.as_str_name(), keys_text(&permission));
+        let header =
+            self.change(&call, what, |store| store.grant_permission(&name, permission.clone())).await?;
+        Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
     async fn role_revoke_permission(
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Answer<pb::AuthRoleRevokePermissionResponse> {
-        let caller = caller_of(request.extensions());
-        let pb::AuthRoleRevokePermissionRequest { role, key, range_end } = request.into_inner();
+        let (call, pb::AuthRoleRevokePermissionRequest { role, key, range_end }) =
+            self.of_admin(request).await?;
         let permission = Permission { perm_type: 0, key, range_end };
-        changes!(self, caller, AuthRoleRevokePermissionResponse, |store: &mut Store| {
-            store.revoke_permission(&role, &permission)
-        })
+        let what = format!("revoke {} from role {role:?}", keys_text(&permission));
+        let header = self.change(&call, what, |store| store.revoke_permission(&role, &permission)).await?;
+        Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 }

@@ -4,6 +4,7 @@ mod members;
 
 use std::time::Duration;
 
+use access::{Action, Need};
 use etcd::{error, pb::etcdserverpb as pb};
 use etcd_rpc::etcdserverpb::cluster_server;
 use gateway::kafka_users::entropy;
@@ -17,7 +18,6 @@ use types::{
 };
 
 use super::{
-    auth::Keeper,
     call::Call,
     door::{Door, refused, status, unexpected},
     receipt::answer,
@@ -31,19 +31,19 @@ const JOIN_TOKEN: &str = "quorate-join-token";
 #[derive(Debug)]
 pub(super) struct Cluster {
     door: Door,
-    keeper: Keeper,
 }
 
 impl Cluster {
-    pub fn new(door: Door, keeper: Keeper) -> Cluster {
-        Cluster { door, keeper }
+    pub fn new(door: Door) -> Cluster {
+        Cluster { door }
     }
 
     /// Checks the permission for a change, and reads the newest topology.
     async fn begin<T: Sync>(&self, request: &Request<T>) -> Result<ChangeCall<'_>, Status> {
         let call = Call::of(request)?;
-        let is_open = self.door.gateway().allows_etcd_member_changes();
-        if !is_open && !self.keeper.is_root(request.metadata().as_ref(), &call.caller).await? {
+        self.door.check_role(&call, Need::Cluster(Action::Operate)).await?;
+        let gateway = self.door.gateway();
+        if !gateway.allows_etcd_member_changes() && !gateway.etcd_has_auth() {
             return Err(Status::permission_denied(
                 "quorate: the members were not changed, because authentication is off; enable it and call as root, \
                  set `etcd_member_changes = true`, or use `quorate node`",
@@ -57,7 +57,7 @@ impl Cluster {
 
     async fn newest(&self, call: &Call) -> Result<TopologyAnswer, Status> {
         let shown = self.door.node(&call.caller)?.show_nodes(false, call.time_limit).await;
-        Ok(shown.map_err(|problem| status(&problem))?.0)
+        Ok(shown.map_err(|problem| call.status(&problem))?.0)
     }
 
     fn members(&self, topology: &Topology) -> Vec<pb::Member> {
@@ -104,7 +104,7 @@ impl ChangeCall<'_> {
             (ErrorCode::Unavailable, Applied::NotApplied) if is_promotion => {
                 refused(error::LEARNER_NOT_READY)
             }
-            _ => status(&problem),
+            _ => self.call.status(&problem),
         };
         changed.map(|(answer, receipt)| (answer.topology, receipt)).map_err(refusal)
     }
@@ -126,8 +126,11 @@ impl cluster_server::Cluster for Cluster {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        let call = Call::of(&request)?;
+        let call = Call::of(&request)?.under(Need::Known);
         if !request.into_inner().linearizable {
+            if self.door.gateway().is_enforced() {
+                self.door.check(&call, &call.needs).await?;
+            }
             let topology = self.door.view().map(|view| view.topology().borrow().clone());
             let members = members::listed(self.door.gateway(), topology.as_deref());
             let header = Some(self.door.plain_header());
@@ -153,7 +156,8 @@ impl cluster_server::Cluster for Cluster {
             call.submit(TopologyChange::AddNext { addresses, is_learner, invitation }).await?;
         let (node, _) =
             topology.invitations.iter().find(|(_, open)| open.id == invitation).ok_or_else(unexpected)?;
-        let token = self.door.gateway().join_token(*node, &topology).map_err(|problem| status(&problem))?;
+        let token = self.door.gateway().join_token(&call.call.caller, *node, &topology).await;
+        let token = token.map_err(|problem| call.call.status(&problem))?;
         let mut token = AsciiMetadataValue::try_from(token.to_text().trim()).map_err(|_| unexpected())?;
         token.set_sensitive(true);
         let members = self.members(&topology);

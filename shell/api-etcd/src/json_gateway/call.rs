@@ -141,7 +141,7 @@ where
 
 fn with<T>(gateway: &JsonGateway, metadata: MetadataMap, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::from_parts(metadata, Default::default(), message);
-    request.extensions_mut().insert(gateway.caller.clone());
+    request.extensions_mut().insert(gateway.connection.clone());
     request
 }
 

@@ -18,20 +18,20 @@ mod tests;
 use axum::{
     Extension, Json, Router,
     extract::{Request, State},
-    http::{StatusCode, header},
+    http::{HeaderMap, StatusCode, header},
     middleware::{self, Next},
     response::{IntoResponse, Response},
     routing::{MethodRouter, get, post},
 };
 use etcd::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use gateway::{Caller, METRICS_CONTENT_TYPE};
+use gateway::METRICS_CONTENT_TYPE;
 use http_body_util::Either;
 use prost::Message;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
 use tower::Service;
 
-use super::{Door, Services, calls::AnyBody};
+use super::{Door, Services, auth::Connection, call::Call, calls::AnyBody};
 
 /// The API's services over HTTP. gRPC calls pass unchanged; other requests go through the gateway.
 #[derive(Clone, Debug)]
@@ -60,19 +60,19 @@ impl App {
     }
 
     /// Responds to a request.
-    pub(super) async fn answer(&self, caller: &Caller, mut request: Request) -> Response<AnyBody> {
+    pub(super) async fn answer(&self, connection: &Connection, mut request: Request) -> Response<AnyBody> {
         let kind = request.headers().get(header::CONTENT_TYPE);
         if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
             // As in etcd, a certificate identifies the user of gRPC calls only: calls through the gateway have a token,
             // or no user.
-            let (grpc, door, caller) =
-                (self.services.clone(), self.door.clone(), caller.without_certificate());
-            request.extensions_mut().insert(JsonGateway { grpc, door, caller });
+            let (grpc, door, connection) =
+                (self.services.clone(), self.door.clone(), connection.without_certificate());
+            request.extensions_mut().insert(JsonGateway { grpc, door, connection });
             // Boxed, so that the future of a gRPC call stays small.
             let Ok(response) = Box::pin(self.web.clone().call(request)).await;
             return response.map(Either::Right);
         }
-        self.grpc.answer(caller, request).await
+        self.grpc.answer(connection, request).await
     }
 }
 
@@ -81,12 +81,18 @@ impl App {
 struct JsonGateway {
     grpc: Router,
     door: Door,
-    caller: Caller,
+    connection: Connection,
 }
 
-async fn metrics(Extension(gateway): Extension<JsonGateway>) -> Response {
-    let text = gateway.door.gateway().metrics_text(&gateway.caller).await;
-    ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response()
+async fn metrics(Extension(gateway): Extension<JsonGateway>, headers: HeaderMap) -> Response {
+    let text = async {
+        let call = Call::plain(gateway.connection.caller(&gateway.door, "/metrics", &headers).await?);
+        gateway.door.gateway().metrics_text(&call.caller).await.map_err(|problem| call.status(&problem))
+    };
+    match text.await {
+        Ok(text) => ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response(),
+        Err(status) => failure::response(&status),
+    }
 }
 
 /// Path of each method: the paths in etcd's definitions, and the older ones that etcd still serves.

@@ -1,5 +1,6 @@
 //! Probes of load balancers and of Kubernetes, with the responses of etcd 3.5: `/health`, and `/livez` and
-//! `/readyz` with their individual checks.
+//! `/readyz` with their individual checks. They need no user, so they give no reasons once access control is
+//! enforced.
 
 use std::fmt::Write;
 
@@ -11,18 +12,20 @@ use axum::{
     routing::get,
 };
 use etcd::pb::etcdserverpb::{AlarmMember, AlarmType};
-use node::Op;
+use gateway::ReplicaView;
+use node::NodeStatus;
 use serde::Serialize;
 use tonic::Status;
-use types::contract::Replication;
+use types::contract::{Read, Replication};
 
 use super::{
-    super::{call::Call, maintenance::alarms},
+    super::{
+        door::{TIME_LIMIT_DEFAULT, status},
+        maintenance::alarms,
+    },
     JsonGateway,
 };
 
-/// Any key: only the success of the read matters.
-const KEY: &[u8] = b"health";
 const PLAIN: &str = "text/plain; charset=utf-8";
 
 /// Names and values of the query, in order.
@@ -81,6 +84,7 @@ async fn health(Extension(gateway): Extension<JsonGateway>, Query(asked): QueryP
         Ok(reason) => reason,
         Err(failed) => Some(format!("RANGE ERROR:{}", failed.message())),
     };
+    let reason = reason.map(|reason| public(&gateway, reason));
     let is_healthy = reason.is_none();
     let health =
         Health { health: if is_healthy { "true" } else { "false" }, reason: reason.unwrap_or_default() };
@@ -97,7 +101,7 @@ async fn unhealthy(
     serializable: bool,
     excluded: &[&str],
 ) -> Result<Option<String>, Status> {
-    let (known, replica) = gateway.door.known(&gateway.caller).await?;
+    let (known, replica) = node_status(gateway).await?;
     let raised = alarms::raised(&known, &replica);
     let name = |alarm: &AlarmMember| alarm.alarm().as_str_name();
     if let Some(alarm) = raised.iter().find(|alarm| !excluded.contains(&name(alarm))) {
@@ -118,7 +122,7 @@ async fn run(gateway: &JsonGateway, checks: &[Check], asked: &[(String, String)]
             Ok(()) => writeln!(report, "[+]{name} ok"),
             Err(reason) => {
                 is_well = false;
-                writeln!(report, "[-]{name} failed: {reason}")
+                writeln!(report, "[-]{name} failed: {}", public(gateway, reason))
             }
         };
         line.expect("writing to a string does not fail");
@@ -131,6 +135,16 @@ async fn run(gateway: &JsonGateway, checks: &[Check], asked: &[(String, String)]
     }
     ([(header::CONTENT_TYPE, PLAIN), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")], report + "ok\n")
         .into_response()
+}
+
+/// The reason for a failure, as any client may see it.
+fn public(gateway: &JsonGateway, reason: String) -> String {
+    if gateway.door.gateway().is_enforced() { "reason withheld".to_owned() } else { reason }
+}
+
+async fn node_status(gateway: &JsonGateway) -> Result<(NodeStatus, ReplicaView), Status> {
+    let known = gateway.door.gateway().probe_status().await;
+    gateway.door.with_replica(known.map_err(|problem| status(&problem))?)
 }
 
 /// The format of Go's `http.Error`, which adds a line end.
@@ -151,7 +165,7 @@ impl Check {
 
     async fn run(self, gateway: &JsonGateway) -> Result<(), String> {
         let outcome = match self {
-            Check::DataCorruption => match gateway.door.known(&gateway.caller).await {
+            Check::DataCorruption => match node_status(gateway).await {
                 Ok((known, replica)) => {
                     let mut raised = alarms::raised(&known, &replica).into_iter();
                     return match raised.any(|alarm| alarm.alarm() == AlarmType::Corrupt) {
@@ -177,8 +191,7 @@ async fn read(gateway: &JsonGateway, serializable: bool) -> Result<(), Status> {
     if let Some(stall) = gateway.door.gateway().stalls().into_iter().next() {
         return Err(Status::unavailable(stall));
     }
-    let call = Call::plain(gateway.caller.clone());
-    let call = if serializable { call.serializable() } else { call };
-    let query = keyspace::Query::Get { key: KEY.to_vec() };
-    gateway.door.ask(&call, Op::Query(query)).await.map(drop)
+    let (door, level) = (&gateway.door, serializable.then_some(Read::Eventual));
+    let read = door.gateway().probe_read(door.keyspace(), level, TIME_LIMIT_DEFAULT).await;
+    read.map_err(|problem| status(&problem))
 }

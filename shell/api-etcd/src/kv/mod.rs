@@ -5,16 +5,20 @@ mod memory;
 mod reading;
 mod stream;
 
+use access::Need;
 use etcd::{
+    error::Refused,
     kv::{
         change::{self, Compaction},
         outcome,
         range::{Range, ResponseBuilder},
+        touched::KeyRequest,
         txn,
     },
     pb::etcdserverpb as pb,
 };
 use etcd_rpc::etcdserverpb::kv_server;
+use futures_util::future::BoxFuture;
 use keyspace::{Item, Keys, Outcome, Query, QueryAnswer, TxnOutcome};
 use node::{Op, Reply, ReplyBody};
 use prost::Message;
@@ -25,7 +29,7 @@ pub(super) use self::memory::MemoryReservation;
 use self::{long::KEPT_BYTES, memory::ResponseMemory, reading::RangeReader, stream::Pieces};
 use super::{
     call::Call,
-    door::{Door, refused},
+    door::{Door, is_denial, refused},
     receipt::{ResponseExtras, answer},
 };
 
@@ -49,6 +53,32 @@ impl Kv {
         Kv { door, rooms: ResponseMemory::new() }
     }
 
+    /// The error for an invalid request. A caller without permission for its keys is denied instead.
+    fn invalid<'a>(
+        &'a self,
+        call: &'a Call,
+        request: &impl KeyRequest,
+        error: Refused,
+    ) -> BoxFuture<'a, Status> {
+        let needs = request.needs(self.door.keyspace());
+        Box::pin(async move {
+            let checked = if needs.is_empty() { Ok(()) } else { self.door.check(call, &needs).await };
+            checked.err().filter(is_denial).unwrap_or_else(|| refused(error))
+        })
+    }
+
+    /// Decodes a range. The first query of a range at a revision reads no key, so the permission is checked before.
+    async fn decode(&self, call: &Call, request: &pb::RangeRequest) -> Result<Range, Status> {
+        match Range::of(request) {
+            Ok(range) if range.revision().is_some() => {
+                Box::pin(self.door.check(call, &request.needs(self.door.keyspace()))).await?;
+                Ok(range)
+            }
+            Ok(range) => Ok(range),
+            Err(error) => Err(self.invalid(call, request, error).await),
+        }
+    }
+
     /// Sends a change to the node. `bytes` is the length of its message.
     async fn change(&self, call: &Call, op: Op, bytes: usize) -> Result<(CommandOutcome, Receipt), Status> {
         let Reply { body, receipt } = self.door.ask_with_room(call, op, bytes).await?;
@@ -65,7 +95,7 @@ impl Kv {
     }
 
     pub async fn range(&self, call: Call, request: pb::RangeRequest) -> CallResult<pb::RangeResponse> {
-        let range = Range::of(&request).map_err(refused)?;
+        let range = self.decode(&call, &request).await?;
         let (Keys::One(key), None) = (range.keys(), range.revision()) else {
             // Boxed, so that the future of a read of one key stays small.
             return Box::pin(self.read_pages(call, range)).await;
@@ -112,7 +142,10 @@ impl Kv {
     }
 
     pub async fn put(&self, call: Call, put: pb::PutRequest) -> CallResult<pb::PutResponse> {
-        let command = change::put(&put).map_err(refused)?;
+        let command = match change::put(&put) {
+            Ok(command) => command,
+            Err(error) => return Err(self.invalid(&call, &put, error).await),
+        };
         let (done, receipt) = self.change(&call, call.command(command), put.encoded_len()).await?;
         let header = Some(self.door.header(&receipt));
         let response = match done {
@@ -127,7 +160,10 @@ impl Kv {
         call: Call,
         delete: pb::DeleteRangeRequest,
     ) -> CallResult<pb::DeleteRangeResponse> {
-        let command = change::delete(&delete).map_err(refused)?;
+        let command = match change::delete(&delete) {
+            Ok(command) => command,
+            Err(error) => return Err(self.invalid(&call, &delete, error).await),
+        };
         let (done, receipt) = self.change(&call, call.command(command), delete.encoded_len()).await?;
         let header = Some(self.door.header(&receipt));
         let response = match done {
@@ -137,8 +173,15 @@ impl Kv {
         Ok((response.ok_or_else(mismatch)?, ResponseExtras::new(receipt)))
     }
 
-    pub async fn txn(&self, call: Call, message: pb::TxnRequest) -> CallResult<pb::TxnResponse> {
-        let txn = txn::txn(&message).map_err(refused)?;
+    pub async fn txn(&self, mut call: Call, message: pb::TxnRequest) -> CallResult<pb::TxnResponse> {
+        let txn = match txn::txn(&message) {
+            Ok(txn) => txn,
+            Err(error) => return Err(self.invalid(&call, &message, error).await),
+        };
+        // In a transaction, etcd's own users need no permission for the other keys of a lease.
+        if call.caller.is_of_old_scheme() {
+            call.needs = message.needs(self.door.keyspace());
+        }
         let call = if txn::is_serializable(&message) { call.serializable() } else { call };
         let (done, receipt) = self.change(&call, call.txn(txn), message.encoded_len()).await?;
         let header = Some(self.door.header(&receipt));
@@ -164,7 +207,7 @@ impl kv_server::Kv for Kv {
 
     async fn range_stream(&self, request: Request<pb::RangeRequest>) -> Result<Response<Pieces>, Status> {
         let call = Call::of(&request)?;
-        let range = Range::of(request.get_ref()).map_err(refused)?;
+        let range = self.decode(&call, request.get_ref()).await?;
         let (pieces, receipt) = stream::begin(&self.door, call, range, self.rooms.open()).await?;
         Ok(answer(pieces, receipt))
     }
@@ -192,7 +235,10 @@ impl kv_server::Kv for Kv {
         let compaction = change::compact(request.get_ref().revision, self.door.cluster_version());
         let receipt = match compaction.map_err(refused)? {
             Compaction::To(command) => self.change(&call, call.command(command), 0).await?.1,
-            Compaction::ToTheBeginning(txn) => self.change(&call, Op::from(txn), 0).await?.1,
+            Compaction::ToTheBeginning(txn) => {
+                let call = call.under(Need::Compaction(self.door.keyspace().to_owned().into()));
+                self.change(&call, Op::from(txn), 0).await?.1
+            }
         };
         let header = Some(self.door.header(&receipt));
         Ok(answer(pb::CompactionResponse { header }, receipt))

@@ -5,8 +5,9 @@ mod hash;
 mod snapshot;
 mod walk;
 
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
+use access::Need;
 use etcd::{
     VERSION, error,
     pb::etcdserverpb::{self as pb, downgrade_request::DowngradeAction},
@@ -49,6 +50,22 @@ impl Maintenance {
         Maintenance { door, snapshots: SnapshotTurns::default() }
     }
 
+    fn keyspace(&self) -> Cow<'static, str> {
+        self.door.keyspace().to_owned().into()
+    }
+
+    /// Checks the permission for a call, whose requests then need no other.
+    async fn admit(&self, call: Call, need: Need<'static>) -> Result<Call, Status> {
+        self.door.check_role(&call, need.clone()).await?;
+        Ok(call.under(need))
+    }
+
+    /// A call for the status of the keyspace's replica. etcd's clients make such calls with any user.
+    fn status_call<T>(&self, request: &Request<T>) -> Call {
+        let call = Call::plain(caller_of(request.extensions()));
+        if self.door.gateway().is_enforced() { call.under(Need::Visible(self.keyspace())) } else { call }
+    }
+
     fn header_of(&self, replica: &ReplicaView) -> pb::ResponseHeader {
         pb::ResponseHeader {
             revision: revision::shown(replica.revision),
@@ -64,7 +81,7 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let (known, replica) = self.door.known(&caller_of(request.extensions())).await?;
+        let (known, replica) = self.door.known(&self.status_call(&request)).await?;
         let alarms = alarms::raised(&known, &replica);
         let mut errors: Vec<String> = Vec::new();
         if !replica.serves {
@@ -107,7 +124,7 @@ impl maintenance_server::Maintenance for Maintenance {
     }
 
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
-        let (known, replica) = self.door.known(&caller_of(request.extensions())).await?;
+        let (known, replica) = self.door.known(&self.status_call(&request)).await?;
         let request = request.into_inner();
         let mut answer = alarms::answer(&request, alarms::raised(&known, &replica));
         answer.header = Some(self.header_of(&replica));
@@ -118,8 +135,9 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        let node = self.door.node(&caller_of(request.extensions()))?;
-        let shrunk = node.shrink().await.map_err(|problem| status(&problem))?;
+        let call = Call::plain(caller_of(request.extensions()));
+        let call = self.admit(call, Need::AdminOrOperator(self.keyspace())).await?;
+        let shrunk = self.door.handle(&call)?.shrink().await.map_err(|problem| call.status(&problem))?;
         let header = Some(self.door.plain_header());
         // etcd reports success even if no space was returned.
         let note = shrunk
@@ -131,8 +149,8 @@ impl maintenance_server::Maintenance for Maintenance {
     /// The hash of all current keys. The state hash is unsuitable, since it covers the store's internal records,
     /// which a restart changes.
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        let call = Call::of(&request)?;
-        let (_, replica) = self.door.known(&call.caller).await?;
+        let call = self.admit(Call::of(&request)?, Need::Copy(self.keyspace())).await?;
+        let (_, replica) = self.door.known(&call).await?;
         let hash = match replica.replication {
             Replication::Raft => hash::of(&mut Walk::here(&self.door, &call, replica.revision)).await?,
             _ => last_bits(&replica)?,
@@ -144,8 +162,8 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
-        let call = Call::of(&request)?;
-        let (_, replica) = self.door.known(&call.caller).await?;
+        let call = self.admit(Call::of(&request)?, Need::Copy(self.keyspace())).await?;
+        let (_, replica) = self.door.known(&call).await?;
         let asked = revision::asked(request.into_inner().revision);
         if replica.replication != Replication::Raft {
             return hash_without_revisions(asked, &replica, self.header_of(&replica));
@@ -158,7 +176,7 @@ impl maintenance_server::Maintenance for Maintenance {
             0 => -1,
             floor => revision::shown(floor),
         };
-        let (_, replica) = self.door.known(&call.caller).await?;
+        let (_, replica) = self.door.known(&call).await?;
         let header = Some(self.header_of(&replica));
         let hash_revision = revision::shown(at);
         Ok(Response::new(pb::HashKvResponse { header, hash, compact_revision, hash_revision }))
@@ -170,7 +188,9 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        let call = Call::of(&request)?;
+        let call = self.admit(Call::of(&request)?, Need::Copy(self.keyspace())).await?;
+        let audited = self.door.node(&call.caller)?.check_admin(&call.needs, "snapshot").await;
+        audited.map_err(|problem| call.status(&problem))?;
         let (sender, messages) = snapshot::channel();
         tokio::spawn(snapshot::send(self.door.clone(), call, sender, self.snapshots.clone()));
         Ok(Response::new(ReceiverStream::new(messages)))
@@ -180,19 +200,18 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        let call = Call::of(&request)?;
+        let call = self.admit(Call::of(&request)?, Need::AdminOrOperator(self.keyspace())).await?;
         let end = Instant::now() + call.time_limit;
-        let (_, replica) = self.door.known(&call.caller).await?;
+        let (_, replica) = self.door.known(&call).await?;
         if replica.role != Role::Leader {
             return Err(refused(error::NOT_LEADER));
         }
         let to = node_of(request.into_inner().target_id).filter(|node| self.door.is_voter(*node));
         let to = to.ok_or_else(|| refused(error::BAD_LEADER_TRANSFEREE))?;
-        let begun =
-            self.door.node(&call.caller)?.transfer_leadership(self.door.keyspace().to_owned(), to).await;
-        begun.map_err(|problem| status(&problem))?;
+        let begun = self.door.handle(&call)?.transfer_leadership(self.door.keyspace().to_owned(), to).await;
+        begun.map_err(|problem| call.status(&problem))?;
         loop {
-            let (_, replica) = self.door.known(&call.caller).await?;
+            let (_, replica) = self.door.known(&call).await?;
             if replica.leader == Some(to) {
                 let header = Some(self.header_of(&replica));
                 return Ok(Response::new(pb::MoveLeaderResponse { header }));
@@ -209,6 +228,8 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
+        let call = Call::plain(caller_of(request.extensions()));
+        self.door.check_role(&call, Need::AdminOrOperator(self.keyspace())).await?;
         let request = request.into_inner();
         let parts: Vec<&str> = request.version.split('.').collect();
         let number = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());

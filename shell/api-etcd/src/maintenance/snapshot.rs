@@ -91,7 +91,7 @@ pub(super) async fn send(door: Door, call: Call, to: Sender, turns: SnapshotTurn
         let _file = turns.files.acquire().await.expect("the semaphore is never closed");
         let made = {
             let _turn = turns.making.lock().await;
-            let (_, replica) = door.known(&call.caller).await?;
+            let (_, replica) = door.known(&call).await?;
             check_room(door.gateway().data_dir(), replica.keys, replica.bytes)?;
             make(&door, &call).await?
         };

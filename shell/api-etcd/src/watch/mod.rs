@@ -5,6 +5,7 @@
 //! it (see [`limits`]), and its watches keep their positions in the history. All watches of a stream share this flow
 //! control, so a client that needs independent watches opens a stream for each.
 
+mod admission;
 mod encoding;
 mod limits;
 mod progress;
@@ -31,10 +32,12 @@ use tonic_prost::ProstDecoder;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
 use super::{
+    auth::Connection,
     call::{Call, caller_of},
     door::Door,
     messages,
 };
+use admission::StreamLogin;
 use encoding::Encodings;
 use responses::Responses;
 use session::Session;
@@ -57,7 +60,9 @@ fn respond(door: Door, encodings: Arc<Encodings>, request: Request) -> Result<Re
     let call = Call::new(caller_of(&parts.extensions), &parts.headers)?;
     let requests = Streaming::new_request(ProstDecoder::default(), body, None, Some(ETCD_REQUEST_BYTES_MAX));
     let (stopped, responses) = (Stopped::of(&parts.extensions), Responses::new(is_compressed));
-    let session = Session::new(door, encodings, call, stopped, requests, responses)?;
+    let login =
+        StreamLogin { connection: Connection::of(&parts.extensions), headers: Arc::new(parts.headers) };
+    let session = Session::new(door, encodings, call, login, stopped, requests, responses)?;
     Ok(messages::response(Body::new(WatchBody(Some(session))), is_compressed))
 }
 

@@ -7,6 +7,7 @@ use std::{
     vec,
 };
 
+use access::Need;
 use bytes::Bytes;
 use etcd::{
     error,
@@ -21,14 +22,15 @@ use gateway::{WatchSet, connections::Stopped, seldom::Seldom};
 use keyspace::{Query, history::Revision};
 use node::{Op, WatchEvent};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 use types::{ErrorCode, Problem, Receipt, limits::ETCD_REQUEST_BYTES_MAX};
 
 use super::{
     super::{
         call::Call,
-        door::{Door, refused, status},
+        door::{Door, is_denial, refused, status},
     },
+    admission::{AdmittedWatch, StreamLogin, admit, cancel_reason},
     encoding::Encodings,
     limits::{WATCHES_MAX, WatchBuffers},
     progress::{ProgressOrigin, StreamProgress, WatchProgress},
@@ -38,11 +40,18 @@ use super::{
 /// Approximate size of one response, which combines all available changes of a watch.
 const ANSWER_BYTES: u64 = 64 * 1024;
 
+/// The check of a requested watch. It also returns the call with the user who has logged in.
+type Admission = BoxFuture<'static, (Call, Result<AdmittedWatch, Status>)>;
+
 /// The watches of one stream.
 pub(super) struct Session {
     door: Door,
     encodings: Arc<Encodings>,
+    /// The stream's options, with the caller of its last login.
     call: Call,
+    login: StreamLogin,
+    /// The check of a requested watch, with the watch's buffer size. No request is read meanwhile.
+    admitting: Option<(Admission, u64)>,
     signals: Seldom<Signal>,
     /// The client's requests; empty after the last one. The watches continue after it.
     requests: Seldom<Result<WatchRequest, Status>>,
@@ -100,6 +109,7 @@ impl Session {
         door: Door,
         encodings: Arc<Encodings>,
         call: Call,
+        login: StreamLogin,
         mut stopped: Stopped,
         requests: Streaming<WatchRequest>,
         responses: Responses,
@@ -115,6 +125,8 @@ impl Session {
             door,
             encodings,
             call,
+            login,
+            admitting: None,
             signals: Seldom::new(stream::select(ticks, stop)),
             requests: Seldom::new(requests),
             ids: Ids::default(),
@@ -175,7 +187,21 @@ impl Session {
             && let Poll::Ready(told) = self.poll_event(context)
         {
             told?;
+        } else if let Some((admission, buffer_bytes)) = &mut self.admitting
+            && let Poll::Ready((call, admitted)) = admission.poll_unpin(context)
+        {
+            let buffer_bytes = *buffer_bytes;
+            (self.call, self.admitting) = (call, None);
+            if let Err(status) = admitted.and_then(|watch| self.create(watch, buffer_bytes)) {
+                self.room.give_back(buffer_bytes);
+                // Another node may accept the watch, and clients restart their watches after an error of the stream.
+                if status.code() == Code::Unavailable {
+                    return Poll::Ready(Err(status));
+                }
+                self.reject(&status)?;
+            }
         } else if self.beginning.is_none()
+            && self.admitting.is_none()
             && let Poll::Ready(Some(request)) = self.requests.poll_next_unpin(context)
         {
             self.had_request = true;
@@ -197,11 +223,7 @@ impl Session {
 
     fn obey(&mut self, request: WatchRequest) -> Result<(), Status> {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => {
-                if let Err(reason) = self.create(&create) {
-                    self.read_revision(AfterRead::Rejected(reason));
-                }
-            }
+            Some(RequestUnion::CreateRequest(create)) => self.begin_admission(create),
             Some(RequestUnion::CancelRequest(cancel)) => {
                 // Canceling an unknown watch has no response, as in etcd.
                 if let Some(token) = self.forget(cancel.watch_id) {
@@ -215,34 +237,58 @@ impl Session {
         Ok(())
     }
 
-    /// Begins a watch, or returns the reason for its rejection.
-    fn create(&mut self, create: &WatchCreateRequest) -> Result<(), String> {
-        if self.watches.len() >= WATCHES_MAX {
-            return Err(format!(
-                "quorate: the limit of {WATCHES_MAX} watches per stream is reached; open another stream"
-            ));
-        }
-        let asked = watch::asked(create)?;
-        let id = self.ids.choose(create.watch_id, |id| self.tokens.contains_key(&id)).ok_or(DUPLICATE_ID)?;
+    fn begin_admission(&mut self, create: WatchCreateRequest) {
+        let (door, login, call) = (self.door.clone(), self.login.clone(), self.call.clone());
         let buffer_bytes = self.room.take();
-        let begun = self.watching.begin(node::WatchRequest {
-            keyspace: self.door.keyspace().to_owned(),
-            keys: asked.keys,
-            shard: None,
-            from: asked.from,
-            prev: asked.telling.prev,
-            session: self.call.options.session.clone(),
-            buffer_bytes,
-        });
-        let token = begun.map_err(|problem| {
-            self.room.give_back(buffer_bytes);
-            in_words(&problem)
-        })?;
-        let progress = WatchProgress::of(asked.progress);
-        self.watches.insert(token, Watch { id, telling: asked.telling, buffer_bytes, progress });
+        let admission = async move {
+            match login.log_in(&door, call.clone()).await {
+                Ok(call) => {
+                    let admitted = admit(&door, &call, &create, buffer_bytes).await;
+                    (call, admitted)
+                }
+                Err(status) => (call, Err(status)),
+            }
+        };
+        self.admitting = Some((admission.boxed(), buffer_bytes));
+    }
+
+    /// Begins a watch. An error's message is the reason for its rejection.
+    fn create(&mut self, admitted: AdmittedWatch, buffer_bytes: u64) -> Result<(), Status> {
+        if self.watches.len() >= WATCHES_MAX {
+            return Err(Status::resource_exhausted(format!(
+                "quorate: the limit of {WATCHES_MAX} watches per stream is reached; open another stream"
+            )));
+        }
+        let AdmittedWatch { watch, id, telling, has_progress } = admitted;
+        let id = self.ids.choose(id, |id| self.tokens.contains_key(&id));
+        let id = id.ok_or_else(|| Status::invalid_argument(DUPLICATE_ID))?;
+        let token = self.watching.begin_permitted(watch).map_err(|problem| status(&problem))?;
+        self.watches
+            .insert(token, Watch { id, telling, buffer_bytes, progress: WatchProgress::of(has_progress) });
         self.tokens.insert(id, token);
         self.beginning = Some(id);
         Ok(())
+    }
+
+    /// Responds to a requested watch that cannot begin.
+    fn reject(&mut self, status: &Status) -> Result<(), Status> {
+        if is_denial(status) {
+            return self.send_denied(status);
+        }
+        self.read_revision(AfterRead::Rejected(status.message().to_owned()));
+        Ok(())
+    }
+
+    /// Rejects a watch of a caller who may not learn the revision.
+    fn send_denied(&mut self, denial: &Status) -> Result<(), Status> {
+        self.send(&WatchResponse {
+            header: Some(ResponseHeader::default()),
+            watch_id: NO_WATCH,
+            created: true,
+            canceled: true,
+            cancel_reason: cancel_reason(denial),
+            ..WatchResponse::default()
+        })
     }
 
     fn tell(&mut self, token: u64, event: WatchEvent) -> Result<(), Status> {
@@ -320,11 +366,16 @@ impl Session {
         match (problem.oldest_revision.filter(|_| problem.code == ErrorCode::Compacted), is_new) {
             (Some(oldest), true) => self.read_revision(AfterRead::Compacted { id, oldest }),
             (Some(oldest), false) => self.send_compacted(id, oldest)?,
-            (None, true) => self.read_revision(AfterRead::Rejected(in_words(problem))),
+            (None, true) => self.reject(&self.call.status(problem))?,
             (None, false) => {
+                let status = self.call.status(problem);
                 self.send(&WatchResponse {
                     canceled: true,
-                    cancel_reason: in_words(problem),
+                    cancel_reason: if is_denial(&status) {
+                        cancel_reason(&status)
+                    } else {
+                        status.message().to_owned()
+                    },
                     ..self.about(id)
                 })?;
             }
@@ -380,9 +431,16 @@ impl Session {
 
     /// Begins to read the revision of this node's replica. After an error the last known revision is used.
     fn read_revision(&mut self, after: AfterRead) {
-        let (door, call) = (self.door.clone(), self.call.clone().serializable());
-        let read =
-            async move { Some(door.ask(&call, Op::Query(Query::Get { key: vec![0] })).await.ok()?.receipt) };
+        let visible = Need::Visible(self.door.keyspace().to_owned().into());
+        let (door, mut call) = (self.door.clone(), self.call.clone().serializable().under(visible));
+        let login = self.login.clone();
+        let read = async move {
+            // A stream can request progress before its first watch, and so before any login.
+            if call.caller.user().is_none() && door.gateway().is_enforced() {
+                call = login.log_in(&door, call).await.ok()?;
+            }
+            Some(door.ask(&call, Op::Query(Query::Get { key: vec![0] })).await.ok()?.receipt)
+        };
         self.reading = Some((read.boxed(), after));
     }
 
@@ -432,8 +490,4 @@ fn is_passing(problem: &Problem) -> bool {
         code,
         ErrorCode::NoQuorum | ErrorCode::NotLeader | ErrorCode::Unavailable | ErrorCode::DeadlineExceeded
     )
-}
-
-fn in_words(problem: &Problem) -> String {
-    error::Refused::from(problem).message.into_owned()
 }

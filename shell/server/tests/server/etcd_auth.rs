@@ -24,19 +24,19 @@ use crate::{
 
 /// An etcd API, and a client of its JSON gateway.
 #[derive(Clone)]
-struct Door {
+pub struct Door {
     etcd: SocketAddr,
     client: Client,
-    token: Option<String>,
+    pub token: Option<String>,
 }
 
 impl Door {
-    fn of(node: &Running) -> Door {
+    pub fn of(node: &Running) -> Door {
         Door { etcd: node.ready.etcd.unwrap(), client: Client::new(), token: None }
     }
 
     /// The response without its header, or the error's code and message.
-    async fn ask(&self, path: &str, body: &str) -> Result<Value, (i64, String)> {
+    pub async fn ask(&self, path: &str, body: &str) -> Result<Value, (i64, String)> {
         let mut request = self.client.post(format!("http://{}/v3/{path}", self.etcd)).body(body.to_owned());
         if let Some(token) = &self.token {
             request = request.header("Authorization", token);
@@ -53,7 +53,7 @@ impl Door {
     }
 
     /// A client that is logged in as this user.
-    async fn login(&self, name: &str, password: &str) -> Door {
+    pub async fn login(&self, name: &str, password: &str) -> Door {
         let body = json!({"name": name, "password": password}).to_string();
         let anybody = Door { token: None, ..self.clone() };
         let answer = anybody.ask("auth/authenticate", &body).await.unwrap();
@@ -62,7 +62,7 @@ impl Door {
 
     /// Creates root, and `bob`, who may read and write from `foo` up to `fop`, read `rare`, and write `wide`. Then
     /// switches checks on.
-    async fn enable(&self) {
+    pub async fn enable(&self) {
         for (path, body) in [
             ("auth/user/add", r#"{"name":"root","password":"rootpw"}"#),
             ("auth/user/grant", r#"{"user":"root","role":"root"}"#),
@@ -83,17 +83,17 @@ impl Door {
     }
 }
 
-fn with_door(directory: &Path) -> ServerConfig {
+pub fn with_door(directory: &Path) -> ServerConfig {
     let mut config = config(directory);
     config.etcd = Some("127.0.0.1:0".to_owned());
     config
 }
 
-fn denied() -> Result<Value, (i64, String)> {
+pub fn denied() -> Result<Value, (i64, String)> {
     Err((7, "etcdserver: permission denied".to_owned()))
 }
 
-fn nobody() -> Result<Value, (i64, String)> {
+pub fn nobody() -> Result<Value, (i64, String)> {
     Err((3, "etcdserver: user name is empty".to_owned()))
 }
 
@@ -258,6 +258,11 @@ async fn every_part_of_a_request_needs_its_permission() {
         ("kv/txn", r#"{"failure":[{"request_put":{"key":"YQ=="}}]}"#),
         ("kv/txn", r#"{"failure":[{"request_delete_range":{"key":"YQ=="}}]}"#),
         ("kv/txn", r#"{"success":[{"request_txn":{"success":[{"request_put":{"key":"YQ=="}}]}}]}"#),
+        // A denial precedes the other errors of a request.
+        ("kv/range", r#"{"key":"YQ==","revision":"999"}"#),
+        ("kv/put", r#"{"key":"YQ==","value":"eA==","ignore_value":true}"#),
+        ("kv/txn", r#"{"success":[{"request_put":{"key":"YQ=="}},{"request_put":{"key":"YQ=="}}]}"#),
+        ("election/resign", "{}"),
         ("lock/lock", r#"{"name":"YQ=="}"#),
         ("election/campaign", r#"{"name":"YQ=="}"#),
         ("election/leader", r#"{"name":"YQ=="}"#),
@@ -436,6 +441,10 @@ async fn a_forbidden_watch_is_refused_and_the_others_of_its_stream_continue() {
         assert_eq!(response.watch_id, -1);
         assert_eq!(response.cancel_reason, format!("rpc error: code = {reason}"));
     };
+    // Its watch ends with its permission.
+    let ended = responses.message().await.unwrap().unwrap();
+    assert!(ended.canceled && !ended.created && ended.watch_id == 0, "{ended:?}");
+    assert!(ended.cancel_reason.ends_with("etcdserver: user name is empty"), "{ended:?}");
     early.send(create("a")).await.unwrap();
     denied(responses.message().await.unwrap(), "InvalidArgument desc = etcdserver: user name is empty");
 
@@ -454,6 +463,11 @@ async fn a_forbidden_watch_is_refused_and_the_others_of_its_stream_continue() {
     root.ask("kv/put", r#"{"key":"Zm9v"}"#).await.unwrap();
     let event = responses.message().await.unwrap().unwrap();
     assert_eq!(event.events[0].kv.as_ref().unwrap().key, "foo");
+    root.ask("auth/user/revoke", r#"{"name":"bob","role":"r"}"#).await.unwrap();
+    root.ask("kv/put", r#"{"key":"Zm9v"}"#).await.unwrap();
+    let ended = responses.message().await.unwrap().unwrap();
+    assert!(ended.canceled && ended.events.is_empty() && ended.watch_id == created.watch_id, "{ended:?}");
+    assert!(ended.cancel_reason.ends_with("etcdserver: permission denied"), "{ended:?}");
     drop((early, sender, responses));
     node.stop().await;
 }

@@ -23,9 +23,10 @@ const ENDS: &[&[u8]] = &[b"", b"", b"a0", b"b", b"c", b"\0"];
 const LEASES: i64 = 3;
 const TTL_SECONDS: i64 = 5_000;
 
-/// Returns `count` random operations on users. Authentication is enabled for most of them.
-pub fn operations(seed: u64, count: usize) -> Vec<Operation> {
-    let mut drawing = UserGenerator { dice: Generator::new(seed), planned: VecDeque::new() };
+/// Returns `count` random operations on users. Authentication is enabled for most of them. With `is_enforced`, they
+/// avoid the differences that docs/concepts/etcd.md lists for enforced access control.
+pub fn operations(seed: u64, count: usize, is_enforced: bool) -> Vec<Operation> {
+    let mut drawing = UserGenerator { dice: Generator::new(seed), planned: VecDeque::new(), is_enforced };
     drawing.begin();
     (0..count).map(|_| drawing.operation()).collect()
 }
@@ -34,6 +35,7 @@ struct UserGenerator {
     dice: Generator,
     /// Planned operations, which come before any drawn ones.
     planned: VecDeque<Operation>,
+    is_enforced: bool,
 }
 
 impl UserGenerator {
@@ -48,7 +50,25 @@ impl UserGenerator {
         for (user, role) in USERS[1..].iter().zip(ROLES[1..].iter()) {
             calls.extend([add(user, PASSWORDS[0]), grant(user, role)]);
         }
-        self.planned.extend(calls.into_iter().map(Operation::Users));
+        calls.into_iter().for_each(|call| self.plan(call));
+        self.switch_on();
+    }
+
+    /// Plans a call for a time at which authentication is off. Enforced access control still needs a user for it.
+    fn plan(&mut self, call: Call) {
+        let operation = Operation::Users(call);
+        self.planned.push_back(match self.is_enforced {
+            true => Operation::As(Identity::Administrator, Box::new(operation)),
+            false => operation,
+        });
+    }
+
+    /// Plans to disable authentication, to use the keys without a user, and to enable authentication again.
+    fn open_briefly(&mut self) {
+        self.planned.extend(PASSWORDS.iter().map(|password| Operation::Users(login(ROOT, password))));
+        self.plan(Call::Disable);
+        let anonymous = [Operation::Put(self.put()), Operation::Range(self.range())];
+        self.planned.extend(anonymous);
         self.switch_on();
     }
 
@@ -56,8 +76,8 @@ impl UserGenerator {
         // Root may have either password.
         let logins = PASSWORDS.iter().map(|password| login(ROOT, password));
         let others = USERS[1..].iter().map(|user| login(user, PASSWORDS[0]));
-        let calls = [Call::Enable].into_iter().chain(logins).chain(others);
-        self.planned.extend(calls.map(Operation::Users));
+        self.plan(Call::Enable);
+        self.planned.extend(logins.chain(others).map(Operation::Users));
     }
 
     fn operation(&mut self) -> Operation {
@@ -71,6 +91,10 @@ impl UserGenerator {
             _ => Identity::User(self.dice.pick(&USERS[1..])),
         };
         let operation = match self.dice.below(100) {
+            0 if self.is_enforced => {
+                self.open_briefly();
+                Operation::Users(Call::Status)
+            }
             0 => {
                 // Authentication can only be enabled again if root exists, whatever other operations did meanwhile.
                 for _ in 0..5 {
@@ -87,11 +111,23 @@ impl UserGenerator {
                 let name = self.dice.pick(&["a/lock", "b", "k"]);
                 Operation::Queue(queues::Call::Briefly { name, lease: self.lease() })
             }
-            40..43 => Operation::Members(
+            40..43 if !self.is_enforced => Operation::Members(
                 self.dice.pick(&[members::Call::Status, members::Call::List { linearizable: false }]),
             ),
             _ => self.about_keys(),
         };
+        // With enforced access control, leases need a permission, and so does binding a key to one in a transaction.
+        let uses_lease = match &operation {
+            Operation::Grant(_) | Operation::Revoke(_) | Operation::TimeToLive(_) | Operation::Queue(_) => {
+                true
+            }
+            Operation::Txn(txn) => txn
+                .success
+                .iter()
+                .any(|op| matches!(&op.request, Some(Request::RequestPut(put)) if put.lease != 0)),
+            _ => false,
+        };
+        let who = if self.is_enforced && uses_lease { Identity::User(ROOT) } else { who };
         Operation::As(who, Box::new(operation))
     }
 
@@ -102,7 +138,7 @@ impl UserGenerator {
             0..10 => login(&user, self.dice.pick(&["one", "one", "one", "two", "three", ""])),
             10..13 => {
                 // Root always has a password, since otherwise nobody could disable authentication.
-                let no_password = user != ROOT && self.dice.one_in(4);
+                let no_password = user != ROOT && !self.is_enforced && self.dice.one_in(4);
                 let options = self.dice.one_in(2).then_some(UserAddOptions { no_password });
                 let password = self.dice.pick(PASSWORDS).into();
                 Call::AddUser(pb::AuthUserAddRequest { name: user, password, options, ..Default::default() })
@@ -186,9 +222,9 @@ impl UserGenerator {
             16 => Operation::Revoke(pb::LeaseRevokeRequest { id: self.lease() }),
             17 => Operation::TimeToLive(pb::LeaseTimeToLiveRequest {
                 id: self.lease(),
-                keys: self.dice.one_in(2),
+                keys: self.dice.one_in(2) || self.is_enforced,
             }),
-            18 => Operation::Leases,
+            18 if !self.is_enforced => Operation::Leases,
             _ => {
                 // For a watch without an end, etcd only checks the permission for the first key.
                 let range_end = if range_end == "\0" { Bytes::from_static(b"z") } else { range_end };

@@ -25,6 +25,8 @@ pub enum Identity {
     User(&'static str),
     /// A token that the system never issued.
     Forged,
+    /// The user who may switch authentication on and off: the cluster's root if there is one, otherwise etcd's root.
+    Administrator,
 }
 
 /// A request about users, roles and permissions.
@@ -72,6 +74,10 @@ pub struct Users {
     tokens: BTreeMap<String, AsciiMetadataValue>,
     /// Revision of the users' store at the start of the run.
     revision: u64,
+    /// Whether one of the two systems enforces access control.
+    is_enforced: bool,
+    /// Token of the cluster's root, if this system enforces access control.
+    cluster_root: Option<AsciiMetadataValue>,
 }
 
 macro_rules! response_text {
@@ -83,10 +89,22 @@ macro_rules! response_text {
 }
 
 impl Users {
+    /// Leaves out what differs with enforced access control: the revision of the users, and tokens from before
+    /// authentication was disabled.
+    pub fn compare_enforced(&mut self, cluster_root: Option<AsciiMetadataValue>) {
+        (self.is_enforced, self.cluster_root) = (true, cluster_root);
+    }
+
+    /// Returns the token of the cluster's root.
+    pub fn cluster_root(&self) -> Option<AsciiMetadataValue> {
+        self.cluster_root.clone()
+    }
+
     /// Returns the token for an identity.
     pub fn token(&self, who: Identity) -> Option<AsciiMetadataValue> {
         match who {
             Identity::User(name) => self.tokens.get(name).cloned(),
+            Identity::Administrator => self.cluster_root().or_else(|| self.tokens.get(ROOT).cloned()),
             Identity::Forged => Some(AsciiMetadataValue::from_static("nobody.was.given.this")),
         }
     }
@@ -98,7 +116,10 @@ impl Users {
     pub async fn clear(&mut self, transport: Transport) -> Result<(), Status> {
         self.tokens.clear();
         let mut auth = AuthClient::new(transport);
-        for password in PASSWORDS {
+        if self.cluster_root.is_some() {
+            auth.auth_disable(pb::AuthDisableRequest {}).await?;
+        }
+        for password in PASSWORDS.iter().filter(|_| self.cluster_root.is_none()) {
             let login = pb::AuthenticateRequest { name: ROOT.into(), password: (*password).into() };
             let Ok(answer) = auth.authenticate(login).await else { continue };
             let mut disable = Request::new(pb::AuthDisableRequest {});
@@ -129,11 +150,15 @@ impl Users {
         let mut auth = AuthClient::new(transport);
         match call {
             Call::Enable => response_text!(auth.auth_enable(pb::AuthEnableRequest {}), base),
-            Call::Disable => response_text!(auth.auth_disable(pb::AuthDisableRequest {}), base),
+            Call::Disable => {
+                self.tokens.retain(|_, _| !self.is_enforced);
+                response_text!(auth.auth_disable(pb::AuthDisableRequest {}), base)
+            }
             Call::Status => {
                 let mut answer = auth.auth_status(pb::AuthStatusRequest {}).await?.into_inner();
                 header(&mut answer.header, base);
-                answer.auth_revision -= self.revision;
+                answer.auth_revision =
+                    if self.is_enforced { 0 } else { answer.auth_revision - self.revision };
                 Ok(words(&answer))
             }
             Call::Login(login) => {
@@ -160,6 +185,10 @@ impl Users {
     }
 }
 
-fn token(text: String) -> Result<AsciiMetadataValue, Status> {
+/// A token as metadata.
+///
+/// # Errors
+/// If the token is not text.
+pub fn token(text: String) -> Result<AsciiMetadataValue, Status> {
     AsciiMetadataValue::try_from(text).map_err(|_| Status::internal("a token that is no text"))
 }
