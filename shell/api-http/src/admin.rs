@@ -1,6 +1,7 @@
 //! Requests of operators and tools: liveness, readiness, metrics, the API's description and the pages of the error
 //! codes.
 
+use access::{Action, Need};
 use axum::{
     Json,
     http::{HeaderValue, Method, StatusCode, Uri, header},
@@ -59,8 +60,11 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `GET /healthz`: no thread of the node has stopped. The check sends the node no request, so load cannot fail it.
 async fn healthz(state: RequestState) -> Response {
-    let reasons = state.stalls();
+    let mut reasons = state.stalls();
     let alive = reasons.is_empty();
+    if !shows_details(&state) {
+        reasons.clear();
+    }
     let code = if alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, Json(Health { alive, reasons })).into_response()
 }
@@ -69,11 +73,8 @@ async fn healthz(state: RequestState) -> Response {
 /// since some probes add their own.
 async fn readyz(state: RequestState, uri: Uri) -> Response {
     let keyspace = params::Query::of(&uri).ok().and_then(|mut query| query.bytes("keyspace"));
-    let status = match state.node() {
-        Ok(node) => node.status().await,
-        Err(starting) => Err(starting),
-    };
-    let warnings = warnings(&state, status.as_ref().ok());
+    let status = state.probe_status().await;
+    let mut warnings = warnings(&state, status.as_ref().ok());
     let mut reasons = match (status, keyspace) {
         (Err(problem), _) => vec![problem.message],
         (Ok(status), None) => not_ready(&state, &status),
@@ -82,13 +83,22 @@ async fn readyz(state: RequestState, uri: Uri) -> Response {
     reasons.extend(state.known_members().and_then(|members| members.refusal()));
     reasons.extend(state.stalls());
     let ready = reasons.is_empty();
+    if !shows_details(&state) {
+        (reasons, warnings) = (Vec::new(), Vec::new());
+    }
     let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, Json(Readiness { ready, reasons, warnings })).into_response()
 }
 
+/// Whether a probe's response may have reasons and warnings, which name keyspaces and keys.
+fn shows_details(state: &RequestState) -> bool {
+    !state.is_enforced() || state.node().is_ok_and(|node| node.may(&Need::Cluster(Action::Monitor)))
+}
+
 /// `GET /metrics`: OpenMetrics text.
-async fn metrics(state: RequestState) -> Response {
-    ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], state.metrics_text(&state.caller).await).into_response()
+async fn metrics(state: RequestState) -> Result<Response, HttpProblem> {
+    let text = state.metrics_text(&state.caller).await?;
+    Ok(([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response())
 }
 
 /// `GET /v1/openapi.json`.

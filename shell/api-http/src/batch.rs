@@ -71,7 +71,6 @@ pub(super) fn routes(parts: Router) -> Vec<Route> {
 async fn post(
     state: RequestState,
     Extension(BatchRouter(parts)): Extension<BatchRouter>,
-    Extension(client): Extension<Caller>,
     extensions: Extensions,
     uri: Uri,
     headers: HeaderMap,
@@ -95,7 +94,7 @@ async fn post(
             && let Some(part) = requests.next()
         {
             let parts = (bytes < ANSWERS_BYTES_MAX).then(|| parts.clone());
-            under_way.push_back(answer(parts, part, (&headers, &client, &stopped), deadline));
+            under_way.push_back(answer(parts, part, (&headers, &state.caller, &stopped), deadline));
         }
         let Some((answer, length)) = under_way.next().await else { break };
         bytes += length;
@@ -128,7 +127,8 @@ fn parse(document: &[u8]) -> Result<Vec<BatchRequest>, HttpProblem> {
     Ok(requests)
 }
 
-/// Runs one request, or none if the limit on responses is reached. Returns the length of the body too.
+/// Runs one request, or none if the limit on responses is reached. Returns the length of the body too. The request
+/// has the login of its batch, whatever its own headers say.
 async fn answer(
     parts: Option<Router>,
     part: BatchRequest,

@@ -1,6 +1,7 @@
 //! Reads a value from a request's body. Its size, the time it takes, and the memory of all bodies together are
 //! limited.
 
+use access::Need;
 use axum::{
     body::Body,
     http::{HeaderMap, StatusCode, header},
@@ -72,6 +73,10 @@ fn check_length(state: &RequestState, length: usize, bytes_max: usize) -> Result
     }
     if length > SMALL_BYTES {
         state.check_memory()?;
+        // A client that may do nothing must not fill the memory that all bodies share.
+        if state.is_enforced() && state.caller.user().is_none() && !state.node()?.may(&Need::Known) {
+            return Err(access::denial(None, &Need::Known).into());
+        }
     }
     Ok(())
 }

@@ -49,7 +49,8 @@ pub(super) struct EventStream {
 }
 
 impl EventStream {
-    /// Prepares a stream. It fails if the keyspace has no leader and cannot degrade.
+    /// Prepares a stream. It fails if the keyspace has no leader and cannot degrade. That error and the notices reveal
+    /// the keyspace's state, so the caller's permission must have been checked.
     pub(super) fn open(
         node: &NodeHandle,
         keyspace: &str,
@@ -63,6 +64,12 @@ impl EventStream {
         }
         let notices = stream::unfold(notices, async |mut notices| Some((notices.next().await, notices)));
         Ok(EventStream { notices: notices.boxed(), duration })
+    }
+
+    /// Ends the stream with this problem, for events whose source does not notice the end of a permission.
+    pub(super) fn until(self, lost: impl Future<Output = Problem> + Send + 'static) -> EventStream {
+        let notices = stream::select(stream::once(lost).map(Err), self.notices).boxed();
+        EventStream { notices, ..self }
     }
 
     /// The response with the event `first`, and then `events`. They are polled only when the connection has taken

@@ -28,6 +28,8 @@ fn page(code: ErrorCode) -> &'static str {
         ErrorCode::IdempotencyKeyReused => page!("IDEMPOTENCY_KEY_REUSED"),
         ErrorCode::QuotaExceeded => page!("QUOTA_EXCEEDED"),
         ErrorCode::Unauthenticated => page!("UNAUTHENTICATED"),
+        ErrorCode::PermissionDenied => page!("PERMISSION_DENIED"),
+        ErrorCode::Protected => page!("PROTECTED"),
         ErrorCode::KeyNotFound => page!("KEY_NOT_FOUND"),
         ErrorCode::KeyspaceNotFound => page!("KEYSPACE_NOT_FOUND"),
         ErrorCode::InvalidArgument => page!("INVALID_ARGUMENT"),

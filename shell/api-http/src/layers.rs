@@ -5,7 +5,6 @@
 
 use std::{
     convert::Infallible,
-    future::{Ready, ready},
     sync::Arc,
     task::{Context, Poll},
     time::Instant,
@@ -13,48 +12,56 @@ use std::{
 
 use axum::{
     extract::{MatchedPath, Request},
-    http::{HeaderName, StatusCode},
+    http::{HeaderName, StatusCode, request::Parts},
     response::{IntoResponse, Response},
-    routing::{Route, future::RouteFuture},
+    routing::Route,
 };
-use futures_util::future::{BoxFuture, Either};
-use tower::Service;
+use futures_util::future::BoxFuture;
+use tower::{Service, ServiceExt};
 use tracing::{Instrument, Span};
 
 use super::{
-    HttpApi, HttpProblem, RequestState, options,
+    HttpApi, HttpProblem, RequestState, login, options,
     trace::{self, Trace},
 };
 
 /// Header with the zone of the responding node, for clients that prefer nodes nearby.
 const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
 
-/// A route that rejects requests which web browsers send on behalf of other sites, and those without a valid token.
+/// A route that rejects requests which web browsers send on behalf of other sites, and logs the others in.
 #[derive(Clone)]
 pub(super) struct GuardedRoute(pub Route, pub Arc<HttpApi>);
 
 impl Service<Request> for GuardedRoute {
     type Response = Response;
     type Error = Infallible;
-    type Future = Either<RouteFuture<Infallible>, Ready<Result<Response, Infallible>>>;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let GuardedRoute(route, api) = self;
-        match check(api, &request) {
-            Ok(()) => Either::Left(route.call(request)),
-            Err(problem) => Either::Right(ready(Ok(problem.into_response()))),
-        }
+        let GuardedRoute(route, api) = self.clone();
+        Box::pin(async move {
+            let (mut head, body) = request.into_parts();
+            match admit(&api, &mut head).await {
+                Ok(()) => route.oneshot(Request::from_parts(head, body)).await,
+                Err(problem) => Ok(problem.into_response()),
+            }
+        })
     }
 }
 
-fn check(api: &HttpApi, request: &Request) -> Result<(), HttpProblem> {
-    let site = api.gateway.sites().check(request.uri(), request.headers());
+/// Replaces the request's caller by the caller after the login.
+async fn admit(api: &HttpApi, head: &mut Parts) -> Result<(), HttpProblem> {
+    const ADDED: &str = "the outer layer adds it to every request";
+    let site = api.gateway.sites().check(&head.uri, &head.headers);
     site.map_err(|problem| HttpProblem::from(problem).with_status(StatusCode::FORBIDDEN))?;
-    Ok(api.tokens.check(request)?)
+    let client = head.extensions.get::<RequestState>().expect(ADDED).caller.clone();
+    let caller = login::log_in(&api.gateway, client, head).await?;
+    head.extensions.get_mut::<RequestState>().expect(ADDED).caller = caller;
+    Ok(())
 }
 
 /// A route that knows the caller and runs in the trace of its request, and whose responses are counted.

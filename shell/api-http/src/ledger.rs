@@ -21,7 +21,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn show(state: RequestState) -> Result<Json<Ledger>, HttpProblem> {
-    let LedgerReport { clients, clients_max, forgotten } = state.node()?.ledger();
+    let LedgerReport { clients, clients_max, forgotten } = state.node()?.ledger().await?;
     let clients = clients.into_iter().map(statistics).collect();
     Ok(Json(Ledger { node: state.node_id().0, clients, clients_max: clients_max as u64, forgotten }))
 }

@@ -6,11 +6,13 @@
 //! 1. Add the types of its bodies to `shell/api-types`, with a doc comment on each field.
 //! 2. Write its handler, and declare a `Route` in the function `routes` of the handler's module. A new module is listed
 //!    in `routes` below. The router and the OpenAPI document are both built from these declarations.
+//!    The handler reaches data only through `RequestState::node`, which checks the caller's permissions. For anything
+//!    else, such as the node's view, it calls `NodeHandle::check` first.
 //! 3. Add a method to the Rust client.
 //! 4. Run this crate's tests with `UPDATE=1`, which writes `docs/reference/api.md`.
 
+mod accounts;
 mod admin;
-mod admission;
 mod backup;
 mod batch;
 mod body;
@@ -29,6 +31,7 @@ mod leases;
 mod ledger;
 mod list;
 mod locks;
+mod login;
 mod lost;
 mod metrics;
 mod nodes;
@@ -73,6 +76,7 @@ pub use state::HttpOptions;
 /// All routes. The router `parts` serves the requests inside a batch.
 fn routes(parts: Router) -> impl Iterator<Item = Route> {
     let modules = [
+        accounts::routes(),
         admin::routes(),
         backup::routes(),
         batch::routes(parts),

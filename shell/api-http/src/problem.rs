@@ -118,6 +118,7 @@ impl IntoResponse for HttpProblem {
             headers.insert(header::RETRY_AFTER, wait_ms.div_ceil(1_000).into());
             headers.insert(RETRY_AFTER_MS, wait_ms.into());
         }
+        // `Basic` is not offered: a browser would ask for a password, and then send it for other sites' pages too.
         if self.status == StatusCode::UNAUTHORIZED {
             headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
@@ -149,6 +150,8 @@ fn status(code: ErrorCode) -> StatusCode {
         | ErrorCode::StreamNotFound
         | ErrorCode::GroupNotFound => StatusCode::NOT_FOUND,
         ErrorCode::Unauthenticated => StatusCode::UNAUTHORIZED,
+        ErrorCode::PermissionDenied => StatusCode::FORBIDDEN,
+        ErrorCode::Protected => StatusCode::CONFLICT,
         ErrorCode::InvalidArgument | ErrorCode::UnsupportedVersion => StatusCode::BAD_REQUEST,
         ErrorCode::NoSpace | ErrorCode::QuotaExceeded => StatusCode::INSUFFICIENT_STORAGE,
         ErrorCode::Corrupt => StatusCode::INTERNAL_SERVER_ERROR,
@@ -169,6 +172,8 @@ fn title(code: ErrorCode) -> &'static str {
         ErrorCode::IdempotencyKeyReused => "The idempotency key was used with another request",
         ErrorCode::QuotaExceeded => "The write exceeds the keyspace's quota",
         ErrorCode::Unauthenticated => "The request is not authenticated",
+        ErrorCode::PermissionDenied => "The user lacks a permission",
+        ErrorCode::Protected => "The keyspace or stream is protected",
         ErrorCode::KeyNotFound => "The key does not exist",
         ErrorCode::KeyspaceNotFound => "The keyspace does not exist",
         ErrorCode::InvalidArgument => "The request is invalid, or exceeds a limit",

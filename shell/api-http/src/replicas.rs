@@ -1,5 +1,6 @@
 //! This node's replicas of keyspaces: their state hashes, their rebuild, and their status in bodies.
 
+use access::Need;
 use axum::{
     Json,
     http::{Method, StatusCode, Uri},
@@ -65,7 +66,7 @@ async fn hash(state: RequestState, uri: Uri) -> Result<Json<ReplicaHash>, HttpPr
     // This call also fails if the keyspace does not exist.
     let mut scrub = node.scrub(keyspace.clone(), shard, verify).await.map_err(no_such_shard)?;
     let compared = scrub.compared.take().map(comparison);
-    let status = node.status().await?;
+    let status = node.under(vec![Need::Copy(keyspace.clone().into())]).status().await?;
     let replica = ReplicaView::of(&status, &keyspace, shard).ok_or_else(|| {
         Problem::not_applied(
             ErrorCode::Unavailable,

@@ -13,7 +13,7 @@ use hyper::server::conn::http1;
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use tower::Layer;
 
-use super::{HttpApi, HttpOptions, router};
+use super::{HttpApi, HttpOptions, login::ConnectionUser, router};
 
 /// Response data that may wait for the client before no more is produced. It also limits request headers: there is
 /// space for three of the longest keys, and for any session token.
@@ -32,11 +32,12 @@ struct HttpProtocol {
 }
 
 impl Protocol for HttpProtocol {
-    const DOOR: &'static str = "HTTP";
+    const API: access::Api = access::Api::Http;
     const WRITE_TIMEOUT_MS: u32 = 10_000;
 
     async fn speak(self, stream: Box<dyn Socket>, client: Client, mut stopped: Stopped) {
         let app = Extension(client.caller()).layer(self.app);
+        let app = Extension(ConnectionUser::default()).layer(app);
         let app = Extension(stopped.clone()).layer(app);
         let (stream, timer) = idle::limited(stream);
         let connection = http1::Builder::new()

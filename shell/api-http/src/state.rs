@@ -6,11 +6,11 @@ use axum::{
     extract::FromRequestParts,
     http::{HeaderValue, request::Parts},
 };
-use gateway::{Caller, Gateway, NodeHandle, credentials::Secrets};
+use gateway::{Caller, Gateway, NodeHandle};
 use tokio::sync::Semaphore;
 use types::{ErrorCode, Problem};
 
-use crate::{admission::Tokens, metrics::HttpMetrics};
+use crate::metrics::HttpMetrics;
 
 /// Maximum number of shards that a node sends as backups at once. The state file grows while they are read.
 pub(crate) const BACKUPS_MAX: usize = 4;
@@ -18,8 +18,6 @@ pub(crate) const BACKUPS_MAX: usize = 4;
 /// Settings of the HTTP API.
 #[derive(Debug)]
 pub struct HttpOptions {
-    /// Tokens of which each request needs one; `None`: no token is required.
-    pub tokens: Option<Secrets>,
     /// This node's zone.
     pub zone: Option<String>,
 }
@@ -29,7 +27,6 @@ pub struct HttpOptions {
 pub(crate) struct HttpApi {
     pub gateway: Gateway,
     pub address: SocketAddr,
-    pub tokens: Tokens,
     pub zone: Option<HeaderValue>,
     pub metrics: HttpMetrics,
     backups: Arc<Semaphore>,
@@ -41,7 +38,6 @@ impl HttpApi {
             metrics: gateway.metrics().register(HttpMetrics::register),
             gateway,
             address,
-            tokens: Tokens(options.tokens),
             zone: options.zone.and_then(|zone| HeaderValue::from_str(&zone).ok()),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
         }

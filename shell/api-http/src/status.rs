@@ -1,7 +1,10 @@
 //! Status of this node, and of the cluster as it sees it.
 
-use axum::Json;
-use axum::http::Method;
+use access::Need;
+use axum::{
+    Json,
+    http::{Method, Uri},
+};
 use gateway::{
     KEYSPACE_DEFAULT,
     member::{Member, reachable},
@@ -10,28 +13,47 @@ use node::{
     ClockStatus, GroupStatus, LeaderlessStatus, NodeStatus, PeerClock, slow_log::LogStatus,
     suspicion::PeerStatus,
 };
-use quorate_api::status::{self as api, Status};
+use quorate_api::{
+    keyspaces::ShardLeaders,
+    status::{self as api, Status},
+};
 use types::{NodeId, Timing, limits::VALUE_BYTES_MAX, topology::NodeState};
 
 use super::{HttpProblem, RequestState, disk_space};
 use crate::{
-    replicas,
-    route::{Content, Route},
+    params, path, replicas,
+    route::{Content, Route, parameters::KEYSPACE},
 };
 
 pub(super) fn routes() -> Vec<Route> {
     let summary = "Show this node's view of itself and the cluster";
+    let leaders_summary = "Show the leaders of a keyspace's shards, as this node knows them";
     vec![
         Route::new(Method::GET, "/v1/status", status, "getStatus", summary)
             .response(200, Content::json::<Status>("This node's view of the current state."))
             .errors(&[429, 503]),
+        Route::new(Method::GET, "/v1/keyspaces/{keyspace}/leaders", leaders, "getLeaders", leaders_summary)
+            .parameters(&[KEYSPACE])
+            .response(200, Content::json::<ShardLeaders>("This node's view of the current state."))
+            .errors(&[400, 429, 503]),
     ]
+}
+
+/// `GET /v1/keyspaces/{keyspace}/leaders`: the part of the status with which a keyspace's clients choose a node.
+async fn leaders(state: RequestState, uri: Uri) -> Result<Json<ShardLeaders>, HttpProblem> {
+    let keyspace = path::keyspace(&uri)?;
+    params::Query::of(&uri)?.end("none")?;
+    let status = state.node()?.under(vec![Need::Visible(keyspace.clone().into())]).status().await?;
+    let shards = status.groups.iter().filter(|group| group.keyspace == keyspace);
+    Ok(Json(ShardLeaders { leaders: shards.map(|shard| shard.leader.map(|leader| leader.0)).collect() }))
 }
 
 /// `GET /v1/status`.
 async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
     let status = state.node()?.status().await?;
-    let (ready, warnings) = (not_ready(&state, &status).is_empty(), warnings(&state, Some(&status)));
+    let (ready, mut warnings) = (not_ready(&state, &status).is_empty(), warnings(&state, Some(&status)));
+    // The probes leave these warnings out, since they would tell anybody which API is open.
+    warnings.extend(state.access_warnings());
     let NodeStatus {
         node,
         members,

@@ -1,5 +1,6 @@
 //! The cluster's version, and the request that finalizes an upgrade.
 
+use access::{Action, Need};
 use axum::{
     Json,
     http::{HeaderMap, Method, StatusCode},
@@ -74,7 +75,7 @@ async fn change(state: &RequestState, headers: &HeaderMap, op: UpgradeOp) -> Res
         }
         _ => problem.into(),
     })?;
-    let upgrade = in_body(node.status().await?.upgrade);
+    let upgrade = in_body(node.under(vec![Need::Cluster(Action::Operate)]).status().await?.upgrade);
     Ok(receipt::ok(&reply.receipt, |receipt| UpgradeChanged { upgrade, receipt }))
 }
 

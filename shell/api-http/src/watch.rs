@@ -118,8 +118,9 @@ async fn watch(
     let request = WatchRequest { keyspace, keys, shard, from, prev, session, buffer_bytes };
     request.validate()?;
     let node = state.node()?;
-    let stream = EventStream::open(&node, &request.keyspace, stopped, duration)?;
-    let mut watching = node.watch(request)?;
+    let keyspace = request.keyspace.clone();
+    let mut watching = node.watch(request).await?;
+    let stream = EventStream::open(&node, &keyspace, stopped, duration)?;
     let first = match timeout(BEGIN_TIMEOUT, watching.next()).await {
         Ok(Some(event)) => Some(event),
         Ok(None) => return Err(stopping().into()),

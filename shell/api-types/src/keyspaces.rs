@@ -174,3 +174,11 @@ pub struct Explanation {
     /// Other consequences of the contract.
     pub notes: Vec<String>,
 }
+
+/// The leaders of a keyspace, as one node knows them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ShardLeaders {
+    /// For each shard, the number of its leader's node, or null if this node knows no leader. The list is empty if this
+    /// node has no Raft replica of the keyspace.
+    pub leaders: Vec<Option<u64>>,
+}

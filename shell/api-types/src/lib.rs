@@ -15,6 +15,7 @@
 //!   `#[schemars(extend("nullable" = true))]`.
 //! - An object has no other fields, unless it has `#[schemars(extend("additionalProperties" = true))]`.
 
+pub mod access;
 pub mod backup;
 pub mod batch;
 pub mod binary;

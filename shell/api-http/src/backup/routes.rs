@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
+use access::Need;
 use axum::{
     Json,
     body::Body,
     http::{HeaderMap, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
-use backup::{CONTENT_BYTES_MAX, Sections};
+use backup::{CONTENT_BYTES_MAX, Kind, Sections};
 use quorate_api::backup::SectionRestored;
 use serde_json::json;
 use tokio::time::Instant;
@@ -66,6 +67,7 @@ pub(crate) fn routes() -> Vec<Route> {
         .body(Content::bytes("One section, exactly as it is stored in the backup file."))
         .response(200, Content::json::<SectionRestored>("The records were restored."))
         .errors(WRITE_ERRORS)
+        .errors(&[409])
         .not_in_batches(),
     ]
 }
@@ -78,6 +80,11 @@ async fn read(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let shard = query.shard()?;
     query.end("shard")?;
     let node = state.accepted_node()?;
+    let what = format!("back up shard {shard} of keyspace {keyspace}");
+    node.check_admin(&[Need::Copy(keyspace.as_str().into())], &what).await?;
+    // Once access control is enforced, etcd's own users are no longer in use.
+    let users =
+        if shard == 0 && !state.is_enforced() { node.etcd_users_for_backup(&keyspace)? } else { None };
     let place = Arc::clone(state.backups()).try_acquire_owned().map_err(|_| {
         Problem::not_applied(
             ErrorCode::Overloaded,
@@ -85,7 +92,7 @@ async fn read(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
             "use another node, or wait until a backup ends",
         )
     })?;
-    let stream = source::stream(&node, keyspace, shard, time_limit, place).await?;
+    let stream = source::stream(&node, keyspace, shard, users, time_limit, place).await?;
     let body = Body::from_stream(ReceiverStream::new(stream));
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], body).into_response())
 }
@@ -109,6 +116,7 @@ async fn restore(
         HttpProblem::invalid("the parameter `backup` is missing", "send the ID of the backup: backup=HEX")
     })?;
     let node = state.node()?;
+    node.check(&[Need::Admin(keyspace.as_str().into())]).await?;
     let body = body::read(&state, &headers, body, deadline, CONTENT_BYTES_MAX).await?;
     let mut sections = Sections::of_part();
     sections.push(&body.bytes);
@@ -120,6 +128,11 @@ async fn restore(
         )
         .with_status(StatusCode::UNPROCESSABLE_ENTITY));
     };
+    if state.is_enforced() && found.section.kind() == Kind::Users {
+        let skipped =
+            "the etcd API's users: this cluster enforces its own users; add them with `quorate user add`";
+        return Ok(Json(SectionRestored { records: 0, skipped: vec![skipped.to_owned()] }));
+    }
     let target = Target { node: &node, keyspace, shard, backup: crate::list::hex(&id), replace, deadline };
     let mut skipped = Vec::new();
     let records = target::take(&target, &found.section, &mut skipped).await?;

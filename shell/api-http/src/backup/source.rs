@@ -9,6 +9,7 @@
 
 use std::{io, time::Duration};
 
+use access::Need;
 use backup::{
     IdempotencyRecord, Kind, Lease, LeaseTime, Row, Section, SectionBuilder, Shard, ShardEnd, Users,
 };
@@ -42,6 +43,14 @@ const AT_ONCE: usize = 64;
 /// Time limit of one request, and time for which an unavailable request is retried.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 const ASK_AGAIN_FOR: Duration = Duration::from_secs(30);
+/// Errors that a retry does not change.
+const FINAL_ERRORS: [ErrorCode; 5] = [
+    ErrorCode::InvalidArgument,
+    ErrorCode::KeyspaceNotFound,
+    ErrorCode::Corrupt,
+    ErrorCode::Unauthenticated,
+    ErrorCode::PermissionDenied,
+];
 
 /// Data for a client: sections, or an error if the backup ends early.
 pub(crate) type Stream = mpsc::Receiver<io::Result<Bytes>>;
@@ -50,7 +59,7 @@ pub(crate) type Stream = mpsc::Receiver<io::Result<Bytes>>;
 enum Stopped {
     /// The client disconnected, or does not receive its data.
     Disconnected,
-    /// The node failed.
+    /// The node failed, or the client lost its permission.
     Failed(Problem),
 }
 
@@ -61,7 +70,8 @@ impl From<StoreError> for Stopped {
     }
 }
 
-/// Starts to send a shard, and returns once the checkpoint exists from which it is read.
+/// Starts to send a shard with these users of the etcd API, and returns once the checkpoint exists from which it is
+/// read.
 ///
 /// # Errors
 /// If there is no such shard, no replica of it on this node, or no checkpoint within the time limit.
@@ -69,10 +79,12 @@ pub(crate) async fn stream(
     node: &NodeHandle,
     keyspace: String,
     shard: u32,
+    users: Option<Vec<u8>>,
     time_limit: Duration,
     place: OwnedSemaphorePermit,
 ) -> Result<Stream, Problem> {
     let deadline = Instant::now() + time_limit;
+    let node = &node.under(vec![Need::Copy(keyspace.clone().into())]);
     let is_raft = node.contract(&keyspace).is_none_or(|contract| contract.replication == Replication::Raft);
     // Everything that was acknowledged before this read is in the log up to the index in its session.
     let session = if is_raft {
@@ -97,15 +109,13 @@ pub(crate) async fn stream(
             "retry in a moment, or use another node",
         ));
     }
-    let name = format!("etcd/{keyspace}");
-    let users = node.facts().borrow().get(&name).map(|fact| fact.value.clone()).filter(|_| shard == 0);
     let (to, stream) = mpsc::channel(SECTIONS_WAITING_MAX);
     let shipment = Shipment {
         node: node.clone(),
         keyspace,
         shard,
         view: *view,
-        users: users.filter(|users| !users.is_empty()),
+        users,
         runtime: Handle::current(),
         to,
         sum: ShardEnd::default(),
@@ -124,10 +134,7 @@ async fn ask(node: &NodeHandle, keyspace: &str, query: Query, deadline: Instant)
         let request = Request { keyspace: keyspace.to_owned(), op: Op::Query(query.clone()), options };
         let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
         match node.request(request, ASK_TIMEOUT.min(left)).await {
-            Err(problem) if problem.code != ErrorCode::InvalidArgument && Instant::now() < deadline => {
-                if matches!(problem.code, ErrorCode::KeyspaceNotFound | ErrorCode::Corrupt) {
-                    return Err(problem);
-                }
+            Err(problem) if !FINAL_ERRORS.contains(&problem.code) && Instant::now() < deadline => {
                 sleep(Duration::from_millis(problem.retry_after_ms.unwrap_or(100))).await;
             }
             answered => return answered,
@@ -191,6 +198,10 @@ impl Shipment {
 
     fn send(&self, section: Option<Section>) -> Result<(), Stopped> {
         let Some(section) = section else { return Ok(()) };
+        // A long backup ends with its permission.
+        self.runtime
+            .block_on(self.node.check(&[Need::Copy(self.keyspace.as_str().into())]))
+            .map_err(Stopped::Failed)?;
         let sent = self.to.send_timeout(Ok(section.encode().into()), CLIENT_TIMEOUT);
         self.runtime.block_on(sent).map_err(|_| Stopped::Disconnected)
     }

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use access::Need;
 use backup::{
     IdempotencyRecord, Kind, Lease, LeaseTime, REVISIONS_SKIPPED, Row, Section, SectionError, Shard,
     ShardEnd, Users,
@@ -63,6 +64,14 @@ pub(crate) async fn take(
     match section.kind() {
         Kind::Shard => {
             let head: Shard = section.record().map_err(damaged)?;
+            if target.replace {
+                target.node.check_unprotected(&target.keyspace, None).await?;
+            }
+            // The gate audits only the restore of a Raft shard by itself.
+            if replication != Replication::Raft {
+                let what = format!("restore shard {} of keyspace {}", target.shard, target.keyspace);
+                target.node.check_admin(&[target.need()], &what).await?;
+            }
             target.begin(&info).await?;
             if replication == Replication::Raft {
                 target.begin_shard(head.restored_revision().map_err(inconsistent)?).await?;
@@ -75,7 +84,9 @@ pub(crate) async fn take(
     match section.kind() {
         Kind::Users => {
             let Users { value } = section.record().map_err(damaged)?;
-            return target.users(value).await.map(|()| 1);
+            let restoring =
+                target.node.restore_etcd_users(&target.keyspace, &value, target.replace, target.time_left());
+            return restoring.await.map(|()| 1);
         }
         Kind::Rows => {
             let rows: Vec<Row> = all(section)?;
@@ -178,11 +189,18 @@ fn restored(row: Row) -> restore::RestoredRow {
 }
 
 impl Target<'_> {
+    /// The permission for a restore.
+    fn need(&self) -> Need<'static> {
+        Need::Admin(self.keyspace.clone().into())
+    }
+
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+    }
+
     async fn ask(&self, keyspace: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
-        let time_limit =
-            self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
         let request = Request { keyspace: keyspace.to_owned(), op, options };
-        Ok(self.node.request(request, time_limit).await?.body)
+        Ok(self.node.request(request, self.time_left()).await?.body)
     }
 
     async fn command(&self, command: Command) -> Result<Outcome, Problem> {
@@ -325,7 +343,7 @@ impl Target<'_> {
             // The keys of a Paxos keyspace cannot be listed. Every node that was present when they were written has
             // them.
             Replication::Paxos => {
-                let status = self.node.status().await?;
+                let status = self.node.under(vec![self.need()]).status().await?;
                 return Ok(status.paxos.iter().any(|own| own.keyspace == self.keyspace && own.keys > 0));
             }
         };
@@ -337,22 +355,6 @@ impl Target<'_> {
             }
             _ => Err(unexpected()),
         }
-    }
-
-    async fn users(&self, value: Vec<u8>) -> Result<(), Problem> {
-        let name = format!("etcd/{}", self.keyspace);
-        let known = self.fact(&name, FactOp::Get).await?;
-        if known.value == value {
-            return Ok(());
-        }
-        if known.revision > 0 && !self.replace {
-            return Err(Problem::not_applied(
-                ErrorCode::Conflict,
-                format!("the etcd API of keyspace {:?} has users already", self.keyspace),
-                "to replace them by the users of the backup, restore with --replace",
-            ));
-        }
-        self.fact(&name, FactOp::Put { value, revision: known.revision }).await.map(drop)
     }
 
     /// Restores keys that are each decided separately. Their revisions continue above those of the backup.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use access::{Action, Need};
 use gateway::{
     Members, Participation,
     member::{Member, reachable},
@@ -20,8 +21,13 @@ use crate::RequestState;
 pub(super) async fn own_view(state: &RequestState, time_limit: Duration) -> Result<TopologyAnswer, Problem> {
     let active = members(state)?.list().into_iter().filter(|member| member.state == Participation::Active);
     let reachable: BTreeSet<NodeId> = active.map(|member| member.node).collect();
+    let node = state.node()?;
+    // A node that has never reached a majority knows no users, and serves only `monitor`.
+    node.check(&[if state.has_stored_users() { Need::Known } else { Need::Cluster(Action::Monitor) }])
+        .await?;
     if reachable.contains(&state.node_id())
-        && let Ok((answer, _)) = state.node()?.show_nodes(true, time_limit).await
+        && node.may(&Need::Known)
+        && let Ok((answer, _)) = node.show_nodes(true, time_limit).await
     {
         return Ok(answer);
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use access::{Action, Need};
 use gateway::{NodeHandle, unexpected};
 use node::{
     Op, ReplyBody, Request,
@@ -14,25 +15,29 @@ use types::{NodeId, Problem, contract::OnPartition};
 const LISTED_MAX: usize = 1_000;
 
 /// The first reservations of `holder` in these keyspaces, and the number of all, as this node's replicas have them.
+/// An operator who may not read a keyspace learns only the number.
 pub(super) async fn reservations(
     node: &NodeHandle,
     holder: NodeId,
     keyspaces: &[String],
     time_limit: Duration,
 ) -> Result<(Vec<LostReservation>, u64), Problem> {
-    let (node, mut listed, mut count) = (node.unpaced(), Vec::new(), 0);
+    let operator = node.unpaced().under(vec![Need::Cluster(Action::Operate)]);
+    let (mut listed, mut count) = (Vec::new(), 0);
     for keyspace in keyspaces {
+        let may_read = node.may(&Need::Copy(keyspace.as_str().into()));
         let contract =
             node.contract(keyspace).filter(|contract| contract.on_partition == OnPartition::Degrade);
         for shard in 0..contract.map_or(0, |contract| contract.shards) {
             let mut next = Some(Vec::new());
             while let Some(from) = next {
                 let lookup = Op::Provisional(Lookup::ReservationsOf { shard, node: holder, from });
-                let reply = node.request(Request::new(keyspace.as_str(), lookup), time_limit).await?;
+                let reply = operator.request(Request::new(keyspace.as_str(), lookup), time_limit).await?;
                 let ReplyBody::Lookup(answer) = reply.body else { return Err(unexpected()) };
                 let LookupAnswer::ReservationsOf(page) = *answer else { return Err(unexpected()) };
                 count += page.reservations.len() as u64;
-                for (key, reservation) in page.reservations.into_iter().take(LISTED_MAX - listed.len()) {
+                let room = if may_read { LISTED_MAX - listed.len() } else { 0 };
+                for (key, reservation) in page.reservations.into_iter().take(room) {
                     listed.push(LostReservation {
                         keyspace: keyspace.clone(),
                         key: Text(key),

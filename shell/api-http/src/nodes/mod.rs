@@ -112,7 +112,8 @@ async fn add(state: RequestState, Path(node): Path<String>, headers: HeaderMap, 
     let answer = call.submit(change, dry_run).await?;
     let mut result = call.result(&answer, dry_run)?;
     if !dry_run && answer.topology.invitations.contains_key(&call.number) {
-        let token = call.state.join_token(call.number, &answer.topology).map_err(after_change)?;
+        let token = call.state.join_token(&call.state.caller, call.number, &answer.topology).await;
+        let token = token.map_err(after_change)?;
         result.token = Some(JoinToken(token.to_text()));
     }
     Ok(Json(result))

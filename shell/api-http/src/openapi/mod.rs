@@ -10,7 +10,7 @@ use axum::Router;
 use serde_json::{Value, json};
 
 use crate::{
-    admission::OPEN_PATHS,
+    login::OPEN_PATHS,
     route::{Parameter, RequestBody, Route, parameters::TRACE_PARENT},
 };
 use schemas::Schemas;
@@ -36,18 +36,24 @@ pub(crate) fn document() -> Value {
                 error says whether the operation was applied, whether a retry is safe, and what to do next.",
         },
         "servers": [{"url": "/"}],
-        // The token is optional, because only a node with `http_tokens_file` requires one.
-        "security": [{"token": []}, {}],
+        // Both are optional, because a certificate may identify the user, and anonymous clients may have permissions.
+        "security": [{"token": []}, {"password": []}, {}],
         "paths": paths,
         "components": {
             "schemas": schemas.into_components(),
             "headers": responses::headers(),
-            "securitySchemes": {"token": {
-                "type": "http",
-                "scheme": "bearer",
-                "description": "A token from the node's `http_tokens_file`. A node without that file requires no \
-                    token.",
-            }},
+            "securitySchemes": {
+                "token": {
+                    "type": "http",
+                    "scheme": "bearer",
+                    "description": "A user's API token, or a token from the node's `http_tokens_file`.",
+                },
+                "password": {
+                    "type": "http",
+                    "scheme": "basic",
+                    "description": "A user's name, with the user's password or API token.",
+                },
+            },
         },
     })
 }
@@ -68,7 +74,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     if is_open {
         operation["security"] = json!([]);
     }
-    for status in route.errors.iter().copied().chain((!is_open).then_some(401)) {
+    for status in route.errors.iter().copied().chain([401, 403].into_iter().filter(|_| !is_open)) {
         operation["responses"][status.to_string()] = responses::problem(status, schemas);
     }
     for (status, content) in &route.responses {

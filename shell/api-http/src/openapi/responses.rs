@@ -34,14 +34,18 @@ pub(super) fn problem(status: u16, schemas: &mut Schemas) -> Value {
         400 => ("INVALID_ARGUMENT, UNSUPPORTED_VERSION", "The request is invalid, or exceeds a limit."),
         401 => (
             "UNAUTHENTICATED",
-            "The node requires the header `Authorization: Bearer TOKEN`, and the token is missing or unknown. \
+            "The credential is invalid, or the request has none and anonymous clients lack the permission. \
              Nothing was applied.",
+        ),
+        403 => (
+            "PERMISSION_DENIED, INVALID_ARGUMENT",
+            "The user lacks a permission, or a web page of another site sent the request. Nothing was applied.",
         ),
         404 => (
             "KEY_NOT_FOUND, KEYSPACE_NOT_FOUND, LEASE_NOT_FOUND, STREAM_NOT_FOUND, GROUP_NOT_FOUND, \
              INVALID_ARGUMENT",
             "The requested key, keyspace, lease, stream, consumer group, entry in the list of differences, \
-             or URL path does not exist.",
+             user, role, token, or URL path does not exist.",
         ),
         405 => (
             "INVALID_ARGUMENT",
@@ -49,13 +53,14 @@ pub(super) fn problem(status: u16, schemas: &mut Schemas) -> Value {
         ),
         408 => ("DEADLINE_EXCEEDED", "The body did not arrive by the deadline. Nothing was applied."),
         409 => (
-            "CONFLICT, UNSUPPORTED_VERSION",
+            "CONFLICT, PROTECTED, UNSUPPORTED_VERSION",
             "The request conflicts with the current state, and nothing was applied. There are several \
              possible causes. The keyspace or stream already exists with a different contract. A consumer \
              group is in use, or has already committed a later offset. The lease ID is in use. Another \
              client made a concurrent change. A counter or a reservation is too small for the requested \
              amount. A provisional write still waits for reconciliation or for a client's decision. A \
-             member runs a release that does not support the cluster version.",
+             member runs a release that does not support the cluster version. The keyspace or stream is \
+             protected.",
         ),
         410 => (
             "COMPACTED",

@@ -1,5 +1,6 @@
 //! Schemas of bodies, derived from their types by the rules that the crate `quorate-api` lists.
 
+use access::{Action, Api, AuditLevel};
 use quorate_api::limits as stated;
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, transform::transform_subschemas};
 use serde_json::{Map, Value, json};
@@ -34,6 +35,10 @@ fn word_fields() -> Vec<(&'static str, &'static str, Value)> {
         ("Contract", "ack", words(Ack::ALL, Ack::name)),
         ("Contract", "values", words(Values::ALL, Values::name)),
         ("Contract", "reconcile", words(Reconcile::ALL, Reconcile::name)),
+        ("Grant", "action", words(&Action::ALL, Action::name)),
+        ("CertificateName", "api", words(&Api::ALL, Api::name)),
+        ("AccessRole", "audit", words(&AuditLevel::ALL, AuditLevel::name)),
+        ("RoleUpdate", "audit", words(&AuditLevel::ALL, AuditLevel::name)),
         ("ValueAnswer", "kind", words(Values::ALL, Values::name)),
     ]
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use access::Need;
 use axum::{
     body::Body,
     http::{HeaderMap, StatusCode, Uri},
@@ -71,19 +72,26 @@ impl Call {
 
     /// The keyspace's contract, as this node knows it.
     pub(super) async fn contract(&self) -> Result<Contract, Problem> {
+        let needs = vec![Need::Visible(self.keyspace.clone().into())];
+        self.node.check(&needs).await?;
         loop {
             if let Some(contract) = self.node.contract(&self.keyspace) {
                 return Ok(contract);
             }
             // The lookup fails unless the node learns of the keyspace in time.
-            self.look_up(Lookup::Decisions { shard: 0, after: u64::MAX }).await?;
+            let lookup = Op::Provisional(Lookup::Decisions { shard: 0, after: u64::MAX });
+            self.read_as(&self.node.under(needs.clone()), lookup).await?;
         }
     }
 
     /// Sends a read that includes the effects of this call's commands.
     pub(super) async fn read(&self, op: Op) -> Result<Reply, Problem> {
+        self.read_as(&self.node, op).await
+    }
+
+    async fn read_as(&self, node: &NodeHandle, op: Op) -> Result<Reply, Problem> {
         let options = Options { session: self.options.session.clone(), ..Options::default() };
-        self.node.request(Request { keyspace: self.keyspace.clone(), op, options }, self.time_left()).await
+        node.request(Request { keyspace: self.keyspace.clone(), op, options }, self.time_left()).await
     }
 
     pub(super) async fn look_up(&self, lookup: Lookup) -> Result<(LookupAnswer, Receipt), Problem> {

@@ -1,6 +1,7 @@
 //! The outcomes of provisional writes as server-sent events, each shard's in the order of its log. An event's id is a
 //! cursor that is valid on every node.
 
+use access::Need;
 use axum::{
     extract::Extension,
     http::{HeaderMap, Method, Uri},
@@ -60,6 +61,8 @@ async fn watch(
     let (after, duration) = (query.bytes("after"), events::duration(&mut query)?);
     query.end("after, for_ms")?;
     let call = Call::reading(&state, &uri, &headers)?;
+    let needs = vec![Need::Copy(call.keyspace.clone().into())];
+    call.node.check(&needs).await?;
     let shards = call.contract().await?.shards;
     let mut cursor = Cursor::parse(after.as_deref().unwrap_or(OLDEST), shards)?;
     let resumed = headers.get(LAST_EVENT_ID).map(|id| id.as_bytes());
@@ -67,7 +70,8 @@ async fn watch(
         cursor = Cursor::parse(resumed, shards)?;
     }
     let after = resumed.or(after.as_deref());
-    let stream = EventStream::open(&call.node, &call.keyspace, stopped, duration)?;
+    let stream =
+        EventStream::open(&call.node, &call.keyspace, stopped, duration)?.until(call.node.lost(needs));
     let mut receipts = Vec::new();
     for (shard, position) in (0..).zip(&mut cursor.0) {
         let (_, last, receipt) = page(&call, shard, u64::MAX).await?;

@@ -98,7 +98,7 @@ impl Route {
         self
     }
 
-    /// Adds statuses of problems. The statuses 401 and 405 are implied.
+    /// Adds statuses of problems. The statuses 401, 403 and 405 are implied.
     pub(crate) fn errors(mut self, statuses: &[u16]) -> Route {
         self.errors.extend(statuses);
         self

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
+use access::{Action, Kind, Need};
 use axum::{
     body::Body,
     extract::FromRequestParts,
     http::{HeaderMap, Method, StatusCode, request::Parts},
 };
-use gateway::{connections::Stopped, streams::NodeStreams};
+use gateway::{NodeHandle, connections::Stopped, streams::NodeStreams};
 use keyspace::{Command, Outcome};
 use node::{Options, Reply, ReplyBody};
 use serde::de::DeserializeOwned;
 use stream::{Change, ChangeResult, Refusal};
 use tokio::time::Instant;
-use types::{ErrorCode, Problem, Receipt, contract::Read};
+use types::{ErrorCode, Problem, Receipt, SYSTEM_KEYSPACE, contract::Read};
 
 use crate::{
     HttpProblem, RequestState, batch, body,
@@ -114,8 +115,18 @@ impl Call {
     }
 
     pub(super) fn streams(&self) -> Result<NodeStreams, Problem> {
-        let (node, budget) = (self.state.node()?, self.state.fetch_budget().clone());
-        Ok(NodeStreams::new(node, budget, self.keyspace.clone(), self.options.clone()).until(self.deadline))
+        Ok(self.streams_of(self.state.node()?))
+    }
+
+    /// Like [`Call::streams`], for a list of names. A backup names what it omits, so its list is complete.
+    pub(super) fn listing(&self) -> Result<NodeStreams, Problem> {
+        let (node, need) = (self.state.node()?, Need::Copy(self.keyspace.clone().into()));
+        Ok(self.streams_of(if node.may(&need) { node.under(vec![need]) } else { node }))
+    }
+
+    fn streams_of(&self, node: NodeHandle) -> NodeStreams {
+        let budget = self.state.fetch_budget().clone();
+        NodeStreams::new(node, budget, self.keyspace.clone(), self.options.clone()).until(self.deadline)
     }
 
     /// Applies a change with `bytes` bytes of records, under the request's idempotency key and fence.
@@ -157,14 +168,20 @@ impl Call {
         )
     }
 
-    pub(super) fn events(&self, duration: Option<Duration>) -> Result<EventStream, HttpProblem> {
+    pub(super) async fn events(&self, duration: Option<Duration>) -> Result<EventStream, HttpProblem> {
         if self.is_in_batch {
             return Err(HttpProblem::invalid(
                 "a batch cannot contain server-sent events",
                 "omit the header Accept",
             ));
         }
-        Ok(EventStream::open(&self.state.node()?, &self.keyspace, self.stopped.clone(), duration)?)
+        let need = match self.keyspace.as_str() {
+            SYSTEM_KEYSPACE => Need::Cluster(Action::Audit),
+            keyspace => Need::name(Action::Read, keyspace, Kind::Streams, &self.name),
+        };
+        let node = self.state.node()?;
+        node.check(&[need]).await?;
+        Ok(EventStream::open(&node, &self.keyspace, self.stopped.clone(), duration)?)
     }
 }
 

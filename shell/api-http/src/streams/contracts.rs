@@ -65,7 +65,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `GET streams`.
 async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem> {
-    let access = call.streams()?;
+    let access = call.listing()?;
     let Answer::Streams { streams, more } =
         access.query(Query::Streams { after: call::after(query)? }).await?
     else {

@@ -45,7 +45,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `GET groups`.
 async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem> {
-    let access = call.streams()?;
+    let access = call.listing()?;
     let Answer::Groups { groups, more } = access.query(Query::Groups { after: call::after(query)? }).await?
     else {
         return Err(unexpected().into());

@@ -6,7 +6,7 @@ mod contracts;
 mod delivery;
 mod groups;
 mod json;
-mod read;
+pub(crate) mod read;
 
 use serde_json::json;
 use stream::limits;
@@ -26,7 +26,7 @@ const _: () = {
     assert!(quorate_api::streams::LEASE_MS_MAX == limits::LEASE_MS_MAX);
 };
 
-const STREAM: Parameter = Parameter::path(
+pub(crate) const STREAM: Parameter = Parameter::path(
     "stream",
     || json!({"type": "string", "minLength": 1, "example": "orders"}),
     "Name of the stream.",

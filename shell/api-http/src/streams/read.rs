@@ -36,28 +36,29 @@ const PAGE_BYTES: usize = 1024 * 1024;
 /// The pages of server-sent events. A fetch whose client has disconnected stays in the node for this wait.
 const EVENTS: PageLimits = PageLimits { records: RECORDS_MAX as usize, bytes: PAGE_BYTES, wait_ms: 10_000 };
 
+/// The position at which a read starts.
 #[derive(Clone, Copy, PartialEq)]
-enum Start {
+pub(crate) enum Start {
     Offset(u64),
     Earliest,
     Latest,
     Time(i64),
 }
 
-const FROM: Parameter = Parameter::query(
+pub(crate) const FROM: Parameter = Parameter::query(
     "from",
     || json!({"type": "string", "pattern": "^(earliest|latest|(time:)?[0-9]+)$"}),
     "Position at which to start reading: an offset, `earliest` (the default), `latest`, or `time:MS`. With `time:MS`, \
      the read starts at the first record whose timestamp is at least `MS`.",
 );
 
-const MAX: Parameter = Parameter::query(
+pub(crate) const MAX: Parameter = Parameter::query(
     "max",
     || json!({"type": "integer", "minimum": 1, "maximum": RECORDS_MAX, "default": RECORDS_DEFAULT}),
     "Maximum number of records; a page may have fewer.",
 );
 
-const WAIT_MS: Parameter = Parameter::query(
+pub(crate) const WAIT_MS: Parameter = Parameter::query(
     "wait_ms",
     || json!({"type": "integer", "minimum": 0, "maximum": WAIT_MS_MAX}),
     "Maximum time to wait for a record, in milliseconds. The request's deadline is extended by this time.",
@@ -95,7 +96,7 @@ async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProb
     query.end("partition, from, max, wait_ms, for_ms, read")?;
 
     if accepts_events(call.headers()) {
-        let (events, access) = (call.events(duration)?, call.streams()?);
+        let (events, access) = (call.events(duration).await?, call.streams()?);
         let (from, page) = first_page(&access, &at, start, PageLimits { wait_ms: 0, ..EVENTS }).await?;
         let receipt = access.receipt()?;
         // With this ID, a client that reconnects before its first record misses nothing.
@@ -125,7 +126,7 @@ async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProb
 }
 
 /// The limits of a page, from the request's `max` and `wait_ms`.
-pub(super) fn wanted(max: Option<u64>, wait_ms: Option<u64>) -> Result<PageLimits, HttpProblem> {
+pub(crate) fn wanted(max: Option<u64>, wait_ms: Option<u64>) -> Result<PageLimits, HttpProblem> {
     let message = match (max.unwrap_or(RECORDS_DEFAULT), wait_ms.unwrap_or(0)) {
         (records @ 1..=RECORDS_MAX, wait_ms @ ..=WAIT_MS_MAX) => {
             return Ok(PageLimits { records: records as usize, bytes: PAGE_BYTES, wait_ms });
@@ -137,7 +138,7 @@ pub(super) fn wanted(max: Option<u64>, wait_ms: Option<u64>) -> Result<PageLimit
 }
 
 /// The offset that `start` means, and the page there.
-async fn first_page(
+pub(crate) async fn first_page(
     access: &NodeStreams,
     at: &Partition,
     start: Start,
@@ -201,7 +202,7 @@ impl Tail {
     }
 }
 
-fn start(text: &[u8]) -> Result<Start, HttpProblem> {
+pub(crate) fn start(text: &[u8]) -> Result<Start, HttpProblem> {
     let start = match &*String::from_utf8_lossy(text) {
         "earliest" => Some(Start::Earliest),
         "latest" => Some(Start::Latest),

@@ -1,5 +1,6 @@
 //! The HTTP API of a real node, called by an HTTP client.
 
+mod access;
 mod backups;
 mod keyspaces;
 mod locks;
