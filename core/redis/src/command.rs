@@ -11,6 +11,7 @@ pub type Run = fn(&mut View, &[Bytes]) -> Answer;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)] // Each is the command of its name.
 pub enum ServerCommand {
+    Acl,
     Auth,
     Client,
     Command,
@@ -66,6 +67,8 @@ pub struct Command {
     pub keys: (i32, i32, i32),
     /// Position of the argument that counts the keys after it; 0 if there is none.
     pub counted_at: usize,
+    /// Position among its keys of the only key that it may change; `None` if a writing command may change all.
+    pub destination: Option<usize>,
     /// Redis' group for the command.
     pub group: &'static str,
     /// Whether it needs the remaining times of its keys.
@@ -105,6 +108,7 @@ impl Command {
             writes: false,
             keys,
             counted_at: 0,
+            destination: None,
             group,
             asks_times: false,
             blind_up_to: 0,
@@ -119,6 +123,10 @@ impl Command {
 
     const fn writes(self) -> Command {
         Command { writes: true, ..self }
+    }
+
+    const fn stores(self, destination: usize) -> Command {
+        Command { destination: Some(destination), ..self.writes() }
     }
 
     const fn of(self, group: &'static str) -> Command {
@@ -198,12 +206,13 @@ pub fn done(_: &mut View, _: &[Bytes]) -> Answer {
 
 /// All commands, in the order of their names.
 pub const COMMANDS: &[Command] = &[
+    Command::server_command("acl", -2, "server", ServerCommand::Acl),
     Command::data("append", 3, ONE, strings::append).writes(),
     Command::server_command("auth", -2, "connection", ServerCommand::Auth),
     Command::server_command("client", -2, "connection", ServerCommand::Client),
     Command::server_command("command", -1, "server", ServerCommand::Command),
     Command::server_command("config", -2, "server", ServerCommand::Config),
-    Command::data("copy", -3, TWO, keys::copy).of("generic").writes().asks_times(),
+    Command::data("copy", -3, TWO, keys::copy).of("generic").stores(1).asks_times(),
     Command::server_command("dbsize", 1, "server", ServerCommand::DbSize),
     Command::data("decr", 2, ONE, strings::decr).writes(),
     Command::data("decrby", 3, ONE, strings::decrby).writes(),
@@ -272,7 +281,7 @@ pub const COMMANDS: &[Command] = &[
     Command::server_command("scan", -2, "generic", ServerCommand::Scan),
     Command::data("scard", 2, ONE, sets::scard).of("set"),
     Command::data("sdiff", -2, ALL, sets::sdiff).of("set"),
-    Command::data("sdiffstore", -3, ALL, sets::sdiffstore).of("set").writes(),
+    Command::data("sdiffstore", -3, ALL, sets::sdiffstore).of("set").stores(0),
     Command::server_command("select", 2, "connection", ServerCommand::Select),
     Command::data("set", -3, ONE, strings::set).writes().blind_up_to(3),
     Command::data("setex", 4, ONE, strings::setex).writes(),
@@ -280,7 +289,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("setrange", 4, ONE, strings::setrange).writes(),
     Command::data("sinter", -2, ALL, sets::sinter).of("set"),
     Command::data("sintercard", -3, NONE, sets::sintercard).of("set").counted_at(1),
-    Command::data("sinterstore", -3, ALL, sets::sinterstore).of("set").writes(),
+    Command::data("sinterstore", -3, ALL, sets::sinterstore).of("set").stores(0),
     Command::data("sismember", 3, ONE, sets::sismember).of("set"),
     Command::data("smembers", 2, ONE, sets::smembers).of("set"),
     Command::data("smismember", -3, ONE, sets::smismember).of("set"),
@@ -293,7 +302,7 @@ pub const COMMANDS: &[Command] = &[
     Command::server_command("subscribe", -2, "pubsub", ServerCommand::Subscribe),
     Command::data("substr", 4, ONE, strings::getrange),
     Command::data("sunion", -2, ALL, sets::sunion).of("set"),
-    Command::data("sunionstore", -3, ALL, sets::sunionstore).of("set").writes(),
+    Command::data("sunionstore", -3, ALL, sets::sunionstore).of("set").stores(0),
     Command::server_command("time", 1, "server", ServerCommand::Time),
     Command::data("touch", -2, ALL, keys::exists).of("generic").no_values(),
     Command::data("ttl", 2, ONE, keys::ttl).of("generic").asks_times().no_values(),
@@ -307,11 +316,11 @@ pub const COMMANDS: &[Command] = &[
     Command::data("zcard", 2, ONE, sorted_sets::zcard).of("sorted-set"),
     Command::data("zcount", 4, ONE, sorted_sets::zcount).of("sorted-set"),
     Command::data("zdiff", -3, NONE, sorted_sets::zdiff).of("sorted-set").counted_at(1),
-    Command::data("zdiffstore", -4, ONE, sorted_sets::zdiffstore).of("sorted-set").writes().counted_at(2),
+    Command::data("zdiffstore", -4, ONE, sorted_sets::zdiffstore).of("sorted-set").stores(0).counted_at(2),
     Command::data("zincrby", 4, ONE, sorted_sets::zincrby).of("sorted-set").writes(),
     Command::data("zinter", -3, NONE, sorted_sets::zinter).of("sorted-set").counted_at(1),
     Command::data("zintercard", -3, NONE, sorted_sets::zintercard).of("sorted-set").counted_at(1),
-    Command::data("zinterstore", -4, ONE, sorted_sets::zinterstore).of("sorted-set").writes().counted_at(2),
+    Command::data("zinterstore", -4, ONE, sorted_sets::zinterstore).of("sorted-set").stores(0).counted_at(2),
     Command::data("zlexcount", 4, ONE, sorted_sets::zlexcount).of("sorted-set"),
     Command::data("zmpop", -4, NONE, sorted_sets::zmpop).of("sorted-set").writes().counted_at(1),
     Command::data("zmscore", -3, ONE, sorted_sets::zmscore).of("sorted-set"),
@@ -321,7 +330,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("zrange", -4, ONE, sorted_sets::zrange).of("sorted-set"),
     Command::data("zrangebylex", -4, ONE, sorted_sets::zrangebylex).of("sorted-set"),
     Command::data("zrangebyscore", -4, ONE, sorted_sets::zrangebyscore).of("sorted-set"),
-    Command::data("zrangestore", -5, TWO, sorted_sets::zrangestore).of("sorted-set").writes(),
+    Command::data("zrangestore", -5, TWO, sorted_sets::zrangestore).of("sorted-set").stores(0),
     Command::data("zrank", 3, ONE, sorted_sets::zrank).of("sorted-set"),
     Command::data("zrem", -3, ONE, sorted_sets::zrem).of("sorted-set").writes(),
     Command::data("zremrangebylex", 4, ONE, sorted_sets::zremrangebylex).of("sorted-set").writes(),
@@ -334,7 +343,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("zscan", -3, ONE, sorted_sets::zscan).of("sorted-set"),
     Command::data("zscore", 3, ONE, sorted_sets::zscore).of("sorted-set"),
     Command::data("zunion", -3, NONE, sorted_sets::zunion).of("sorted-set").counted_at(1),
-    Command::data("zunionstore", -4, ONE, sorted_sets::zunionstore).of("sorted-set").writes().counted_at(2),
+    Command::data("zunionstore", -4, ONE, sorted_sets::zunionstore).of("sorted-set").stores(0).counted_at(2),
 ];
 
 /// The command with this name, in upper or lower case.

@@ -50,8 +50,10 @@ impl From<Failure> for Reply {
 impl From<&Problem> for Failure {
     fn from(problem: &Problem) -> Failure {
         let code = match problem.code {
-            // Clients know these codes: the store is full, or the node is not ready.
+            // Clients know these codes.
             ErrorCode::QuotaExceeded | ErrorCode::NoSpace => "OOM",
+            ErrorCode::Unauthenticated => "NOAUTH",
+            ErrorCode::PermissionDenied => "NOPERM",
             code => code.name(),
         };
         let applied = match problem.applied {

@@ -3,6 +3,7 @@
 //! A command is a function from the keys that it names ([`View`]) to a reply and a conditional transaction. The
 //! server reads the keys and commits the transaction.
 
+pub mod acl;
 mod arguments;
 mod command;
 mod content;
@@ -12,6 +13,7 @@ pub mod glob;
 mod hashes;
 mod keys;
 pub mod leaderless;
+mod needs;
 mod number;
 mod reading;
 mod refused;
@@ -26,6 +28,7 @@ pub use command::{COMMANDS, Command, Kind, Run, ServerCommand, done, find};
 pub use content::{Content, MARK};
 pub use describe::describe;
 pub use failure::{Failure, refused};
+pub use needs::{all_keys, channel_need, pattern_need};
 pub use reading::{KEYS_MAX, KeyRead, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, reading, rows, unchanged};
 pub use refused::why_refused;
 pub use reply::{Protocol, Reply};

@@ -43,7 +43,6 @@ const REFUSED: &[(&str, &str)] = &[
         "asking cluster failover psync readonly readwrite replconf replicaof role slaveof sync",
         "the cluster manages replication itself, and any node accepts any command; see `quorate status`",
     ),
-    ("acl", "the Redis API does not support users yet"),
     (
         "debug latency module monitor shutdown slowlog lolwut",
         "it is not supported; see the metrics over HTTP (GET /metrics) and `quorate status`",

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use access::{Action, Need};
 use bytes::Bytes;
 use proptest::prelude::*;
 use redis::{COMMANDS, Changes, Command, Content, Expiry, Kind, Reply, Run, View, find};
@@ -139,6 +140,12 @@ proptest! {
             let reply = store.run(run, command, &arguments);
             if !command.writes || matches!(reply, Reply::Error(_)) {
                 prop_assert_eq!(&store.rows, &before, "{:?} changed something: {:?}", arguments, reply);
+            }
+            let needs = command.needs("k", &arguments);
+            for key in before.keys().chain(store.rows.keys()) {
+                let is_permitted = needs.contains(&Need::key(Action::Write, "k", key));
+                let is_unchanged = before.get(key) == store.rows.get(key);
+                prop_assert!(is_permitted || is_unchanged, "{:?} changed {:?}", arguments, key);
             }
             prop_assert!(store.rows.values().all(|row| !Content::of(row.value.clone().into()).is_empty()));
         }

@@ -8,15 +8,17 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fmt,
+    future::pending,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
 };
 
+use access::Need;
 use bytes::Bytes;
 use gateway::PeerHandle;
-use redis::{Answer, Failure, Reply, glob};
+use redis::{Answer, Failure, Reply, channel_need, glob, pattern_need};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use types::{
     GroupId,
@@ -156,14 +158,16 @@ impl Channels {
         recipients
     }
 
-    /// `PUBSUB`: the subscriptions at this node.
-    pub(super) fn show(&self, arguments: &[Bytes]) -> Answer {
+    /// `PUBSUB`: the subscriptions at this node that the client `may` make itself.
+    pub(super) fn show(&self, arguments: &[Bytes], may: impl Fn(&Need<'_>) -> bool) -> Answer {
         let listeners = self.listeners();
         let subcommand = arguments[1].to_ascii_lowercase();
         match (subcommand.as_slice(), &arguments[2..]) {
             (b"channels", [] | [_]) => {
-                let wanted =
-                    |name: &&Bytes| arguments.get(2).is_none_or(|pattern| glob::matches(pattern, name));
+                let wanted = |name: &&Bytes| {
+                    may(&channel_need(name))
+                        && arguments.get(2).is_none_or(|pattern| glob::matches(pattern, name))
+                };
                 Ok(Reply::Array(listeners.names.keys().filter(wanted).cloned().map(Reply::Bulk).collect()))
             }
             (b"numsub", names) => {
@@ -172,7 +176,9 @@ impl Channels {
                     names.iter().flat_map(|name| [Reply::Bulk(name.clone()), count(name)]).collect(),
                 ))
             }
-            (b"numpat", []) => Ok(Reply::count(listeners.patterns.len())),
+            (b"numpat", []) => Ok(Reply::count(
+                listeners.patterns.keys().filter(|pattern| may(&pattern_need(pattern))).count(),
+            )),
             _ => Err(Failure::known("ERR quorate: PUBSUB has CHANNELS, NUMSUB and NUMPAT")),
         }
     }
@@ -193,6 +199,7 @@ impl fmt::Debug for Channels {
 struct Mailbox {
     waiting: Mutex<PendingMessages>,
     arrived: Notify,
+    overflowed: Notify,
     /// Shared with [`Channels`].
     all_bytes: Arc<AtomicUsize>,
 }
@@ -217,6 +224,7 @@ impl Mailbox {
         if waiting.bytes + bytes > WAITING_BYTES_MAX || all_bytes > ALL_WAITING_BYTES_MAX {
             self.empty(&mut waiting);
             waiting.overflowed = true;
+            self.overflowed.notify_one();
         } else {
             self.all_bytes.fetch_add(bytes, Ordering::Relaxed);
             waiting.bytes += bytes;
@@ -249,14 +257,21 @@ pub(super) struct Listener {
 impl Listener {
     /// A client without subscriptions.
     pub(super) fn new(channels: Arc<Channels>, client: u64) -> Listener {
-        let (waiting, arrived, names, patterns) = Default::default();
-        let mailbox = Arc::new(Mailbox { waiting, arrived, all_bytes: channels.waiting_bytes.clone() });
+        let (waiting, arrived, overflowed, names, patterns) = Default::default();
+        let mailbox =
+            Arc::new(Mailbox { waiting, arrived, overflowed, all_bytes: channels.waiting_bytes.clone() });
         Listener { channels, client, mailbox, names, patterns }
     }
 
     /// Number of subscribed names and patterns.
     pub(super) fn count(&self) -> usize {
         self.names.len() + self.patterns.len()
+    }
+
+    /// The permissions that the subscriptions need.
+    pub(super) fn needs(&self) -> impl Iterator<Item = Need<'_>> {
+        let names = self.names.iter().map(|name| channel_need(name));
+        names.chain(self.patterns.iter().map(|pattern| pattern_need(pattern)))
     }
 
     /// Adds subscriptions. Each has its own reply, although the client sent only one command.
@@ -304,23 +319,20 @@ impl Listener {
     }
 
     /// Completes when there is a message.
-    pub(super) async fn arrived(&self) {
-        loop {
-            let is_empty = {
-                let waiting = self.mailbox.waiting();
-                waiting.messages.is_empty() && !waiting.overflowed
-            };
-            if !is_empty {
-                return;
+    pub(super) fn arrived(&self) -> impl Future<Output = ()> + use<> {
+        let mailbox = (self.count() > 0).then(|| self.mailbox.clone());
+        async move {
+            let Some(mailbox) = mailbox else { return pending().await };
+            while mailbox.waiting().messages.is_empty() {
+                mailbox.arrived.notified().await;
             }
-            self.mailbox.arrived.notified().await;
         }
     }
 
     /// Completes when messages were dropped because the limit was reached.
     pub(super) async fn overflowed(&self) {
         while !self.mailbox.waiting().overflowed {
-            self.mailbox.arrived.notified().await;
+            self.mailbox.overflowed.notified().await;
         }
     }
 

@@ -15,7 +15,7 @@ use redis::{
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink},
     sync::OwnedSemaphorePermit,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::{
@@ -24,6 +24,7 @@ use super::{
     replies::{PIECE_BYTES, Replies},
     run::ParsedCommand,
     session::Session,
+    transaction::publishes,
 };
 
 /// Maximum number of commands that run together. These limits are within those of a transaction.
@@ -51,12 +52,12 @@ pub(super) async fn serve(
     let _connected = door.connected();
     let mut stream = ReadAhead::new(stream, door.read_ahead().clone());
     let mut connection = Connection {
-        session: Session::new(door.clone(), client),
-        door,
+        session: Session::new(door, client),
         requests: Requests::default(),
         together: Vec::new(),
         together_keys: 0,
         together_bytes: 0,
+        may_use_all_keys: false,
         replies: Replies::default(),
         room: None,
         begun: None,
@@ -76,18 +77,29 @@ pub(super) async fn serve(
             }
             return Ok(());
         }
-        let listener = &connection.session.listener;
-        tokio::select! {
+        let arrived = connection.session.listener.arrived();
+        let interruption = tokio::select! {
             // Bytes that have arrived come before the time limit, which may have passed while replies were sent.
             // Published messages come last, since they may arrive without a pause.
             biased;
             _ = stop.next() => return Ok(()),
-            read = stream.read_buf(connection.requests.buffer()) => if read? == 0 {
-                return Ok(());
+            interruption = connection.session.interrupted() => interruption,
+            read = stream.read_buf(connection.requests.buffer()) => match read? {
+                0 => return Ok(()),
+                _ => continue,
             },
             late = overdue(connection.begun) => return Err(late),
-            () = listener.arrived(), if listener.count() > 0 => {}
+            () = arrived => continue,
+        };
+        if let Some(problem) = interruption {
+            connection.reply(Failure::from(&problem).into());
         }
+        let close = async {
+            connection.send(&mut stream).await?;
+            stream.shutdown().await
+        };
+        // A client that does not read must not keep its connection.
+        return timeout(LINGER, close).await.unwrap_or(Ok(()));
     }
 }
 
@@ -101,13 +113,14 @@ async fn overdue(begun: Option<Instant>) -> io::Error {
 #[derive(Debug)]
 struct Connection {
     session: Session,
-    door: Door,
     requests: Requests,
     /// Commands that will run together.
     together: Vec<ParsedCommand>,
     /// Number of keys that these commands name, and size of their arguments.
     together_keys: usize,
     together_bytes: usize,
+    /// Whether these commands need no checks of their own. It is decided anew for the first of them.
+    may_use_all_keys: bool,
     replies: Replies,
     /// Memory reservation of an incomplete request. All connections and the HTTP API share the limit.
     room: Option<OwnedSemaphorePermit>,
@@ -152,8 +165,8 @@ impl Connection {
         false
     }
 
-    /// Writes the finished replies. A subscriber that does not read is disconnected when too many messages wait for
-    /// it.
+    /// Writes the finished replies. A client that does not read is disconnected when its session is
+    /// [interrupted](Session::interrupted).
     async fn send(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         while let Some(piece) = self.replies.take_piece() {
             let write = async {
@@ -161,13 +174,14 @@ impl Connection {
                 // TLS buffers a part of the data until the flush.
                 stream.flush().await
             };
-            let (listener, late) = (&self.session.listener, io::Error::from(io::ErrorKind::TimedOut));
-            if listener.count() == 0 {
-                timeout(REPLIES_TIMEOUT, write).await.unwrap_or(Err(late))?;
-            } else {
-                tokio::select! {
-                    written = write => written?,
-                    () = listener.overflowed() => return Err(late),
+            let is_subscribed = self.session.listener.count() > 0;
+            tokio::select! {
+                biased;
+                written = write => written?,
+                _ = self.session.interrupted() => return Err(io::ErrorKind::ConnectionAborted.into()),
+                // The block makes a timer only if the write has to wait.
+                () = async { sleep(REPLIES_TIMEOUT).await }, if !is_subscribed => {
+                    return Err(io::ErrorKind::TimedOut.into());
                 }
             }
         }
@@ -177,7 +191,10 @@ impl Connection {
     /// Adds published messages, up to about this size.
     fn tell(&mut self, bytes_max: usize) {
         match self.session.listener.take(bytes_max) {
-            Some(messages) => messages.into_iter().for_each(|message| self.reply(message)),
+            Some(mut messages) => {
+                self.session.door.keep_readable(&mut messages);
+                messages.into_iter().for_each(|message| self.reply(message));
+            }
             None => self.session.ends = true,
         }
     }
@@ -194,14 +211,14 @@ impl Connection {
             self.room = None;
             return;
         }
-        if let Err(problem) = self.door.gateway().check_memory() {
+        if let Err(problem) = self.session.door.gateway().check_memory() {
             self.reply(Reply::from(Failure::from(&problem)));
             self.session.ends = true;
             return;
         }
         let held = self.room.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let more = waiting.saturating_sub(held) as u32;
-        match self.door.gateway().body_room().clone().try_acquire_many_owned(more) {
+        match self.session.door.gateway().body_room().clone().try_acquire_many_owned(more) {
             Ok(room) => match &mut self.room {
                 Some(held) => held.merge(room),
                 None => self.room = Some(room),
@@ -224,15 +241,12 @@ impl Connection {
             self.session.ends = true;
             return;
         }
-        let found = known(&arguments).and_then(|command| {
-            let server_command = match command.kind {
-                Kind::Server(server_command) => Some(server_command),
-                Kind::Data(_) => None,
-            };
-            self.session.may(server_command).map(|()| command)
-        });
+        let found = match known(&arguments) {
+            Ok(command) if self.session.needs_login(command) => self.session.admit().await.map(|()| command),
+            found => found,
+        };
         if found.is_ok() {
-            self.door.counts().commands.fetch_add(1, Ordering::Relaxed);
+            self.session.door.counts().commands.fetch_add(1, Ordering::Relaxed);
         }
         if self.session.only_listens()
             && let Ok(command) = &found
@@ -253,7 +267,9 @@ impl Connection {
         }
         match found.map(|command| (command, command.kind)) {
             Ok((command, Kind::Data(run))) => self.gather(ParsedCommand { command, run, arguments }).await,
-            Ok((_, Kind::Server(server_command))) => self.does(server_command, &arguments).await,
+            Ok((command, Kind::Server(server_command))) => {
+                self.does(command, server_command, &arguments).await
+            }
             Err(failure) => {
                 self.run_together().await;
                 self.reply(Reply::from(failure));
@@ -265,8 +281,8 @@ impl Connection {
     async fn queue(&mut self, found: Result<&'static Command, Failure>, arguments: Vec<Bytes>) {
         use ServerCommand::{Discard, Exec, Multi, Quit, Reset, Watch};
         let asked = match found.map(|command| (command, command.kind)) {
-            Ok((_, Kind::Server(server_command @ (Discard | Exec | Multi | Quit | Reset | Watch)))) => {
-                return self.does(server_command, &arguments).await;
+            Ok((command, Kind::Server(server_command @ (Discard | Exec | Multi | Quit | Reset | Watch)))) => {
+                return self.does(command, server_command, &arguments).await;
             }
             Ok((command, Kind::Data(run))) => Ok(ParsedCommand { command, run, arguments }),
             // The message is published after the transaction was committed.
@@ -283,13 +299,22 @@ impl Connection {
             ))),
             Err(failure) => Err(failure),
         };
+        let asked = match asked {
+            Ok(asked)
+                if !publishes(&asked) && self.session.door.may_use_all_keys(self.session.keyspace()) =>
+            {
+                Ok(asked)
+            }
+            Ok(asked) => permit(&self.session.door, self.session.keyspace(), &asked).await.map(|()| asked),
+            Err(failure) => Err(failure),
+        };
         let reply = self.session.transaction.push(asked);
         self.reply(reply);
     }
 
-    async fn does(&mut self, server_command: ServerCommand, arguments: &[Bytes]) {
+    async fn does(&mut self, command: &Command, server_command: ServerCommand, arguments: &[Bytes]) {
         self.run_together().await;
-        let answer = self.session.does(server_command, arguments).await;
+        let answer = self.session.does(command, server_command, arguments).await;
         if let ServerCommand::Unsubscribe | ServerCommand::PUnsubscribe = server_command {
             // Earlier messages are sent first: after the reply the client may attribute them to another
             // subscription.
@@ -307,6 +332,17 @@ impl Connection {
         {
             self.run_together().await;
         }
+        if self.together.is_empty() {
+            self.may_use_all_keys = self.session.door.may_use_all_keys(self.session.keyspace());
+        }
+        // The bug leaves the check to the request of the turn.
+        let is_unchecked = self.may_use_all_keys || (access::has_bug!(TurnMixesCallers) && asked.decides());
+        if !is_unchecked
+            && let Err(failure) = permit(&self.session.door, self.session.keyspace(), &asked).await
+        {
+            self.run_together().await;
+            return self.reply(failure.into());
+        }
         self.together_keys += keys;
         self.together_bytes += bytes;
         self.together.push(asked);
@@ -317,10 +353,10 @@ impl Connection {
             return;
         }
         let (keyspace, asked, seen) = (self.session.keyspace(), &self.together, self.session.seen());
-        let done = if self.door.is_degraded(keyspace, self.session.last_receipt()) {
-            Box::pin(self.door.run_degraded(keyspace, asked, seen)).await
+        let done = if self.session.door.is_degraded(keyspace, self.session.last_receipt()) {
+            Box::pin(self.session.door.run_degraded(keyspace, asked, seen)).await
         } else {
-            self.door.run(keyspace, asked, seen).await
+            self.session.door.run(keyspace, asked, seen).await
         };
         self.together.clear();
         (self.together_keys, self.together_bytes) = (0, 0);
@@ -333,6 +369,11 @@ impl Connection {
     fn reply(&mut self, reply: Reply) {
         self.replies.push(reply, self.session.protocol);
     }
+}
+
+/// Checks a command before it joins others, so that its denial does not affect them.
+async fn permit(door: &Door, keyspace: &str, asked: &ParsedCommand) -> Result<(), Failure> {
+    door.permit(&asked.needs(keyspace)).await.map_err(|problem| Failure::from(&problem))
 }
 
 /// Whether a command's name is the beginning of an HTTP request, or of an HTTP header that every request has. Redis

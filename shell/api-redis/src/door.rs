@@ -4,14 +4,17 @@ use std::{
     collections::BTreeMap,
     net::SocketAddr,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
-use gateway::{Caller, Gateway, LogLimit, NodeHandle, credentials::Secrets};
+use access::Need;
+use bytes::Bytes;
+use gateway::{Caller, Gateway, LogLimit, NodeHandle};
 use node::{Op, Options, Reply, Request};
+use redis::all_keys;
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, SessionToken, versions};
 
@@ -25,22 +28,24 @@ pub(super) const TIME_LIMIT: Duration = Duration::from_secs(7);
 pub struct RedisOptions {
     /// Keyspaces by the numbers of their databases.
     pub databases: BTreeMap<u32, String>,
-    /// The password that clients must send.
-    pub password: Option<Secrets>,
     /// Whether a degraded node serves stale reads and provisional writes.
     pub may_degrade: bool,
 }
 
-/// The Redis API, as one client uses it. Clones share it.
+/// The Redis API, as one login uses it. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Door(Arc<RedisApi>, Caller);
+pub(crate) struct Door {
+    api: Arc<RedisApi>,
+    caller: Caller,
+    /// Kept from the first request on, since each new handle changes counters that all threads share.
+    node: OnceLock<NodeHandle>,
+}
 
 /// State that all connections of one Redis API share.
 #[derive(Debug)]
 pub(crate) struct RedisApi {
     gateway: Gateway,
     databases: BTreeMap<u32, String>,
-    password: Option<Secrets>,
     may_degrade: bool,
     clients: AtomicU64,
     counts: Counts,
@@ -75,12 +80,11 @@ impl Drop for ClientCount {
 
 impl RedisApi {
     pub(super) fn new(gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> RedisApi {
-        let RedisOptions { databases, password, may_degrade } = options;
+        let RedisOptions { databases, may_degrade } = options;
         let cursors = Cursors::new(gateway.node_id());
         RedisApi {
             gateway,
             databases,
-            password,
             may_degrade,
             clients: AtomicU64::new(0),
             counts: Counts::default(),
@@ -96,45 +100,84 @@ impl RedisApi {
 
 impl Door {
     pub(super) fn new(api: Arc<RedisApi>, caller: Caller) -> Door {
-        Door(api, caller)
+        Door { api, caller, node: OnceLock::new() }
+    }
+
+    /// The same API for another login.
+    pub(super) fn on_behalf_of(&self, caller: Caller) -> Door {
+        Door::new(self.api.clone(), caller)
+    }
+
+    pub(super) fn caller(&self) -> &Caller {
+        &self.caller
     }
 
     pub(super) fn gateway(&self) -> &Gateway {
-        &self.0.gateway
+        &self.api.gateway
     }
 
     /// The node, for requests on behalf of the client.
-    pub(super) fn node(&self) -> Result<NodeHandle, Problem> {
-        self.0.gateway.node(&self.1)
+    pub(super) fn node(&self) -> Result<&NodeHandle, Problem> {
+        if let Some(node) = self.node.get() {
+            return Ok(node);
+        }
+        let node = self.api.gateway.node(&self.caller)?;
+        Ok(self.node.get_or_init(|| node))
+    }
+
+    /// Whether the client has a permission, for filtering a reply.
+    pub(super) fn may(&self, need: &Need<'_>) -> bool {
+        self.node().is_ok_and(|node| node.may(need))
+    }
+
+    /// Whether the client may run every command on keys, so that single commands need no check.
+    pub(super) fn may_use_all_keys(&self, keyspace: &str) -> bool {
+        self.may(&Need::Root) || all_keys(keyspace).iter().all(|need| self.may(need))
+    }
+
+    /// Checks the permissions of a command that sends no request to the node.
+    pub(super) async fn check(&self, needs: &[Need<'_>]) -> Result<(), Problem> {
+        self.node()?.check(needs).await
+    }
+
+    /// Counts a `PUBLISH` for the user's limits, since it makes no request that the gateway would count.
+    pub(super) async fn charge(&self, arguments: &[Bytes]) -> Result<(), Problem> {
+        self.node()?.charge(arguments.iter().map(Bytes::len).sum()).await
+    }
+
+    /// Checks permissions ahead of a command's requests. Only a denial is audited here, since the gateway checks and
+    /// counts the requests too.
+    pub(super) async fn permit(&self, needs: &[Need<'_>]) -> Result<(), Problem> {
+        if needs.iter().all(|need| self.may(need)) { Ok(()) } else { Box::pin(self.check(needs)).await }
     }
 
     /// Keyspaces by the numbers of their databases.
     pub(super) fn databases(&self) -> &BTreeMap<u32, String> {
-        &self.0.databases
+        &self.api.databases
     }
 
     pub(super) fn read_ahead(&self) -> &read_ahead::ReadAheadMemory {
-        &self.0.read_ahead
+        &self.api.read_ahead
     }
 
     pub(super) fn places(&self) -> &Places {
-        &self.0.places
+        &self.api.places
     }
 
     pub(super) fn cursors(&self) -> &Cursors {
-        &self.0.cursors
+        &self.api.cursors
     }
 
     pub(super) fn expiries(&self) -> &Expiries {
-        &self.0.expiries
+        &self.api.expiries
     }
 
     pub(super) fn channels(&self) -> &Arc<Channels> {
-        &self.0.channels
+        &self.api.channels
     }
 
     pub(super) fn counts(&self) -> &Counts {
-        &self.0.counts
+        &self.api.counts
     }
 
     /// Counts a client.
@@ -146,7 +189,7 @@ impl Door {
 
     /// Logs that a client was disconnected because it sent HTTP.
     pub(super) fn log_http(&self, client: SocketAddr) {
-        if let Some(left_out) = self.0.http_logged.admit(std::time::Instant::now()) {
+        if let Some(left_out) = self.api.http_logged.admit(std::time::Instant::now()) {
             tracing::warn!(
                 %client, left_out,
                 "a client of the Redis API sent HTTP and was disconnected: a web page may be trying to send commands"
@@ -161,21 +204,12 @@ impl Door {
 
     /// Whether the configuration allows degraded replies.
     pub(super) fn may_degrade(&self) -> bool {
-        self.0.may_degrade
-    }
-
-    pub(super) fn has_password(&self) -> bool {
-        self.0.password.is_some()
-    }
-
-    /// Whether this is the password.
-    pub(super) fn admits(&self, password: &[u8]) -> bool {
-        self.0.password.as_ref().is_some_and(|known| known.contain(password))
+        self.api.may_degrade
     }
 
     /// The number of a new connection.
     pub(super) fn next_client(&self) -> u64 {
-        self.0.clients.fetch_add(1, Ordering::Relaxed) + 1
+        self.api.clients.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Sends a request to the node with the keyspace's default options, for a client with this session.
@@ -198,11 +232,15 @@ impl Door {
         deadline: Instant,
         bytes: usize,
     ) -> Result<Reply, Problem> {
-        let options = Options { session: seen.clone(), ..Options::default() };
-        let request = Request { keyspace: keyspace.to_owned(), op, options };
         let time_limit = deadline.saturating_duration_since(Instant::now());
-        self.node()?.request_with_room(request, bytes, time_limit).await
+        self.node()?.request_with_room(request(keyspace, op, seen), bytes, time_limit).await
     }
+}
+
+/// A request with the keyspace's default options, for a client with this session.
+pub(super) fn request(keyspace: &str, op: Op, seen: &SessionToken) -> Request {
+    let options = Options { session: seen.clone(), ..Options::default() };
+    Request { keyspace: keyspace.to_owned(), op, options }
 }
 
 /// Error for commands whose task ended before it reported their outcome.

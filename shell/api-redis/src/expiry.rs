@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use access::{Action, Need};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use keyspace::{
@@ -17,7 +18,7 @@ use types::{ErrorCode, LeaseId, Problem, SessionToken, limits::LEASE_TTL_MS_MIN,
 
 use super::{
     Door,
-    door::{TIME_LIMIT, unexpected},
+    door::{TIME_LIMIT, request, unexpected},
 };
 
 /// First bits of leases of this API, and of no others. They end with their key.
@@ -145,17 +146,20 @@ impl Door {
         Ok(shards)
     }
 
-    /// Remaining time of a lease at this wall-clock time, in milliseconds; `None` if it has ended.
+    /// Remaining time of a key's lease at this wall-clock time, in milliseconds; `None` if it has ended.
     pub(super) async fn time_left(
         &self,
         keyspace: &str,
+        key: &[u8],
         id: LeaseId,
         now_ms: u64,
         seen: &SessionToken,
         deadline: Instant,
     ) -> Result<Option<u64>, Problem> {
-        let query = Query::Lease(LeaseQuery::Show { id });
-        match self.ask(keyspace, Op::Query(query), seen, deadline).await?.body {
+        // The expiry is part of the key, so a user who may only read the key may see it.
+        let node = self.node()?.under(vec![Need::key(Action::Read, keyspace, key).into_owned()]);
+        let show = request(keyspace, Op::Query(Query::Lease(LeaseQuery::Show { id })), seen);
+        match node.request(show, deadline.saturating_duration_since(Instant::now())).await?.body {
             ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease, remaining_ms, .. })) => {
                 Ok(lease
                     .zip(remaining_ms)
@@ -202,7 +206,7 @@ pub(super) fn freed(changes: &Changes) -> Vec<LeaseId> {
     changes.freed.iter().copied().filter(|id| id.0 >> OWN_BITS == OLD).collect()
 }
 
-fn no_entropy(error: &getrandom::Error) -> Problem {
+pub(super) fn no_entropy(error: &getrandom::Error) -> Problem {
     Problem::not_applied(
         ErrorCode::Unavailable,
         format!("the operating system returned no random numbers: {error}"),

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use access::{Action, Kind, Need};
 use bytes::Bytes;
 use redis::{ARGUMENT_BYTES_MAX, Answer, Failure, Reply, VERSION, glob};
 
@@ -142,6 +143,10 @@ impl Door {
             let counted =
                 self.databases().iter().filter(|(_, keyspace)| self.leaderless_contract(keyspace).is_none());
             for (number, keyspace) in counted {
+                // The numbers would include other users' keys. A node that starts reports its own error below.
+                if self.node().is_ok_and(|node| !node.may(&Need::all(Action::Read, keyspace, Kind::Keys))) {
+                    continue;
+                }
                 let (keys, expires) = self.tally(KeyspaceSession { keyspace, session }).await?;
                 if keys > 0 {
                     text += &format!("db{number}:keys={keys},expires={expires}\r\n");

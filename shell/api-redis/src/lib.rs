@@ -3,6 +3,7 @@
 //!
 //! One endpoint serves several keyspaces, each as a numbered database.
 
+mod acl;
 mod channels;
 mod connection;
 mod cursors;
@@ -11,11 +12,13 @@ mod door;
 mod expiry;
 mod info;
 mod leaderless;
+mod login;
 mod read_ahead;
 mod replies;
 mod run;
 mod server;
 mod session;
+mod subscriptions;
 mod transaction;
 mod turns;
 mod wait;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use access::Need;
 use bytes::Bytes;
 use keyspace::{Outcome, QueryAnswer, TxnOutcome, TxnRefusal};
 use node::{Op, ReplyBody};
@@ -50,8 +51,13 @@ impl ParsedCommand {
         self.arguments.iter().map(Bytes::len).sum()
     }
 
+    /// The permissions that the command needs in this keyspace.
+    pub(super) fn needs<'a>(&'a self, keyspace: &'a str) -> Vec<Need<'a>> {
+        self.command.needs(keyspace, &self.arguments)
+    }
+
     /// Whether the command's changes depend on the current values.
-    fn decides(&self) -> bool {
+    pub(super) fn decides(&self) -> bool {
         self.command.writes && self.command.reads(&self.arguments)
     }
 }
@@ -257,7 +263,7 @@ impl Door {
                 read.revisions.push((key.clone(), row.as_ref().map_or(0, |row| row.mod_revision)));
                 let lease = row.as_ref().and_then(|row| row.lease).filter(|_| asks_times);
                 let left_ms = match lease {
-                    Some(lease) => self.time_left(keyspace, lease, now_ms, seen, deadline).await?,
+                    Some(lease) => self.time_left(keyspace, key, lease, now_ms, seen, deadline).await?,
                     None => None,
                 };
                 gone |= lease.is_some() && left_ms.is_none();
@@ -393,7 +399,12 @@ pub(super) fn check_bytes(bytes: usize) -> Result<(), Problem> {
 /// Whether an error may be caused by a single command, or by the number of commands. Commands with a retry time are
 /// not run separately, since that would be an immediate retry.
 fn concerns_one(problem: &Problem) -> bool {
-    let of_one = [ErrorCode::InvalidArgument, ErrorCode::QuotaExceeded, ErrorCode::Overloaded];
+    let of_one = [
+        ErrorCode::InvalidArgument,
+        ErrorCode::QuotaExceeded,
+        ErrorCode::Overloaded,
+        ErrorCode::PermissionDenied,
+    ];
     problem.retry_safe() && problem.retry_after_ms.is_none() && of_one.contains(&problem.code)
 }
 

@@ -1,12 +1,15 @@
-//! Accepts and authenticates connections to the Redis API.
+//! Accepts connections to the Redis API.
 
-use std::{net::IpAddr, sync::Arc};
+use std::sync::Arc;
 
+use access::Api;
 use gateway::{
-    Gateway,
+    Caller, Gateway,
+    access::Shown,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
 };
 use tokio::io::AsyncWriteExt;
+use types::ErrorCode;
 
 use super::{Channels, Door, RedisOptions, connection, door::RedisApi};
 
@@ -24,20 +27,20 @@ pub fn serve(port: Port, gateway: Gateway, options: RedisOptions, channels: Arc<
 struct Redis(Arc<RedisApi>);
 
 impl Protocol for Redis {
-    const DOOR: &'static str = "Redis";
+    const API: Api = Api::Redis;
     /// 0 selects the operating system's default. As in Redis, a slow reader stays connected; `connection` and
     /// `channels` limit the data that waits for it.
     const WRITE_TIMEOUT_MS: u32 = 0;
 
     async fn speak(self, mut stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
         let door = Door::new(self.0, client.caller());
-        let served = if door.has_password() || client.certificate.is_some() || is_local(client.address.ip()) {
-            connection::serve(stream, client.address, door, stopped).await
-        } else {
+        let served = if Box::pin(has_no_way_in(door.gateway(), door.caller())).await {
             match stream.write_all(DENIED).await {
                 Ok(()) => stream.flush().await,
                 failed => failed,
             }
+        } else {
+            connection::serve(stream, client.address, door, stopped).await
         };
         if let Err(error) = served {
             tracing::debug!(%error, client = %client.address, "a connection to the Redis API ended with an error");
@@ -45,6 +48,13 @@ impl Protocol for Redis {
     }
 }
 
-fn is_local(client: IpAddr) -> bool {
-    client.to_canonical().is_loopback()
+/// Whether the gateway rejects a client that shows nothing, and no `AUTH` could succeed either.
+async fn has_no_way_in(gateway: &Gateway, caller: &Caller) -> bool {
+    if gateway.has_redis_password() || gateway.has_stored_users() || caller.certificate_name().is_some() {
+        return false;
+    }
+    gateway
+        .log_in(caller, Shown::Nothing)
+        .await
+        .is_err_and(|problem| problem.code == ErrorCode::Unauthenticated)
 }

@@ -2,15 +2,18 @@
 
 use std::{net::SocketAddr, sync::LazyLock, time::Instant};
 
+use access::Need;
 use bytes::Bytes;
-use redis::{Answer, Failure, Protocol, Reply, ServerCommand, VERSION, describe};
+use redis::{Answer, Command, Failure, Protocol, Reply, ServerCommand, VERSION, describe};
 use tokio::task::coop::consume_budget;
-use types::{Receipt, SessionToken};
+use types::{Problem, Receipt, SessionToken};
 
 use super::{
     Door,
     channels::{Listener, SubscriptionKind},
     info,
+    login::{Login, NO_LOGIN},
+    subscriptions::SubscriptionGuard,
     transaction::Transaction,
     walk::KeyspaceSession,
 };
@@ -21,11 +24,12 @@ const NAME_BYTES_MAX: usize = 256;
 /// Session of one connection.
 #[derive(Debug)]
 pub(super) struct Session {
-    door: Door,
+    /// The API for the current login.
+    pub(super) door: Door,
+    login: Login,
     id: u64,
     client: SocketAddr,
     began: Instant,
-    admitted: bool,
     name: Bytes,
     library: (Bytes, Bytes),
     pub(super) protocol: Protocol,
@@ -34,6 +38,7 @@ pub(super) struct Session {
     receipt: Option<Receipt>,
     pub(super) transaction: Transaction,
     pub(super) listener: Listener,
+    guard: SubscriptionGuard,
     pub(super) ends: bool,
 }
 
@@ -44,13 +49,14 @@ fn token_of(receipt: &Option<Receipt>) -> &SessionToken {
 }
 
 impl Session {
+    /// The session of a client that has not logged in.
     pub(super) fn new(door: Door, client: SocketAddr) -> Session {
         let id = door.next_client();
         Session {
             id,
             client,
             began: Instant::now(),
-            admitted: !door.has_password(),
+            login: Login::new(door.caller().clone()),
             name: Bytes::new(),
             library: (Bytes::new(), Bytes::new()),
             protocol: Protocol::Two,
@@ -58,6 +64,7 @@ impl Session {
             receipt: None,
             transaction: Transaction::default(),
             listener: Listener::new(door.channels().clone(), id),
+            guard: SubscriptionGuard::default(),
             ends: false,
             door,
         }
@@ -90,13 +97,29 @@ impl Session {
         }
     }
 
-    /// Whether the client may run this command; before authentication only a few are allowed.
-    pub(super) fn may(&self, server_command: Option<ServerCommand>) -> Result<(), Failure> {
-        let before = matches!(
-            server_command,
-            Some(ServerCommand::Auth | ServerCommand::Hello | ServerCommand::Quit | ServerCommand::Reset)
-        );
-        if self.admitted || before { Ok(()) } else { Err(Failure::known("NOAUTH Authentication required.")) }
+    /// Whether the client must [log in](Session::admit) before this command.
+    pub(super) fn needs_login(&self, command: &Command) -> bool {
+        !self.login.is_admitted() && !is_open_to_all(command)
+    }
+
+    /// Logs in a client that has sent no credential.
+    pub(super) async fn admit(&mut self) -> Result<(), Failure> {
+        Box::pin(self.login.admit(&mut self.door)).await
+    }
+
+    /// Completes when the connection must be closed, with the reason: its credential is revoked, or a subscription is
+    /// no longer permitted. `None` means that a subscriber has not read its messages in time.
+    pub(super) async fn interrupted(&mut self) -> Option<Problem> {
+        let Session { door, login, listener, guard, .. } = self;
+        if listener.count() == 0 {
+            return Some(login.revoked().await);
+        }
+        tokio::select! {
+            biased;
+            problem = login.revoked() => Some(problem),
+            problem = guard.lost(door, listener) => Some(problem),
+            () = listener.overflowed() => None,
+        }
     }
 
     /// Whether the client is subscribed and uses RESP2, in which replies and messages cannot be distinguished. Then
@@ -106,10 +129,31 @@ impl Session {
     }
 
     /// Runs a command that names no keys.
-    pub(super) async fn does(&mut self, server_command: ServerCommand, arguments: &[Bytes]) -> Answer {
+    pub(super) async fn does(
+        &mut self,
+        command: &Command,
+        server_command: ServerCommand,
+        arguments: &[Bytes],
+    ) -> Answer {
+        let mut needs = command.needs(self.keyspace(), arguments);
+        // No revoked credential closes an anonymous client's connection when the client loses its rights.
+        if needs.is_empty() && !is_open_to_all(command) && self.door.is_anonymous() {
+            needs.push(Need::Known);
+        }
+        let permitted = match needs.first() {
+            Some(Need::Channels(..)) => self.door.check(&needs).await,
+            _ => self.door.permit(&needs).await,
+        };
+        drop(needs);
+        permitted.map_err(|problem| Failure::from(&problem))?;
         let seen = KeyspaceSession { keyspace: self.keyspace(), session: self.seen() };
         match server_command {
-            ServerCommand::Auth => self.auth(&arguments[1..]),
+            ServerCommand::Acl => Box::pin(self.door.acl(seen.keyspace, arguments)).await,
+            ServerCommand::Auth => match &arguments[1..] {
+                [password] => self.auth(None, password).await,
+                [user, password] => self.auth(Some(&user[..]), password).await,
+                _ => Err(Failure::SYNTAX),
+            },
             ServerCommand::Client => self.client(arguments),
             ServerCommand::Command => describe(arguments),
             ServerCommand::Config => info::config(&self.door, arguments),
@@ -121,27 +165,19 @@ impl Session {
                 self.keep(receipt);
                 answer
             }
-            ServerCommand::FlushAll => {
-                // One keyspace after the other, since no step can cover two. A keyspace that does not exist has
-                // nothing to delete.
-                let node = self.door.gateway().view().map_err(|problem| Failure::from(&problem))?;
-                let databases = self.door.databases().values();
-                for keyspace in databases.filter(|keyspace| node.contract(keyspace).is_some()) {
-                    self.door.flush(KeyspaceSession { keyspace, ..seen }).await?;
-                }
-                Ok(Reply::OK)
-            }
-            ServerCommand::FlushDb => self.door.flush(seen).await,
+            ServerCommand::FlushAll => self.door.flush(&self.door.existing_keyspaces(), seen.session).await,
+            ServerCommand::FlushDb => self.door.flush(&[seen.keyspace], seen.session).await,
             ServerCommand::Function => info::function(arguments),
-            ServerCommand::Hello => self.hello(&arguments[1..]),
+            ServerCommand::Hello => self.hello(&arguments[1..]).await,
             ServerCommand::Info => self.door.info(seen.session, arguments).await,
             ServerCommand::Keys => self.door.keys(seen, &arguments[1]).await,
             ServerCommand::Multi => self.transaction.open(),
-            ServerCommand::PSubscribe => self.listener.add(SubscriptionKind::Pattern, &arguments[1..]),
+            ServerCommand::PSubscribe => self.subscribe(SubscriptionKind::Pattern, command, arguments),
             ServerCommand::PUnsubscribe => self.listener.remove(SubscriptionKind::Pattern, &arguments[1..]),
-            ServerCommand::PubSub => self.door.channels().show(arguments),
+            ServerCommand::PubSub => self.door.channels().show(arguments, |need| self.door.may(need)),
             ServerCommand::Publish => {
                 self.door.gateway().check_memory().map_err(|problem| Failure::from(&problem))?;
+                self.door.charge(arguments).await.map_err(|problem| Failure::from(&problem))?;
                 // Yields after many commands, so that other tasks get their turns, such as the connections to other
                 // nodes.
                 consume_budget().await;
@@ -154,13 +190,14 @@ impl Session {
             ServerCommand::Quorate => self.quorate(arguments),
             ServerCommand::RandomKey => self.door.random_key(seen).await,
             ServerCommand::Reset => {
-                let (door, id, began) = (self.door.clone(), self.id, self.began);
+                let door = self.door.on_behalf_of(self.login.connected().clone());
+                let (id, began) = (self.id, self.began);
                 *self = Session { id, began, ..Session::new(door, self.client) };
                 Ok(Reply::Simple("RESET"))
             }
             ServerCommand::Scan => self.door.scan(seen, arguments).await,
             ServerCommand::Select => self.select(&arguments[1]),
-            ServerCommand::Subscribe => self.listener.add(SubscriptionKind::Name, &arguments[1..]),
+            ServerCommand::Subscribe => self.subscribe(SubscriptionKind::Name, command, arguments),
             ServerCommand::Time => Ok(info::time()),
             ServerCommand::Unsubscribe => self.listener.remove(SubscriptionKind::Name, &arguments[1..]),
             ServerCommand::Unwatch => self.transaction.unwatch(),
@@ -172,27 +209,20 @@ impl Session {
         }
     }
 
-    fn auth(&mut self, arguments: &[Bytes]) -> Answer {
-        let (user, password): (&[u8], _) = match arguments {
-            [password] => (b"default", password),
-            [user, password] => (user, password),
-            _ => return Err(Failure::SYNTAX),
-        };
-        if !self.door.has_password() && arguments.len() == 1 {
-            return Err(Failure::known(
-                "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
-                 configuration is correct?",
-            ));
-        }
-        // As in Redis, a user without a password accepts any password.
-        if user != b"default" || (self.door.has_password() && !self.door.admits(password)) {
-            return Err(Failure::known("WRONGPASS invalid username-password pair or user is disabled."));
-        }
-        self.admitted = true;
+    fn subscribe(&mut self, by: SubscriptionKind, command: &Command, arguments: &[Bytes]) -> Answer {
+        let answer = self.listener.add(by, &arguments[1..]);
+        let needs = command.needs(&self.door.databases()[&self.database], arguments);
+        self.guard.add(&self.door, &self.listener, needs);
+        answer
+    }
+
+    async fn auth(&mut self, user: Option<&[u8]>, password: &[u8]) -> Answer {
+        Box::pin(self.login.authenticate(&mut self.door, user, password)).await?;
+        self.guard.renew(&self.door, &self.listener);
         Ok(Reply::OK)
     }
 
-    fn hello(&mut self, arguments: &[Bytes]) -> Answer {
+    async fn hello(&mut self, arguments: &[Bytes]) -> Answer {
         let (version, mut options) =
             arguments.split_first().map_or((None, arguments), |(one, rest)| (Some(one), rest));
         let protocol = match version.map(|version| &version[..]) {
@@ -206,7 +236,7 @@ impl Session {
             match options {
                 [] => break,
                 [option, user, password, rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                    self.auth(&[user.clone(), password.clone()])?;
+                    self.auth(Some(&user[..]), password).await?;
                     options = rest;
                 }
                 [option, given, rest @ ..] if option.eq_ignore_ascii_case(b"setname") => {
@@ -216,7 +246,12 @@ impl Session {
                 _ => return Err(Failure::known("ERR Syntax error in HELLO option")),
             }
         }
-        if !self.admitted {
+        if !self.login.is_admitted()
+            && let Err(failure) = self.admit().await
+        {
+            if failure != NO_LOGIN {
+                return Err(failure);
+            }
             return Err(Failure::known(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
                  <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
@@ -270,7 +305,7 @@ impl Session {
     fn line(&self) -> String {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         format!(
-            "id={} addr={} name={} age={} db={} resp={} lib-name={} lib-ver={} user=default\n",
+            "id={} addr={} name={} age={} db={} resp={} lib-name={} lib-ver={} user={}\n",
             self.id,
             self.client,
             text(&self.name),
@@ -279,6 +314,7 @@ impl Session {
             if self.protocol == Protocol::Three { 3 } else { 2 },
             text(&self.library.0),
             text(&self.library.1),
+            self.door.user_name(),
         )
     }
 
@@ -293,8 +329,11 @@ impl Session {
                 Ok(Reply::OK)
             }
             None => {
-                let known: Vec<String> =
-                    databases.iter().map(|(number, keyspace)| format!("{number} ({keyspace})")).collect();
+                let describe = |(number, keyspace): (&u32, &String)| {
+                    let is_visible = self.door.may(&Need::Visible(keyspace.as_str().into()));
+                    if is_visible { format!("{number} ({keyspace})") } else { number.to_string() }
+                };
+                let known: Vec<String> = databases.iter().map(describe).collect();
                 Err(Failure::new(format!("ERR DB index is out of range: here are {}", known.join(", "))))
             }
         }
@@ -308,6 +347,11 @@ impl Session {
         let json = |receipt| serde_json::to_string(receipt).expect("a receipt is plain data");
         Ok(self.receipt.as_ref().map_or(Reply::Null, |receipt| Reply::text(json(receipt))))
     }
+}
+
+/// Whether a command works without a login.
+fn is_open_to_all(command: &Command) -> bool {
+    matches!(command.name, "auth" | "hello" | "quit" | "reset")
 }
 
 fn checked_name(name: &Bytes) -> Result<Bytes, Failure> {

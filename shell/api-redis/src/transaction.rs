@@ -153,8 +153,9 @@ impl Transaction {
         if door.leaderless_contract(keyspace).is_some() {
             return (Err(Failure::known(WITHOUT_LEADER)), None);
         }
-        let publishes =
-            |asked: &ParsedCommand| matches!(asked.command.kind, Kind::Server(ServerCommand::Publish));
+        if let Err(problem) = check_queued(door, keyspace, &queue.asked).await {
+            return (Err(Failure::from(&problem)), None);
+        }
         if queue.asked.iter().any(publishes)
             && let Err(problem) = door.gateway().check_memory()
         {
@@ -174,4 +175,23 @@ impl Transaction {
             Err(problem) => (Err(Failure::from(&problem)), None),
         }
     }
+}
+
+/// Whether a queued command is `PUBLISH`.
+pub(super) fn publishes(asked: &ParsedCommand) -> bool {
+    matches!(asked.command.kind, Kind::Server(ServerCommand::Publish))
+}
+
+/// Checks the permissions of queued commands again, since they may have changed before `EXEC`.
+async fn check_queued(door: &Door, keyspace: &str, queued: &[ParsedCommand]) -> Result<(), Problem> {
+    let may_use_all_keys = door.may_use_all_keys(keyspace);
+    for asked in queued {
+        if publishes(asked) {
+            door.check(&asked.needs(keyspace)).await?;
+            door.charge(&asked.arguments).await?;
+        } else if !may_use_all_keys {
+            door.permit(&asked.needs(keyspace)).await?;
+        }
+    }
+    Ok(())
 }

@@ -1,7 +1,9 @@
 //! Turns for commands that read and then change the same keys. Without turns, concurrent commands of this node
 //! would each find that the keys had changed, and run again. The connection whose turn it is also runs all other
-//! waiting commands for that key, in one transaction. So a key that many clients change needs no more commits than
-//! a key that few change. Other nodes are not involved; their changes are noticed at the commit.
+//! waiting commands of its login for that key, in one transaction. So a key that many clients change needs no more
+//! commits than a key that few change. Commands of other logins wait for their own turn, since a request has the
+//! permissions, limits and audit records of one caller. Other nodes are not involved; their changes are noticed at the
+//! commit.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use gateway::Caller;
 use tokio::{
     sync::{self, oneshot},
     time::{Instant, timeout_at},
@@ -68,6 +71,7 @@ struct Place {
 #[derive(Debug)]
 struct QueuedCommands {
     ticket: u64,
+    caller: Caller,
     keyspace: String,
     asked: Vec<ParsedCommand>,
     seen: SessionToken,
@@ -79,8 +83,8 @@ impl Place {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the oldest waiting commands of a keyspace that fit into one turn; at least one, if there is any.
-    fn next(&self, keyspace: &str) -> Vec<QueuedCommands> {
+    /// Takes the oldest waiting commands of a login and keyspace that fit into one turn; at least one, if there is any.
+    fn next(&self, caller: &Caller, keyspace: &str) -> Vec<QueuedCommands> {
         let (mut taken, mut left) = (Vec::new(), VecDeque::new());
         let (mut commands, mut bytes, mut full) = (0, 0, false);
         let mut all = self.waiting();
@@ -88,8 +92,10 @@ impl Place {
             let (more, more_bytes) =
                 (one.asked.len(), one.asked.iter().map(ParsedCommand::bytes).sum::<usize>());
             let fits = commands + more <= TURN_COMMANDS_MAX && bytes + more_bytes <= TURN_BYTES_MAX;
-            full |= one.keyspace == keyspace && !fits && !taken.is_empty();
-            if one.keyspace != keyspace || full {
+            let is_own = one.keyspace == keyspace
+                && (one.caller.is_same_login(caller) || access::has_bug!(TurnMixesCallers));
+            full |= is_own && !fits && !taken.is_empty();
+            if !is_own || full {
                 left.push_back(one);
             } else {
                 (commands, bytes) = (commands + more, bytes + more_bytes);
@@ -150,6 +156,7 @@ impl Door {
         let (own, own_seen) = (asked.to_vec(), seen.clone());
         place.waiting().push_back(QueuedCommands {
             ticket,
+            caller: self.caller().clone(),
             keyspace: keyspace.to_owned(),
             asked: own,
             seen: own_seen,
@@ -174,7 +181,7 @@ impl Door {
                 Err(oneshot::error::TryRecvError::Closed) => return Some(failed(asked, &stopped())),
                 Err(oneshot::error::TryRecvError::Empty) => {}
             }
-            self.take_turn(keyspace, place.next(keyspace)).await;
+            self.take_turn(keyspace, place.next(self.caller(), keyspace)).await;
         }
     }
 

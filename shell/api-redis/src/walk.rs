@@ -6,7 +6,7 @@ use keyspace::{
     prefix_range,
 };
 use node::{Op, ReplyBody};
-use redis::{Answer, Content, Failure, Reply, glob};
+use redis::{Answer, Content, Failure, Reply, all_keys, glob};
 use tokio::time::Instant;
 use types::{
     ErrorCode, Problem, SessionToken,
@@ -87,9 +87,10 @@ impl Door {
         }
         let mut range = prefix_range(glob::prefix(pattern));
         if cursor != 0 {
-            let next = self.cursors().find(seen.keyspace, cursor);
+            let next = self.cursors().find(self.user_name(), seen.keyspace, cursor);
             let next = next.ok_or(Failure::known(
-                "ERR invalid cursor: it is from another node or database, or has expired after 4096 newer cursors; start again with 0",
+                "ERR invalid cursor: it is from another node, user or database, or has expired after 4096 newer \
+                 cursors; start again with 0",
             ))?;
             range.start = range.start.max(next);
         }
@@ -101,7 +102,7 @@ impl Door {
                 })
         };
         let found = page.items.into_iter().filter(wanted).map(|item| Reply::Bulk(item.key.into())).collect();
-        let cursor = page.next.map_or(0, |next| self.cursors().begin(seen.keyspace, next));
+        let cursor = page.next.map_or(0, |next| self.cursors().begin(self.user_name(), seen.keyspace, next));
         Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
     }
 
@@ -157,8 +158,31 @@ impl Door {
         Ok(Reply::maybe(page.items.into_iter().next().map(|item| item.key.into())))
     }
 
-    /// `FLUSHDB`: deletes in steps, each of which is atomic.
-    pub(super) async fn flush(&self, seen: KeyspaceSession<'_>) -> Answer {
+    /// The keyspaces of `FLUSHALL`. A keyspace that does not exist has nothing to delete.
+    pub(super) fn existing_keyspaces(&self) -> Vec<&str> {
+        let is_missing = |name: &str| self.gateway().view().is_ok_and(|node| node.contract(name).is_none());
+        self.databases().values().map(String::as_str).filter(|name| !is_missing(name)).collect()
+    }
+
+    /// Empties keyspaces one after the other, since no step can cover two. It deletes nothing if one of them is
+    /// protected, or if the client may not change all its keys.
+    pub(super) async fn flush(&self, keyspaces: &[&str], session: &SessionToken) -> Answer {
+        for keyspace in keyspaces {
+            self.check_flush(keyspace).await.map_err(|problem| Failure::from(&problem))?;
+        }
+        for &keyspace in keyspaces {
+            self.delete_all(KeyspaceSession { keyspace, session }).await?;
+        }
+        Ok(Reply::OK)
+    }
+
+    async fn check_flush(&self, keyspace: &str) -> Result<(), Problem> {
+        self.permit(&all_keys(keyspace)).await?;
+        self.node()?.check_unprotected(keyspace, None).await
+    }
+
+    /// Deletes in steps, each of which is atomic.
+    async fn delete_all(&self, seen: KeyspaceSession<'_>) -> Answer {
         loop {
             // This read never degrades: an old replica without keys does not prove that the keyspace is empty.
             let query = Query::Range { range: KeyRange::default(), limit: RANGE_ITEMS_MAX, keys_only: true };

@@ -12,14 +12,14 @@ use tokio::{
 
 use crate::support::{Running, config, start};
 
-struct Door {
-    node: Running,
-    address: SocketAddr,
+pub(crate) struct Door {
+    pub(crate) node: Running,
+    pub(crate) address: SocketAddr,
     _directory: tempfile::TempDir,
 }
 
 impl Door {
-    async fn open(password: Option<&str>) -> Door {
+    pub(crate) async fn open(password: Option<&str>) -> Door {
         let directory = tempfile::tempdir().unwrap();
         let mut config = config(&directory.path().join("data"));
         let mut redis = RedisDoor::new("127.0.0.1:0".to_owned());
@@ -36,7 +36,7 @@ impl Door {
     }
 
     /// All replies to this data on a separate connection, which the server or `QUIT` closes.
-    async fn said(&self, pieces: &[&[u8]]) -> String {
+    pub(crate) async fn said(&self, pieces: &[&[u8]]) -> String {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         for piece in pieces {
             stream.write_all(piece).await.unwrap();

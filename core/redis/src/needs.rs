@@ -1,0 +1,120 @@
+//! The permissions that each command needs.
+//!
+//! Commands share transactions, and a command that finds nothing to change sends no write. The server therefore
+//! checks these permissions for each command, before the gateway checks the requests that the commands make together.
+
+use access::{Action, Kind as NameKind, Need, Span};
+use bytes::Bytes;
+
+use super::{Command, Kind, ServerCommand, arguments::is, glob};
+
+impl Command {
+    /// The permissions for these arguments in the selected keyspace. Their number must be [valid](Command::takes).
+    pub fn needs<'a>(&self, keyspace: &'a str, arguments: &'a [Bytes]) -> Vec<Need<'a>> {
+        use ServerCommand as Server;
+        let Kind::Server(server_command) = self.kind else { return self.key_needs(keyspace, arguments) };
+        let listing = |pattern: &'a [u8]| {
+            Need::keys(Action::Read, keyspace, Span::Prefix(glob::prefix(pattern).into()))
+        };
+        match server_command {
+            Server::Watch => self.key_needs(keyspace, arguments),
+            Server::Keys => vec![listing(&arguments[1])],
+            Server::Scan => {
+                let option = arguments[2..].chunks_exact(2).rfind(|option| is(&option[0], "match"));
+                vec![listing(option.map_or(&b"*"[..], |option| &option[1][..]))]
+            }
+            Server::DbSize | Server::RandomKey => vec![Need::all(Action::Read, keyspace, NameKind::Keys)],
+            // `FLUSHALL` needs the same in each other database.
+            Server::FlushAll | Server::FlushDb => all_keys(keyspace).into(),
+            // It appends an entry to the keyspace's log.
+            Server::Wait => vec![Need::AnyOf(Action::Write, keyspace.into(), NameKind::Keys)],
+            Server::Publish => vec![Need::Channels(Action::Write, Span::One(arguments[1][..].into()))],
+            Server::Subscribe => arguments[1..].iter().map(|name| channel_need(name)).collect(),
+            Server::PSubscribe => arguments[1..].iter().map(|pattern| pattern_need(pattern)).collect(),
+            Server::PubSub if is(&arguments[1], "numsub") => {
+                arguments[2..].iter().map(|name| channel_need(name)).collect()
+            }
+            // Their replies are filtered.
+            Server::Info | Server::PubSub | Server::Select => Vec::new(),
+            // The permissions depend on the queued commands, or on the changed user.
+            Server::Acl | Server::Exec => Vec::new(),
+            // They concern only the client's own connection, or return constants.
+            Server::Auth
+            | Server::Client
+            | Server::Command
+            | Server::Config
+            | Server::Discard
+            | Server::Function
+            | Server::Hello
+            | Server::Multi
+            | Server::PUnsubscribe
+            | Server::Quit
+            | Server::Quorate
+            | Server::Reset
+            | Server::Time
+            | Server::Unsubscribe
+            | Server::Unwatch => Vec::new(),
+        }
+    }
+
+    /// `read` on every named key, since commands read before they write, and `write` on the keys that may change.
+    fn key_needs<'a>(&self, keyspace: &'a str, arguments: &'a [Bytes]) -> Vec<Need<'a>> {
+        let mut needs = Vec::new();
+        for (position, key) in self.keys_of(arguments).enumerate() {
+            if self.writes && self.destination.is_none_or(|destination| destination == position) {
+                needs.push(Need::key(Action::Write, keyspace, key));
+            }
+            needs.push(Need::key(Action::Read, keyspace, key));
+        }
+        needs
+    }
+}
+
+/// The permissions for changing any key of a keyspace.
+pub fn all_keys(keyspace: &str) -> [Need<'_>; 2] {
+    [Action::Write, Action::Read].map(|action| Need::all(action, keyspace, NameKind::Keys))
+}
+
+/// The permission for receiving the messages of a channel.
+pub fn channel_need(name: &[u8]) -> Need<'_> {
+    Need::Channels(Action::Read, Span::One(name.into()))
+}
+
+/// The permission for receiving the messages of all channels that a pattern can match.
+pub fn pattern_need(pattern: &[u8]) -> Need<'_> {
+    match glob::prefix(pattern) {
+        name if name.len() == pattern.len() => channel_need(name),
+        prefix => Need::Channels(Action::Read, Span::Prefix(prefix.into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::find;
+
+    fn assert_needs(line: &'static str, expected: &[Need<'_>]) {
+        let arguments: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
+        assert_eq!(find(&arguments[0]).unwrap().needs("k", &arguments), expected, "{line}");
+    }
+
+    #[test]
+    fn sources_need_only_read() {
+        let read = |key: &'static str| Need::key(Action::Read, "k", key.as_bytes());
+        let write = |key: &'static str| Need::key(Action::Write, "k", key.as_bytes());
+        assert_needs("mget a b", &[read("a"), read("b")]);
+        assert_needs("copy a b", &[read("a"), write("b"), read("b")]);
+        assert_needs("rename a b", &[write("a"), read("a"), write("b"), read("b")]);
+        assert_needs("zunionstore a 1 b weights 2", &[write("a"), read("a"), read("b")]);
+        assert_needs("ping a", &[]);
+    }
+
+    #[test]
+    fn a_pattern_needs_its_literal_prefix() {
+        let prefix = |prefix: &'static str| Span::Prefix(prefix.as_bytes().into());
+        assert_needs("keys a?b*", &[Need::keys(Action::Read, "k", prefix("a"))]);
+        assert_needs("scan 0", &[Need::keys(Action::Read, "k", prefix(""))]);
+        assert_needs("scan 0 match a* count 5 MATCH b*", &[Need::keys(Action::Read, "k", prefix("b"))]);
+        assert_needs("psubscribe a[bc] d", &[Need::Channels(Action::Read, prefix("a")), channel_need(b"d")]);
+    }
+}

@@ -1,0 +1,128 @@
+//! The login of a connection. The gateway decides which credentials count; this module maps its errors to Redis'.
+//!
+//! A client without `AUTH` is logged in at its first other command, by its certificate or as an anonymous client.
+
+use std::{fmt, future::pending};
+
+use access::{ANONYMOUS, Need, REDIS_FILE_USER};
+use futures_util::{StreamExt, stream};
+use gateway::{Caller, ConnectionPermit, access::Shown, seldom::Seldom};
+use redis::Failure;
+use types::{ErrorCode, Problem};
+
+use super::Door;
+
+/// Error for a command before a successful login.
+pub(super) const NO_LOGIN: Failure = Failure::known("NOAUTH Authentication required.");
+const WRONG_PASSWORD: Failure =
+    Failure::known("WRONGPASS invalid username-password pair or user is disabled.");
+const NO_PASSWORD: Failure = Failure::known(
+    "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
+     configuration is correct?",
+);
+
+/// The login state of one connection.
+pub(super) struct Login {
+    /// The client as it connected. Every login starts from it.
+    connected: Caller,
+    current: Option<CurrentLogin>,
+}
+
+struct CurrentLogin {
+    /// Counts the connection for the user's limit.
+    permit: ConnectionPermit,
+    revoked: Seldom<Problem>,
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Login").field("is_admitted", &self.is_admitted()).finish_non_exhaustive()
+    }
+}
+
+impl Login {
+    pub(super) fn new(connected: Caller) -> Login {
+        Login { connected, current: None }
+    }
+
+    /// The client without any login.
+    pub(super) fn connected(&self) -> &Caller {
+        &self.connected
+    }
+
+    /// Whether a login has succeeded.
+    pub(super) fn is_admitted(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// Logs in a client that has sent no credential, and makes `door` act for it.
+    pub(super) async fn admit(&mut self, door: &mut Door) -> Result<(), Failure> {
+        let caller = door.gateway().log_in(&self.connected, Shown::Nothing).await;
+        let caller = caller.map_err(|problem| refusal(&problem, NO_LOGIN))?;
+        let candidate = door.on_behalf_of(caller.clone());
+        if candidate.is_anonymous() {
+            candidate.check(&[Need::Known]).await.map_err(|problem| refusal(&problem, NO_LOGIN))?;
+        }
+        self.begin(door, caller)
+    }
+
+    /// `AUTH [user] secret`: makes `door` act for the user. After a failure, the earlier login continues.
+    pub(super) async fn authenticate(
+        &mut self,
+        door: &mut Door,
+        user: Option<&[u8]>,
+        password: &[u8],
+    ) -> Result<(), Failure> {
+        let gateway = door.gateway();
+        let is_open = !gateway.is_enforced() && !gateway.has_redis_password();
+        let wrong = if is_open && user.is_none() { NO_PASSWORD } else { WRONG_PASSWORD };
+        let user = user.map(String::from_utf8_lossy);
+        let shown = match &user {
+            Some(user) => Shown::Password { user, password },
+            None => Shown::Secret(password),
+        };
+        let caller =
+            gateway.log_in(&self.connected, shown).await.map_err(|problem| refusal(&problem, wrong))?;
+        self.begin(door, caller)
+    }
+
+    fn begin(&mut self, door: &mut Door, caller: Caller) -> Result<(), Failure> {
+        // A second login of the same user must not count as a second connection.
+        let permit = match self.current.take_if(|_| door.caller().user() == caller.user()) {
+            Some(earlier) => earlier.permit,
+            None => door.gateway().connection_of(&caller).map_err(|problem| Failure::from(&problem))?,
+        };
+        let revoked = Seldom::new(stream::once(door.gateway().revoked(&caller)));
+        self.current = Some(CurrentLogin { permit, revoked });
+        *door = door.on_behalf_of(caller);
+        Ok(())
+    }
+
+    /// Completes when the login's credential is no longer valid. The connection must then be closed.
+    pub(super) async fn revoked(&mut self) -> Problem {
+        if let Some(current) = &mut self.current
+            && let Some(problem) = current.revoked.next().await
+        {
+            return problem;
+        }
+        pending().await
+    }
+}
+
+impl Door {
+    /// Whether the client has only the grants of `anonymous`.
+    pub(super) fn is_anonymous(&self) -> bool {
+        self.caller().user().is_none() && self.gateway().is_enforced()
+    }
+
+    /// The user's name for Redis' clients.
+    pub(super) fn user_name(&self) -> &str {
+        let unnamed = if self.gateway().is_enforced() { ANONYMOUS } else { REDIS_FILE_USER };
+        self.caller().user().unwrap_or(unnamed)
+    }
+}
+
+/// Redis' own error if the gateway rejected the credential. Other errors, such as an overload, keep their text.
+fn refusal(problem: &Problem, rejected: Failure) -> Failure {
+    if problem.code == ErrorCode::Unauthenticated { rejected } else { Failure::from(problem) }
+}

@@ -1,0 +1,83 @@
+//! Ends a connection whose user has lost the permission for one of its subscriptions, as Redis does.
+
+use std::{fmt, future::pending};
+
+use access::Need;
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use redis::{Reply, channel_need, pattern_need};
+use types::{ErrorCode, Problem};
+
+use super::{Door, channels::Listener};
+
+/// Number of ended subscriptions that are always tolerated among the watched permissions.
+const ENDED_MAX: usize = 64;
+
+/// Watches the permissions of a connection's subscriptions. Each command adds only its own permissions, so that many
+/// subscriptions take linear time. Those of ended subscriptions are dropped later.
+#[derive(Default)]
+pub(super) struct SubscriptionGuard {
+    losses: FuturesUnordered<BoxFuture<'static, Problem>>,
+    watched: usize,
+}
+
+impl fmt::Debug for SubscriptionGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SubscriptionGuard").field("watched", &self.watched).finish_non_exhaustive()
+    }
+}
+
+impl SubscriptionGuard {
+    /// Watches the permissions of subscriptions that were just added to the listener.
+    pub(super) fn add(&mut self, door: &Door, listener: &Listener, needs: Vec<Need<'_>>) {
+        if self.watched + needs.len() > 2 * listener.count() + ENDED_MAX {
+            self.renew(door, listener);
+        } else {
+            self.watch(door, needs);
+        }
+    }
+
+    /// Watches exactly the listener's subscriptions, for the current login.
+    pub(super) fn renew(&mut self, door: &Door, listener: &Listener) {
+        *self = SubscriptionGuard::default();
+        self.watch(door, listener.needs().collect());
+    }
+
+    fn watch(&mut self, door: &Door, needs: Vec<Need<'_>>) {
+        // A node that still starts has accepted no subscription.
+        if let Ok(node) = door.node()
+            && !needs.is_empty()
+        {
+            self.watched += needs.len();
+            self.losses.push(node.lost(needs.into_iter().map(Need::into_owned).collect()).boxed());
+        }
+    }
+
+    /// Completes when a current subscription is no longer permitted.
+    pub(super) async fn lost(&mut self, door: &Door, listener: &Listener) -> Problem {
+        while listener.count() > 0
+            && let Some(problem) = self.losses.next().await
+        {
+            let is_denial = [ErrorCode::PermissionDenied, ErrorCode::Unauthenticated].contains(&problem.code);
+            if !is_denial || !listener.needs().all(|need| door.may(&need)) {
+                return problem;
+            }
+            self.renew(door, listener);
+        }
+        pending().await
+    }
+}
+
+impl Door {
+    /// Removes the messages that the user may no longer read. They can arrive before the guard is polled again.
+    pub(super) fn keep_readable(&self, messages: &mut Vec<Reply>) {
+        if messages.is_empty() || self.may(&pattern_need(b"*")) {
+            return;
+        }
+        messages.retain(|message| match message {
+            Reply::Push(fields) => {
+                matches!(&fields[..], [.., Reply::Bulk(channel), _] if self.may(&channel_need(channel)))
+            }
+            _ => false,
+        });
+    }
+}
