@@ -1,4 +1,4 @@
-//! The only way from an API to the node: every request is admitted here, on behalf of its caller.
+//! The only way from an API to the node: every request is checked and admitted here, on behalf of its caller.
 
 use std::{
     ops::Deref,
@@ -6,23 +6,31 @@ use std::{
     time::Duration,
 };
 
+use access::{Action, Kind, Need};
+use futures_util::future::Either;
 use host::{
     admission::QueueKey,
     metrics::Metrics,
-    run::{Members, NodeLink, NodeView, Scrub, WatchHandle, WatchSet},
+    run::{Members, NodeLink, NodeView, Scrub},
 };
 use keyspace::{Command, Query};
 use node::{NodeStatus, Op, Reply, Request, WatchRequest, backup::ViewOutcome, degrade::Lookup};
 use storage::ShrinkResult;
 use tokio::time::{Instant, sleep};
-use types::{ErrorCode, NodeId, Problem, SessionToken};
+use types::{LeaseId, NodeId, Problem, SYSTEM_KEYSPACE, SessionToken};
 
+pub use crate::gate::unexpected;
 use crate::{
+    access::{Keeper, audit::Audit},
     admission::{self, FreeMemory, Paces},
     caller::Caller,
+    gate::{Administration, Clearance, Gate, Pass, PermittedWatch, WatchHandle, WatchSet, sees},
     ledger::{CountedRead, Ledger, LedgerReport},
     member::Member,
 };
+
+/// Time limit of a call that never reaches the node. A call waits for its turn for half of its time limit.
+const CHARGE_TIME_LIMIT: Duration = Duration::from_millis(2 * admission::WAIT_MS_MAX);
 
 /// Number of requests that an operation counts as, for a contract's limit. Operations on leases and locks count as
 /// 0, so that no client loses one because of many other requests.
@@ -45,6 +53,9 @@ pub(crate) struct RunningNode {
     pub(crate) members: Arc<Members>,
     /// The members in the configuration, with their addresses for clients.
     pub(crate) configured: Vec<Member>,
+    pub(crate) keeper: Arc<Keeper>,
+    pub(crate) audit: Arc<Audit>,
+    gate: Arc<Gate>,
     ledger: Mutex<Ledger>,
     paces: Mutex<Paces>,
     memory: FreeMemory,
@@ -58,8 +69,13 @@ impl RunningNode {
         configured: Vec<Member>,
         memory: FreeMemory,
         metrics: Arc<Metrics>,
+        keeper: Arc<Keeper>,
+        audit: Arc<Audit>,
     ) -> RunningNode {
         RunningNode {
+            gate: Arc::new(Gate::new(link.clone(), keeper.clone(), audit.clone(), metrics.clone())),
+            keeper,
+            audit,
             link,
             members,
             configured,
@@ -88,8 +104,8 @@ impl RunningNode {
 #[derive(Clone, Debug)]
 pub struct NodeHandle {
     node: Arc<RunningNode>,
-    caller: Caller,
-    /// Whether requests count for a contract's `requests_per_s`.
+    pass: Pass,
+    /// Whether requests count for the `requests_per_s` of a contract and of the user.
     is_paced: bool,
 }
 
@@ -103,21 +119,96 @@ impl Deref for NodeHandle {
 
 impl NodeHandle {
     pub(crate) fn new(node: Arc<RunningNode>, caller: Caller) -> NodeHandle {
-        NodeHandle { node, caller, is_paced: true }
+        NodeHandle { pass: Pass::new(node.gate.clone(), caller), node, is_paced: true }
     }
 
-    pub(crate) fn running(&self) -> &RunningNode {
+    pub(crate) fn running(&self) -> &Arc<RunningNode> {
         &self.node
     }
 
-    /// The same node for another caller.
-    pub fn on_behalf_of(&self, caller: Caller) -> NodeHandle {
-        NodeHandle { node: self.node.clone(), caller, is_paced: self.is_paced }
+    pub(crate) fn pass(&self) -> &Pass {
+        &self.pass
     }
 
-    /// A handle whose requests do not count for a contract's `requests_per_s`.
+    /// The client on whose behalf this handle acts.
+    pub fn caller(&self) -> &Caller {
+        self.pass.caller()
+    }
+
+    /// The same node for another caller, whose requests need their own permissions.
+    pub fn on_behalf_of(&self, caller: Caller) -> NodeHandle {
+        NodeHandle { is_paced: self.is_paced, ..NodeHandle::new(self.node.clone(), caller) }
+    }
+
+    /// A handle whose requests do not count for the `requests_per_s` of a contract or of the user.
     pub fn unpaced(&self) -> NodeHandle {
         NodeHandle { is_paced: false, ..self.clone() }
+    }
+
+    /// A handle whose requests need these permissions instead of their own, and whose lists are not filtered.
+    /// Protections and the guards of the system keyspace still hold.
+    ///
+    /// # Panics
+    /// If `needs` is empty.
+    pub fn under(&self, needs: Vec<Need<'static>>) -> NodeHandle {
+        NodeHandle { node: self.node.clone(), pass: self.pass.under(needs), is_paced: self.is_paced }
+    }
+
+    /// Checks the permissions of a call that never reaches the node. A denial is audited.
+    pub async fn check(&self, needs: &[Need<'_>]) -> Result<(), Problem> {
+        self.pass.check("use", needs).await
+    }
+
+    /// Checks the permissions of an administrative call, and commits its audit record with `what` as the action.
+    pub async fn check_admin(&self, needs: &[Need<'_>], what: &str) -> Result<(), Problem> {
+        self.pass.check_admin(what, needs, false).await
+    }
+
+    /// Like [`NodeHandle::check_admin`], for a call that frees space and so continues on a full disk.
+    pub async fn check_removal(&self, needs: &[Need<'_>], what: &str) -> Result<(), Problem> {
+        self.pass.check_admin(what, needs, true).await
+    }
+
+    /// Like [`NodeHandle::check`], for a write to a keyspace that the server makes for the caller. The check needs the
+    /// proof that a request would need, and the write is audited like a request.
+    pub async fn check_write(&self, keyspace: &str, needs: &[Need<'_>]) -> Result<(), Problem> {
+        self.pass.check_write(keyspace, needs).await
+    }
+
+    /// Checks that a keyspace may lose all its keys, or that a stream may lose its records.
+    pub async fn check_unprotected(&self, keyspace: &str, stream: Option<&str>) -> Result<(), Problem> {
+        self.pass.check_unprotected(keyspace, stream).await
+    }
+
+    /// Checks an action on all keys of a lease.
+    pub async fn check_lease(
+        &self,
+        keyspace: &str,
+        lease: LeaseId,
+        action: Action,
+        time_limit: Duration,
+    ) -> Result<(), Problem> {
+        self.pass.check_lease(keyspace, lease, action, Instant::now() + time_limit).await
+    }
+
+    /// Whether the caller has a permission now. A refusal is not audited.
+    pub fn may(&self, need: &Need<'_>) -> bool {
+        self.pass.may(|rights| rights.allows(need))
+    }
+
+    /// Whether the caller may read, write or manage a stream, a group or a transactional ID.
+    pub fn may_see(&self, keyspace: &str, kind: Kind, name: &str) -> bool {
+        self.pass.may(|rights| sees(rights, keyspace, kind, name))
+    }
+
+    /// Completes when the caller loses one of these permissions, or the credential.
+    pub fn lost(&self, needs: Vec<Need<'static>>) -> impl Future<Output = Problem> + Send + use<> {
+        self.pass.lost(needs)
+    }
+
+    /// Counts a call that never reaches the node for the user's limits, and waits for its turn.
+    pub async fn charge(&self, bytes: usize) -> Result<(), Problem> {
+        self.pass.charge(1, || bytes, CHARGE_TIME_LIMIT).await
     }
 
     /// Sends a request, and waits for its single response, which comes by the deadline.
@@ -147,13 +238,38 @@ impl NodeHandle {
         bytes: usize,
         time_limit: Duration,
     ) -> Result<Reply, Problem> {
-        let counted = self.caller.reads_are_calls().then(|| CountedRead::of(&request)).flatten();
+        if self.pass.is_plain(&request) {
+            return self.send(request, bytes, time_limit).await;
+        }
+        // Boxed, so that the future of plain requests stays small.
+        Box::pin(async move {
+            let deadline = Instant::now() + time_limit;
+            let clearance = self.clear(&request, deadline).await?;
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            clearance.attend(self.send(request, bytes, time_left)).await
+        })
+        .await
+    }
+
+    async fn clear(&self, request: &Request, deadline: Instant) -> Result<Clearance, Problem> {
+        let turns = if self.is_paced { turns(&request.op).max(1) } else { 0 };
+        self.pass.clear(request, turns, deadline).await
+    }
+
+    /// Sends a request that the gate has allowed.
+    async fn send(
+        &self,
+        request: Box<Request>,
+        bytes: usize,
+        time_limit: Duration,
+    ) -> Result<Reply, Problem> {
+        let counted = self.caller().reads_are_calls().then(|| CountedRead::of(&request)).flatten();
         let deadline = Instant::now() + time_limit;
         let key = self.admit(&request, time_limit).await?;
         let mut reply = self.node.link.answer(request, key, bytes, deadline).await?;
         if let Some((read, row)) = counted.as_ref().and_then(|counted| counted.answered(&reply.body)) {
             reply.receipt.hint =
-                self.node.ledger().read(self.node.link.now_ms(), self.caller.name(), read, row);
+                self.node.ledger().read(self.node.link.now_ms(), self.caller().name(), read, row);
         }
         Ok(reply)
     }
@@ -166,13 +282,21 @@ impl NodeHandle {
         time_limit: Duration,
     ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
         let deadline = Instant::now() + time_limit;
-        let key = self.admit(&request, time_limit).await?;
-        self.node.link.submit(request, key, deadline)
+        let clearance = match self.pass.is_plain(&request) {
+            true => None,
+            false => Some(Box::new(Box::pin(self.clear(&request, deadline)).await?)),
+        };
+        let key = self.admit(&request, time_limit).await;
+        match (key.and_then(|key| self.node.link.submit(request, key, deadline)), clearance) {
+            (response, None) => response.map(Either::Left),
+            (Ok(response), Some(clearance)) => Ok(Either::Right(Box::pin(clearance.attend(response)))),
+            (Err(problem), Some(mut clearance)) => Err(clearance.failed(problem)),
+        }
     }
 
     /// Waits for a request's turn, and returns its place in the queue.
     async fn admit(&self, request: &Request, time_limit: Duration) -> Result<QueueKey, Problem> {
-        let key = self.caller.queue_key(&request.keyspace);
+        let key = self.caller().queue_key(&request.keyspace);
         // Keep-alives and locks have a flow of their own, so that other requests never cause the loss of a lease or
         // lock.
         let turns @ 1.. = turns(&request.op) else { return Ok(key.apart()) };
@@ -190,51 +314,69 @@ impl NodeHandle {
         let Some(per_s) = per_s else { return Ok(Duration::ZERO) };
         let wait_ms_max = admission::WAIT_MS_MAX.min(time_limit.as_millis() as u64 / 2);
         let mut paces = self.node.paces.lock().unwrap_or_else(PoisonError::into_inner);
-        let wait_ms = paces.take(self.node.link.now_ms(), keyspace, per_s, turns, wait_ms_max);
+        let wait_ms = paces.take(self.node.link.now_ms(), keyspace, per_s.into(), turns, wait_ms_max);
         wait_ms.map(Duration::from_millis).map_err(|retry_after_ms| {
             self.node.metrics.admission.too_fast.inc();
             admission::too_fast(keyspace, per_s, retry_after_ms)
         })
     }
 
-    /// Starts a watch.
-    pub fn watch(&self, request: WatchRequest) -> Result<WatchHandle, Problem> {
-        self.node.link.watch(request)
+    /// Starts a watch. It ends with an error when the caller may no longer read its keys.
+    pub async fn watch(&self, request: WatchRequest) -> Result<WatchHandle, Problem> {
+        WatchHandle::begin(self.pass.clone(), request).await
+    }
+
+    /// Checks a watch for [`WatchSet::begin_permitted`].
+    pub async fn permit_watch(&self, request: WatchRequest) -> Result<PermittedWatch, Problem> {
+        self.pass.permit_watch(request).await
     }
 
     /// A set of watches whose events arrive in one sequence.
     pub fn watch_many(&self) -> WatchSet {
-        self.node.link.watch_many()
+        WatchSet::new(self.pass.clone())
     }
 
-    /// Requests that clients could save.
-    pub fn ledger(&self) -> LedgerReport {
-        self.node.ledger().show(self.node.link.now_ms())
+    /// Requests that clients could save. The report names the keys of all clients.
+    pub async fn ledger(&self) -> Result<LedgerReport, Problem> {
+        self.pass.check_own("read ledger", Need::Root).await?;
+        Ok(self.node.ledger().show(self.node.link.now_ms()))
     }
 
     /// Records calls that the caller saved.
     pub fn calls_saved(&self, calls: u64) {
-        self.node.ledger().saved(self.node.link.now_ms(), self.caller.name(), calls);
+        self.node.ledger().saved(self.node.link.now_ms(), self.caller().name(), calls);
     }
 
     /// Status of the node.
     pub async fn status(&self) -> Result<NodeStatus, Problem> {
+        self.pass.check_own("read status", Need::Cluster(Action::Monitor)).await?;
         self.node.link.status().await
     }
 
     /// The data needed to verify a shard's checkpoint: see [`NodeLink::scrub`].
     pub async fn scrub(&self, keyspace: String, shard: u32, verify: bool) -> Result<Scrub, Problem> {
+        let need = match keyspace.as_str() {
+            SYSTEM_KEYSPACE => Need::Cluster(Action::Audit),
+            keyspace => Need::Copy(keyspace.into()),
+        };
+        self.pass.check_own("verify", need).await?;
         self.node.link.scrub(keyspace, shard, verify).await
     }
 
     /// Replaces this node's replica of a keyspace with a snapshot from its leader.
     pub async fn rebuild(&self, keyspace: String) -> Result<(), Problem> {
-        self.node.link.rebuild(keyspace).await
+        let call = Administration {
+            action: "rebuild",
+            resource: format!("keyspace {keyspace}"),
+            frees_space: false,
+        };
+        self.pass.administer(call, Need::Cluster(Action::Operate), self.node.link.rebuild(keyspace)).await
     }
 
     /// Returns unused space of the state file to the file system.
     pub async fn shrink(&self) -> Result<ShrinkResult, Problem> {
-        self.node.link.shrink().await
+        let call = Administration { action: "shrink", resource: "state file".to_owned(), frees_space: true };
+        self.pass.administer(call, Need::Cluster(Action::Operate), self.node.link.shrink()).await
     }
 
     /// A shard in a checkpoint: see [`node::Node::view_shard`].
@@ -245,20 +387,17 @@ impl NodeHandle {
         session: SessionToken,
         index: Option<u64>,
     ) -> Result<ViewOutcome, Problem> {
+        self.pass.check_own("copy", Need::Copy(keyspace.as_str().into())).await?;
+        self.pass.check_not_system("copy", &keyspace)?;
         self.node.link.view_shard(keyspace, shard, session, index).await
     }
 
     /// Begins to transfer this node's leadership of a keyspace to another member.
     pub async fn transfer_leadership(&self, keyspace: String, to: NodeId) -> Result<(), Problem> {
-        self.node.link.transfer_leadership(keyspace, to).await
+        let resource = format!("keyspace {keyspace}, to node {to}");
+        // A node whose disk is full can still give up its leaderships.
+        let call = Administration { action: "transfer leadership", resource, frees_space: true };
+        let need = Need::AdminOrOperator(keyspace.clone().into());
+        self.pass.administer(call, need, self.node.link.transfer_leadership(keyspace, to)).await
     }
-}
-
-/// Error for a response that does not match the request, perhaps from a node of another version.
-pub fn unexpected() -> Problem {
-    Problem::unknown(
-        ErrorCode::UnsupportedVersion,
-        "the node's response does not match the request: the nodes may run incompatible releases",
-        "compare the nodes' releases with GET /v1/status",
-    )
 }

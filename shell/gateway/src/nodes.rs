@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use access::{Action, Need};
 use host::run::replace_disk;
 use node::{CatalogAnswer, CatalogOp, Op, ReplyBody, Request, TopologyAnswer, TopologyOp};
 use tokio::time::{sleep, timeout};
@@ -13,6 +14,8 @@ use types::{
 };
 
 use crate::{
+    caller::Caller,
+    gate::Administration,
     handle::{NodeHandle, RunningNode, unexpected},
     join_token::{JoinToken, certificates_in},
     member::Member,
@@ -60,8 +63,14 @@ impl Gateway {
     /// The token for a node that `topology` invites. It has no certificate and no key.
     ///
     /// # Errors
-    /// If the node has no invitation, or the file of the authorities cannot be read.
-    pub fn join_token(&self, node: NodeId, topology: &Topology) -> Result<JoinToken, Problem> {
+    /// If the caller lacks `operate`, the node has no invitation, or the file of the authorities cannot be read.
+    pub async fn join_token(
+        &self,
+        caller: &Caller,
+        node: NodeId,
+        topology: &Topology,
+    ) -> Result<JoinToken, Problem> {
+        self.node(caller)?.pass().check("read join token", &[Need::Cluster(Action::Operate)]).await?;
         let running = self.running()?;
         let invitation = topology.invitations.get(&node).ok_or_else(|| {
             let message = format!("node {node} has no invitation, so it has no token");
@@ -130,6 +139,7 @@ impl NodeHandle {
         let running = self.running();
         let invites = matches!(change, TopologyChange::Add { .. } | TopologyChange::AddNext { .. });
         if invites && !running.members.has_peer_port() {
+            self.pass().check_own("change nodes", Need::Cluster(Action::Operate)).await?;
             return Err(no_peer_port());
         }
         let topology = self.topology().borrow().clone();
@@ -141,9 +151,13 @@ impl NodeHandle {
     /// Lets a member that has lost its disk take part with the empty disk on which it runs.
     pub async fn replace_disk(&self, member: NodeId) -> Result<KnownStart, Problem> {
         let members = &self.running().members;
+        let need = Need::Cluster(Action::Operate);
         if self.cluster_version() < versions::SEVENTH {
-            return replace_disk(members, member).await;
+            let resource = format!("replacement of the disk of node {member}");
+            let call = Administration { action: "change nodes", resource, frees_space: true };
+            return self.pass().administer(call, need, replace_disk(members, member)).await;
         }
+        self.pass().check_own("change nodes", need).await?;
         let start = members.empty_disk_of(member)?;
         let new_disk = Some(start.disk);
         self.change_nodes(TopologyChange::ReplaceDisk { node: member, new_disk }, false, CHANGE_TIMEOUT)

@@ -1,7 +1,8 @@
-//! A keyspace's `requests_per_s`. Faster requests wait for their turn, or are rejected if the wait would be long.
+//! The rate limits of keyspaces and users. Faster requests wait for their turn, or are rejected if the wait would be
+//! long.
 //!
-//! It uses the generic cell rate algorithm (ITU-T I.371, annex A), with one number for each keyspace: the time of
-//! its next turn if all requests came evenly. Time is an argument.
+//! It uses the generic cell rate algorithm (ITU-T I.371, annex A), with one number for each name: the time of its
+//! next turn if all requests came evenly. Time is an argument.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +12,17 @@ use types::limits::KEYSPACES_MAX;
 const BURST_NS: u64 = 100_000_000;
 /// Longest time that a request waits for its turn.
 pub(crate) const WAIT_MS_MAX: u64 = 1_000;
+/// Longest delay that [`Paces::owe`] causes, so that one huge response does not lock its user out for long.
+const DEBT_NS_MAX: u64 = 60 * NS_PER_S;
 const NS_PER_MS: u64 = 1_000_000;
 const NS_PER_S: u64 = 1_000_000_000;
 
-/// Time of each keyspace's next turn. An entry whose time has passed can be dropped.
+/// Time of each name's next turn. An entry whose time has passed can be dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Paces(BTreeMap<String, u64>);
 
 impl Paces {
-    /// Takes `turns` turns of a keyspace with `per_s` turns a second, and returns the time to wait for them, in
+    /// Takes `turns` turns of a name with `per_s` turns a second, and returns the time to wait for them, in
     /// milliseconds.
     ///
     /// # Errors
@@ -28,24 +31,46 @@ impl Paces {
     pub(crate) fn take(
         &mut self,
         now_ms: u64,
-        keyspace: &str,
-        per_s: u32,
+        name: &str,
+        per_s: u64,
         turns: u64,
         wait_ms_max: u64,
     ) -> Result<u64, u64> {
         let now_ns = now_ms * NS_PER_MS;
-        if self.0.len() >= KEYSPACES_MAX && !self.0.contains_key(keyspace) {
-            self.0.retain(|_, next_ns| *next_ns > now_ns);
-        }
-        let begin_ns = self.0.get(keyspace).map_or(now_ns, |next_ns| *next_ns.max(&now_ns));
+        let begin_ns = self.begin_ns(now_ns, name);
         let wait_ms = (begin_ns - now_ns).saturating_sub(BURST_NS).div_ceil(NS_PER_MS);
         if wait_ms > wait_ms_max {
             return Err(wait_ms - wait_ms_max);
         }
-        let taken_ns = turns.saturating_mul(NS_PER_S) / u64::from(per_s.max(1));
-        self.0.insert(keyspace.to_owned(), begin_ns.saturating_add(taken_ns));
+        self.set(now_ns, name, begin_ns.saturating_add(duration_ns(turns, per_s)));
         Ok(wait_ms)
     }
+
+    /// Takes turns that were already used. They delay the next turns.
+    pub(crate) fn owe(&mut self, now_ms: u64, name: &str, per_s: u64, turns: u64) {
+        let now_ns = now_ms * NS_PER_MS;
+        let next_ns = self.begin_ns(now_ns, name).saturating_add(duration_ns(turns, per_s));
+        self.set(now_ns, name, next_ns.min(now_ns + DEBT_NS_MAX));
+    }
+
+    fn begin_ns(&self, now_ns: u64, name: &str) -> u64 {
+        self.0.get(name).map_or(now_ns, |next_ns| *next_ns.max(&now_ns))
+    }
+
+    fn set(&mut self, now_ns: u64, name: &str, next_ns: u64) {
+        if let Some(known_ns) = self.0.get_mut(name) {
+            *known_ns = next_ns;
+            return;
+        }
+        if self.0.len() >= KEYSPACES_MAX {
+            self.0.retain(|_, next_ns| *next_ns > now_ns);
+        }
+        self.0.insert(name.to_owned(), next_ns);
+    }
+}
+
+fn duration_ns(turns: u64, per_s: u64) -> u64 {
+    turns.saturating_mul(NS_PER_S) / per_s.max(1)
 }
 
 #[cfg(test)]
@@ -76,7 +101,7 @@ mod tests {
         /// In no period are there more turns than the rate allows, plus a burst and the last request's turns.
         #[test]
         fn never_more_than_the_rate(
-            per_s in 1..5_000_u32,
+            per_s in 1..5_000_u64,
             asked in prop::collection::vec((0..50_u64, 1..20_u64), 1..300),
             wait_ms_max in 0..=WAIT_MS_MAX,
         ) {
@@ -92,7 +117,7 @@ mod tests {
                 let mut sum = 0;
                 for &(at_ms, turns) in &begun[first..] {
                     let stretch_ms = at_ms - begun[first].0 + BURST_NS / NS_PER_MS + 1;
-                    prop_assert!(sum * 1_000 <= stretch_ms * u64::from(per_s) + 1_000);
+                    prop_assert!(sum * 1_000 <= stretch_ms * per_s + 1_000);
                     sum += turns;
                 }
             }

@@ -1,0 +1,218 @@
+//! The kinds of calls: writes, waits and administration, and the age of the proof that each needs.
+
+use access::{Action, Need};
+use keyspace::{Command, LeaseQuery, LockWait, Query, Restore, provisional::ProvisionalCommand};
+use node::{CatalogOp, Op, Request, TopologyOp, UpgradeOp, lost_writes::LostOp};
+use stream::Change;
+use types::{
+    Contract,
+    contract::{OnPartition, Read},
+    topology::TopologyChange,
+};
+
+use super::Administration;
+use crate::access::Strictness;
+
+/// The command of an operation, if it has one.
+pub(super) fn command_of(op: &Op) -> Option<&Command> {
+    match op {
+        Op::Command(command) | Op::Once(_, command) => Some(command),
+        _ => None,
+    }
+}
+
+/// The change of streams in an operation, if it has one.
+pub(super) fn stream_change_of(op: &Op) -> Option<&Change> {
+    match command_of(op)? {
+        Command::Stream(command) => Some(&command.change),
+        _ => None,
+    }
+}
+
+/// Whether an operation may change a keyspace's data.
+pub(super) fn is_write(op: &Op) -> bool {
+    match op {
+        Op::Command(_) | Op::Once(..) | Op::Acquire(_) => true,
+        Op::Each(ops) => ops.iter().any(is_write),
+        Op::Query(_)
+        | Op::Catalog(_)
+        | Op::Lost(_)
+        | Op::Superseded { .. }
+        | Op::Copies(_)
+        | Op::Provisional(_)
+        | Op::Fetch(_) => false,
+    }
+}
+
+/// Whether an operation may wait for an event, so that it can outlive its permission.
+pub(super) fn waits(op: &Op) -> bool {
+    match op {
+        Op::Acquire(_) => true,
+        Op::Fetch(fetch) => fetch.wait_ms > 0,
+        Op::Query(Query::Lease(LeaseQuery::Lock { wait, .. })) => *wait != LockWait::No,
+        _ => false,
+    }
+}
+
+pub(super) fn is_keep_alive(op: &Op) -> bool {
+    matches!(op, Op::Query(Query::Lease(LeaseQuery::KeepAlive { .. })))
+}
+
+/// The audit log's name of an administrative operation, and whether the operation frees space. `None` for all others.
+pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
+    let action = match op {
+        Op::Command(command) | Op::Once(_, command) => return administrative_command(command),
+        Op::Catalog(CatalogOp::Create(_)) => "create keyspace",
+        // A shorter `history_ttl_s` frees space.
+        Op::Catalog(CatalogOp::Alter { .. }) => return Some(("alter keyspace", true)),
+        Op::Catalog(CatalogOp::Delete { .. }) => return Some(("delete keyspace", true)),
+        Op::Catalog(CatalogOp::Upgrade(UpgradeOp::Finalize)) => "finalize upgrade",
+        Op::Catalog(CatalogOp::Upgrade(UpgradeOp::Hold(true))) => "hold upgrade",
+        Op::Catalog(CatalogOp::Upgrade(UpgradeOp::Hold(false))) => "release upgrade",
+        Op::Catalog(CatalogOp::Topology(op)) => match **op {
+            // A node whose disk is full can be replaced.
+            TopologyOp::Change { is_dry_run: false, .. } => return Some(("change nodes", true)),
+            TopologyOp::Change { is_dry_run: true, .. } | TopologyOp::Show => return None,
+        },
+        Op::Lost(LostOp::Acknowledge { .. }) => "acknowledge lost writes",
+        Op::Catalog(CatalogOp::Show | CatalogOp::List | CatalogOp::Fact(_))
+        | Op::Lost(LostOp::List { .. })
+        | Op::Query(_)
+        | Op::Acquire(_)
+        | Op::Superseded { .. }
+        | Op::Each(_)
+        | Op::Copies(_)
+        | Op::Provisional(_)
+        | Op::Fetch(_) => return None,
+    };
+    Some((action, false))
+}
+
+fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
+    Some(match command {
+        Command::Compact { .. } | Command::CompactBefore { .. } => ("compact", true),
+        Command::Restore { restore: Restore::Begin { .. }, .. } => ("begin restore", false),
+        Command::Restore { restore: Restore::End, .. } => ("end restore", false),
+        Command::Provisional(ProvisionalCommand::Decide { .. }) => ("decide provisional write", false),
+        Command::Provisional(ProvisionalCommand::Undo { .. }) => ("undo provisional write", false),
+        Command::Provisional(ProvisionalCommand::Acknowledge { .. }) => ("acknowledge differences", true),
+        Command::Stream(command) => match command.change {
+            Change::Create { .. } => ("create stream", false),
+            Change::Alter { .. } => ("alter stream", true),
+            Change::Delete { .. } => ("delete stream", true),
+            Change::Trim { .. } => ("trim stream", true),
+            Change::Reset { .. } => ("reset offsets", false),
+            Change::DeleteOffsets { .. } => ("delete offsets", true),
+            Change::DeleteGroup { .. } => ("delete group", true),
+            _ => return None,
+        },
+        Command::Put { .. }
+        | Command::Delete { .. }
+        | Command::Operate { .. }
+        | Command::Txn(_)
+        | Command::Reclaim { .. }
+        | Command::Lease(_)
+        | Command::Restore { .. }
+        | Command::Provisional(_)
+        | Command::StreamTxn { .. } => return None,
+    })
+}
+
+/// The audit log's name of any operation.
+pub(super) fn action(op: &Op) -> &'static str {
+    match administrative_action(op) {
+        Some((action, _)) => action,
+        None if is_write(op) => "write",
+        None => "read",
+    }
+}
+
+/// An administrative request, for the audit log.
+pub(super) fn administration(request: &Request) -> Option<Administration<'static>> {
+    let (action, frees_space) = administrative_action(&request.op)?;
+    Some(Administration { action, resource: resource(request), frees_space })
+}
+
+/// The subject of a request, down to a stream or a group.
+pub(super) fn resource(request: &Request) -> String {
+    let keyspace = format!("keyspace {}", request.keyspace);
+    match (&request.op, stream_change_of(&request.op)) {
+        (Op::Lost(_) | Op::Catalog(CatalogOp::List | CatalogOp::Upgrade(_)), _) => "cluster".to_owned(),
+        (Op::Catalog(CatalogOp::Topology(op)), _) => match &**op {
+            TopologyOp::Change { change, .. } => node_change(change),
+            TopologyOp::Show => "cluster".to_owned(),
+        },
+        (
+            _,
+            Some(
+                Change::Create { stream, .. } | Change::Alter { stream, .. } | Change::Delete { stream, .. },
+            ),
+        ) => {
+            format!("stream {stream} in {keyspace}")
+        }
+        (_, Some(Change::Trim { at, .. })) => format!("stream {} in {keyspace}", at.stream),
+        (
+            _,
+            Some(
+                Change::Reset { group, .. }
+                | Change::DeleteOffsets { group, .. }
+                | Change::DeleteGroup { group },
+            ),
+        ) => format!("group {group} in {keyspace}"),
+        _ => keyspace,
+    }
+}
+
+/// A change of the nodes, without its invitation.
+fn node_change(change: &TopologyChange) -> String {
+    match change {
+        TopologyChange::Add { node, .. } => format!("addition of node {node}"),
+        TopologyChange::AddNext { .. } => "addition of a node".to_owned(),
+        TopologyChange::Bind { node, .. } => format!("binding of node {node}"),
+        TopologyChange::Promote(node) => format!("promotion of node {node}"),
+        TopologyChange::Remove(node, _) => format!("removal of node {node}"),
+        TopologyChange::Replace { node, with, .. } => format!("replacement of node {node} by node {with}"),
+        TopologyChange::ReplaceDisk { node, .. } => format!("replacement of the disk of node {node}"),
+        TopologyChange::Update(node, _) => format!("addresses of node {node}"),
+    }
+}
+
+/// A request needs a young proof if it needs a majority anyway, so the proof costs no availability.
+pub(super) fn strictness(request: &Request, contract: Option<Contract>) -> Strictness {
+    let read = request.options.read;
+    let rejects = contract.filter(|contract| contract.on_partition == OnPartition::Reject);
+    let is_strict = administrative_action(&request.op).is_some()
+        || match &request.op {
+            Op::Catalog(_) | Op::Lost(_) => read.is_none_or(|read| read == Read::Strong),
+            Op::Superseded { .. } | Op::Copies(_) | Op::Provisional(_) | Op::Fetch(_) => false,
+            op @ (Op::Command(_) | Op::Once(..) | Op::Query(_) | Op::Acquire(_) | Op::Each(_)) => {
+                rejects.is_some_and(|contract| is_write(op) || read.unwrap_or(contract.read) == Read::Strong)
+            }
+        };
+    if is_strict { Strictness::Strict } else { Strictness::Lenient }
+}
+
+/// The proof for a write under this contract.
+pub(super) fn strictness_of_write(contract: Option<Contract>) -> Strictness {
+    match contract {
+        Some(contract) if contract.on_partition != OnPartition::Reject => Strictness::Lenient,
+        _ => Strictness::Strict,
+    }
+}
+
+/// Among the calls that are no requests to the node, administration needs a young proof, and monitoring needs none.
+pub(super) fn strictness_of_needs(needs: &[Need<'_>]) -> Strictness {
+    let is_administration = |need: &Need<'_>| match need {
+        Need::Named { action, .. } | Need::AnyOf(action, ..) => *action == Action::Manage,
+        Need::Cluster(action) => matches!(action, Action::Operate | Action::Backup),
+        Need::Compaction(_) | Need::Admin(_) | Need::AdminOrOperator(_) | Need::Root => true,
+        Need::Channels(..) | Need::Visible(_) | Need::Leases(_) | Need::Copy(_) | Need::Known => false,
+    };
+    if needs.iter().any(is_administration) {
+        Strictness::Strict
+    } else if matches!(needs, [Need::Cluster(Action::Monitor)]) {
+        Strictness::Monitor
+    } else {
+        Strictness::Lenient
+    }
+}

@@ -1,0 +1,312 @@
+//! The way of a request through the gate: limits, proof, permissions, guards, and then the audit record.
+
+use access::{Action, Kind, Limits, Need, Rights};
+use keyspace::{LeaseAnswer, LeaseQuery, Outcome as CommandOutcome, Query, QueryAnswer};
+use node::{CatalogOp, Op, Reply, ReplyBody, Request};
+use stream::Change;
+use tokio::time::Instant;
+use types::{Applied, Contract, LeaseId, Problem, SYSTEM_KEYSPACE, contract::Read};
+
+use super::{
+    AUDITED_NEEDS_MAX, PROOF_WAIT, Pass, calls, first_missing,
+    guards::{self, Removal},
+    is_audited, lists, needs, sizes, text_of,
+};
+use crate::access::{
+    Strictness,
+    audit::{Event, Outcome},
+};
+
+/// The duties of the gate after it has admitted a request.
+#[derive(Debug)]
+pub(crate) struct Clearance {
+    pass: Pass,
+    deadline: Instant,
+    /// Whether the response counts for the user's limits.
+    is_charged: bool,
+    /// The permissions that a waiting request must keep, and whether it may have an effect.
+    waiting: Option<(Vec<Need<'static>>, bool)>,
+    /// The request, if its response is filtered.
+    list: Option<Request>,
+    /// The audit record of an administrative request.
+    event: Option<Event>,
+}
+
+impl Pass {
+    /// Whether a request is allowed, and needs no [`Clearance`]. For `root` it allocates nothing.
+    pub(crate) fn is_plain(&self, request: &Request) -> bool {
+        let op = &request.op;
+        if self.caller.is_server()
+            || access::has_bug!(SharedReadUnchecked) && matches!(op, Op::Query(Query::Get { .. }))
+        {
+            return true;
+        }
+        let is_special = matches!(op, Op::Catalog(_))
+            || request.keyspace == SYSTEM_KEYSPACE
+            || calls::waits(op)
+            || calls::administrative_action(op).is_some()
+            || guards::removal(op).is_some();
+        let is_plain = |rights: &Rights| {
+            let is_allowed = || match &self.under {
+                Some(under) => under.iter().all(|need| rights.allows(need)),
+                None => {
+                    !lists::is_filtered(op)
+                        && needs::examine(rights, request, None) == needs::Findings::default()
+                }
+            };
+            rights.limits() == Limits::default()
+                && !is_audited(rights, calls::is_write(op))
+                && (rights.is_root() || is_allowed())
+        };
+        !is_special
+            && self.gate.keeper.is_fresh(&self.caller, Strictness::Strict)
+            && self.with_rights(is_plain).unwrap_or(false)
+    }
+
+    /// Admits a request that is not plain. It counts as `turns` requests for the user's limit.
+    pub(crate) async fn clear(
+        &self,
+        request: &Request,
+        turns: u64,
+        deadline: Instant,
+    ) -> Result<Clearance, Problem> {
+        let (op, keyspace) = (&request.op, request.keyspace.as_str());
+        let time_left = || deadline.saturating_duration_since(Instant::now());
+        // The limits come first, so that a rejected request costs little, and denied requests count too.
+        let is_charged = !calls::is_keep_alive(op);
+        if is_charged {
+            self.charge(turns, || sizes::of_op(op), time_left()).await?;
+        }
+        let contract = self.gate.link.view().contract(keyspace);
+        self.gate.keeper.require(&self.caller, calls::strictness(request, contract), time_left()).await?;
+        let fixed = guards::screen(request).map_err(|problem| self.refuse_request(request, problem))?;
+        let replaced = if fixed.is_some() { Some(fixed.as_slice()) } else { self.under.as_deref() };
+        match replaced {
+            Some(needs) => self.demand(calls::action(op), &|rights| first_missing(rights, needs)).await?,
+            None => self.check_request(request, contract, deadline).await?,
+        }
+        self.guard(request, deadline).await?;
+
+        let event = calls::administration(request).map(|call| call.event(&self.caller));
+        match &event {
+            Some(_) if access::has_bug!(AuditRowAfterChange) => {}
+            Some(event) => self.gate.audit.record(event.clone()).await?,
+            None => {
+                self.note_use(calls::is_write(op), || text_of(&needs::collect(request, AUDITED_NEEDS_MAX)))
+            }
+        }
+        let waiting = calls::waits(op).then(|| {
+            (replaced.map_or_else(|| needs::collect(request, usize::MAX), <[_]>::to_vec), calls::is_write(op))
+        });
+        let list = lists::is_filtered(op).then(|| request.clone());
+        Ok(Clearance { pass: self.clone(), deadline, is_charged, waiting, list, event })
+    }
+
+    fn refuse_request(&self, request: &Request, problem: Problem) -> Problem {
+        self.refuse(calls::action(&request.op), calls::resource(request), problem)
+    }
+
+    /// Checks a request's own permissions.
+    async fn check_request(
+        &self,
+        request: &Request,
+        contract: Option<Contract>,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        let examine = |rights: &Rights| {
+            if rights.is_root() {
+                needs::Findings::default()
+            } else {
+                needs::examine(rights, request, contract)
+            }
+        };
+        self.demand(calls::action(&request.op), &|rights| examine(rights).missing).await?;
+        let leases = self.with_rights(examine)?.leases;
+        for lease in leases {
+            self.check_keys_of(&request.keyspace, lease, Action::Write, deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks an action on all keys of a lease.
+    pub(crate) async fn check_lease(
+        &self,
+        keyspace: &str,
+        lease: LeaseId,
+        action: Action,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        self.check(action.name(), &[Need::Leases(keyspace.into())]).await?;
+        if self.may(|rights| rights.allows(&Need::all(action, keyspace, Kind::Keys))) {
+            return Ok(());
+        }
+        self.check_keys_of(keyspace, lease, action, deadline).await
+    }
+
+    async fn check_keys_of(
+        &self,
+        keyspace: &str,
+        lease: LeaseId,
+        action: Action,
+        deadline: Instant,
+    ) -> Result<(), Problem> {
+        let keys = self.keys_of(keyspace, lease, deadline).await?;
+        // The error must not name a key that the caller may not see.
+        let lacks = |rights: &Rights| {
+            let is_allowed = keys.iter().all(|key| rights.allows(&Need::key(action, keyspace, key)));
+            (!is_allowed).then(|| Need::all(action, keyspace, Kind::Keys).into_owned())
+        };
+        self.demand(action.name(), &lacks).await.map_err(|problem| Problem {
+            message: format!("the lease {lease} has keys outside the caller's grants: {}", problem.message),
+            next_step: format!("use another lease, or {}", problem.next_step),
+            ..problem
+        })
+    }
+
+    /// The keys of a lease. A lease that does not exist has none.
+    pub(super) async fn keys_of(
+        &self,
+        keyspace: &str,
+        id: LeaseId,
+        deadline: Instant,
+    ) -> Result<Vec<Vec<u8>>, Problem> {
+        let show = Request::new(keyspace, Op::Query(Query::Lease(LeaseQuery::Show { id })));
+        match self.look_up(show, deadline).await?.body {
+            ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { keys, .. })) => Ok(keys),
+            _ => Err(not_applied(super::unexpected())),
+        }
+    }
+
+    /// An unchecked read for a decision of the gate.
+    pub(super) async fn look_up(&self, request: Request, deadline: Instant) -> Result<Reply, Problem> {
+        let key = self.caller.queue_key(&request.keyspace);
+        self.gate.link.answer(Box::new(request), key, 0, deadline).await.map_err(not_applied)
+    }
+
+    /// Rejects a request that removes protected data, or changes more of the audit stream than its retention.
+    async fn guard(&self, request: &Request, deadline: Instant) -> Result<(), Problem> {
+        let keyspace = request.keyspace.as_str();
+        let refusal = match calls::stream_change_of(&request.op) {
+            Some(Change::Alter { stream, contract, .. }) if keyspace == SYSTEM_KEYSPACE => {
+                let before = self.contract_of(keyspace, stream, deadline).await?;
+                (!guards::differ_only_in_retention(&before, contract)).then(guards::system_keyspace)
+            }
+            Some(Change::Alter { stream, contract, .. }) => {
+                match self.protection(keyspace, Removal::Stream(stream)) {
+                    Some(problem) => {
+                        let before = self.contract_of(keyspace, stream, deadline).await?;
+                        guards::removes_sooner(&before, contract).then_some(problem)
+                    }
+                    None => None,
+                }
+            }
+            _ => guards::removal(&request.op).and_then(|removal| self.protection(keyspace, removal)),
+        };
+        refusal.map_or(Ok(()), |problem| Err(self.refuse_request(request, problem)))
+    }
+
+    /// The error for a removal, if a protection forbids it.
+    fn protection(&self, keyspace: &str, removal: Removal<'_>) -> Option<Problem> {
+        self.gate.with_policies(|policies| {
+            guards::protection(policies.record(), keyspace, removal).map(guards::protected)
+        })
+    }
+
+    async fn contract_of(
+        &self,
+        keyspace: &str,
+        stream: &str,
+        deadline: Instant,
+    ) -> Result<stream::Contract, Problem> {
+        let query = stream::Query::Stream { stream: stream.to_owned() };
+        let mut request = Request::new(keyspace, Op::Query(Query::Stream(query)));
+        request.options.read = Some(Read::Strong);
+        let ReplyBody::Answer(QueryAnswer::Stream { result, .. }) =
+            self.look_up(request, deadline).await?.body
+        else {
+            return Err(not_applied(super::unexpected()));
+        };
+        match result? {
+            stream::Answer::Stream { stream, .. } => Ok(stream.contract),
+            _ => Err(not_applied(super::unexpected())),
+        }
+    }
+
+    /// Rejects the removal of all keys of a protected keyspace, or that of a protected stream.
+    pub(crate) async fn check_unprotected(
+        &self,
+        keyspace: &str,
+        stream: Option<&str>,
+    ) -> Result<(), Problem> {
+        if self.caller.is_server() {
+            return Ok(());
+        }
+        let contract = self.gate.link.view().contract(keyspace);
+        self.gate.keeper.require(&self.caller, calls::strictness_of_write(contract), PROOF_WAIT).await?;
+        self.check_not_system("remove data", keyspace)?;
+        let refusal = self.protection(keyspace, stream.map_or(Removal::Keys, Removal::Stream));
+        refusal.map_or(Ok(()), |problem| {
+            Err(self.refuse("remove data", format!("keyspace {keyspace}"), problem))
+        })
+    }
+
+    /// Rejects a client's use of the system keyspace.
+    pub(crate) fn check_not_system(&self, action: &str, keyspace: &str) -> Result<(), Problem> {
+        if keyspace != SYSTEM_KEYSPACE || self.caller.is_server() {
+            return Ok(());
+        }
+        Err(self.refuse(action, format!("keyspace {keyspace}"), guards::system_keyspace()))
+    }
+}
+
+impl Clearance {
+    /// Waits for the request's response, and returns the part of it that the caller may see.
+    pub(crate) async fn attend(
+        mut self,
+        response: impl Future<Output = Result<Reply, Problem>>,
+    ) -> Result<Reply, Problem> {
+        let response = match self.waiting.take() {
+            None => response.await,
+            Some((needs, may_apply)) => tokio::select! {
+                biased;
+                problem = self.pass.lost(needs) => {
+                    Err(if may_apply { Problem { applied: Applied::Unknown, ..problem } } else { problem })
+                }
+                response = response => response,
+            },
+        };
+        let mut reply = response.map_err(|problem| self.failed(problem))?;
+        if let ReplyBody::Outcome(
+            CommandOutcome::Stream { result: Err(_), .. } | CommandOutcome::Conflict { .. },
+        ) = reply.body
+        {
+            self.note(Outcome::Failed);
+        } else if access::has_bug!(AuditRowAfterChange) {
+            self.note(Outcome::Allowed);
+        }
+        if let Some(request) = self.list.take() {
+            reply = self.pass.filter(request, reply, self.deadline).await?;
+        }
+        if self.is_charged {
+            self.pass.spend(|| sizes::of_reply(&reply.body));
+        }
+        Ok(reply)
+    }
+
+    /// Audits the failure of an administrative request, and returns its error.
+    pub(crate) fn failed(&mut self, problem: Problem) -> Problem {
+        self.note(Outcome::of(&problem));
+        problem
+    }
+
+    fn note(&mut self, outcome: Outcome) {
+        if let Some(event) = self.event.take() {
+            self.pass.gate.audit.note(event.with_outcome(outcome));
+        }
+    }
+}
+
+/// The error of a lookup, as that of the request that was not sent because of it.
+fn not_applied(problem: Problem) -> Problem {
+    Problem { applied: Applied::NotApplied, ..problem }
+}

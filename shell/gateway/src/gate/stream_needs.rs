@@ -1,0 +1,128 @@
+//! The permissions that requests about streams, consumer groups and transactional producers need.
+
+use access::{Action, Kind, Need};
+use stream::{Change, Commit, Contract, Fetch, Partition, Query, Transactional, TxnPart, TxnStep};
+
+use super::needs::{Demand, Walk};
+
+impl<'a> Walk<'a, '_> {
+    fn name(&mut self, action: Action, kind: Kind, name: &'a str) {
+        self.need(Need::name(action, self.keyspace, kind, name));
+    }
+
+    fn see(&mut self, kind: Kind, name: &'a str) {
+        (self.each)(Demand::Sight(kind, name));
+    }
+
+    fn produce(&mut self, stream: &'a str) {
+        self.name(Action::Write, Kind::Streams, stream);
+    }
+
+    fn consume(&mut self, group: &'a str, stream: &'a str) {
+        self.name(Action::Read, Kind::Groups, group);
+        self.name(Action::Read, Kind::Streams, stream);
+    }
+
+    fn commit(&mut self, group: &'a str, offsets: &'a [Commit]) {
+        self.name(Action::Read, Kind::Groups, group);
+        offsets.iter().for_each(|commit| self.name(Action::Read, Kind::Streams, &commit.at.stream));
+    }
+
+    fn transact(&mut self, by: &'a Transactional) {
+        self.name(Action::Write, Kind::Transactions, &by.id);
+    }
+
+    /// Consumers append to the `dead_letter` stream by the permission of the contract's author.
+    fn set_contract(&mut self, stream: &'a str, contract: &'a Contract) {
+        self.name(Action::Manage, Kind::Streams, stream);
+        if let Some(dead_letter) = &contract.dead_letter {
+            self.produce(dead_letter);
+        }
+    }
+
+    pub(super) fn stream_change(&mut self, change: &'a Change) {
+        match change {
+            Change::Tick
+            | Change::Expire
+            | Change::BeginRewrite { .. }
+            | Change::Rewrite { .. }
+            | Change::EndRewrite { .. } => self.whole(Need::Admin),
+            Change::Create { stream, contract } | Change::Alter { stream, contract, .. } => {
+                self.set_contract(stream, contract);
+            }
+            Change::Delete { stream, .. } | Change::Trim { at: Partition { stream, .. }, .. } => {
+                self.name(Action::Manage, Kind::Streams, stream);
+            }
+            Change::Append { stream, records: _ } => self.produce(stream),
+            Change::Produce { batches, joins: _ } => {
+                batches.iter().for_each(|(at, _)| self.produce(&at.stream));
+                self.whole(Need::Visible);
+            }
+            Change::NewProducer => self.need(Need::AnyOf(Action::Write, self.keyspace.into(), Kind::Streams)),
+            Change::InitTransactions { id, .. } => self.name(Action::Write, Kind::Transactions, id),
+            Change::Join { by, partitions } => {
+                self.transact(by);
+                partitions.iter().for_each(|at| self.produce(&at.stream));
+            }
+            Change::Stage { by, group, offsets, joins: _ }
+            | Change::StageAhead { by, group, offsets, joins: _ } => {
+                self.transact(by);
+                self.commit(group, offsets);
+            }
+            Change::End { by, .. } => self.transact(by),
+            Change::Commit { group, offsets, reset: _ }
+            | Change::CommitAhead { group, offsets, reset: _ } => {
+                self.commit(group, offsets);
+            }
+            Change::Reset { group, offsets, backwards: _ } => {
+                self.name(Action::Manage, Kind::Groups, group);
+                offsets.iter().for_each(|(at, _)| self.see(Kind::Streams, &at.stream));
+            }
+            Change::DeleteOffsets { group, .. } | Change::DeleteGroup { group } => {
+                self.name(Action::Manage, Kind::Groups, group);
+            }
+            Change::StoreGroup { group, .. } => self.name(Action::Read, Kind::Groups, group),
+            Change::Claim { group, at, .. } | Change::Settle { group, at, .. } => {
+                self.consume(group, &at.stream)
+            }
+        }
+    }
+
+    pub(super) fn stream_txn(&mut self, part: &'a TxnPart) {
+        let TxnPart { compares, then, otherwise } = part;
+        compares.iter().for_each(|compare| self.consume(&compare.group, &compare.at.stream));
+        for step in then.iter().chain(otherwise) {
+            match step {
+                TxnStep::Append { stream, record: _ } => self.produce(stream),
+                TxnStep::CommitOffset { group, at, next: _ } => self.consume(group, &at.stream),
+            }
+        }
+    }
+
+    pub(super) fn stream_query(&mut self, query: &'a Query) {
+        match query {
+            Query::Version | Query::Streams { .. } | Query::Groups { .. } | Query::Transactions { .. } => {
+                self.whole(Need::Visible);
+            }
+            Query::Stream { stream } => self.see(Kind::Streams, stream),
+            Query::Seek { at, .. }
+            | Query::EpochEnd { at, .. }
+            | Query::Segments { at, .. }
+            | Query::SegmentAge { at, .. } => self.see(Kind::Streams, &at.stream),
+            Query::Group { group } | Query::Offsets { group, .. } => self.see(Kind::Groups, group),
+            Query::Committed { group, partitions } => {
+                self.see(Kind::Groups, group);
+                partitions.iter().for_each(|at| self.see(Kind::Streams, &at.stream));
+            }
+            Query::Offer { group, stream, member: _ } => self.consume(group, stream),
+            Query::Transaction { id } => self.see(Kind::Transactions, id),
+            // The query has the IDs of streams, not their names.
+            Query::Producers { .. } => self.need(Need::all(Action::Read, self.keyspace, Kind::Streams)),
+        }
+    }
+
+    pub(super) fn fetch(&mut self, fetch: &'a Fetch) {
+        fetch.parts.iter().for_each(|part| self.name(Action::Read, Kind::Streams, &part.at.stream));
+        self.whole(Need::Visible);
+    }
+}

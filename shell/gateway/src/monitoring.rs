@@ -1,0 +1,53 @@
+//! Metrics, and the probes that need no credential.
+
+use std::time::Duration;
+
+use access::{Action, Need};
+use keyspace::Query;
+use node::{NodeStatus, Op, Request};
+use types::{Problem, contract::Read};
+
+use crate::{caller::Caller, state::Gateway, streams};
+
+/// The key that a probe reads. It need not exist.
+const PROBE_KEY: &[u8] = b"health";
+
+impl Gateway {
+    /// All metrics as OpenMetrics text. While the node starts, there are no metrics of groups, but all others.
+    ///
+    /// # Errors
+    /// If the caller lacks `monitor`, or if users are enforced and the node cannot check them yet.
+    pub async fn metrics_text(&self, caller: &Caller) -> Result<String, Problem> {
+        let node = match self.node(caller) {
+            Ok(node) => node,
+            Err(problem) if self.is_enforced() => return Err(problem),
+            Err(_) => return Ok(self.metrics().text(None)),
+        };
+        node.pass().check("read metrics", &[Need::Cluster(Action::Monitor)]).await?;
+        // The lags are part of the metrics, and their queries are no requests of the caller.
+        let node = node.on_behalf_of(Caller::server("metrics"));
+        let status = node.status().await.ok();
+        if let Some(status) = &status {
+            let (lags, is_complete) = streams::lags(&node, self.fetch_budget(), status).await;
+            self.stream_metrics().set_lags(lags, is_complete);
+        }
+        Ok(self.metrics().text(status.as_ref()))
+    }
+
+    /// The node's status for a probe of its health. Nothing is checked, so the probe must show no details.
+    pub async fn probe_status(&self) -> Result<NodeStatus, Problem> {
+        self.running()?.link.status().await
+    }
+
+    /// Reads a key of a keyspace for a probe of its health. Nothing is checked, and nothing of the key is returned.
+    pub async fn probe_read(
+        &self,
+        keyspace: &str,
+        read: Option<Read>,
+        time_limit: Duration,
+    ) -> Result<(), Problem> {
+        let mut request = Request::new(keyspace, Op::Query(Query::Get { key: PROBE_KEY.to_vec() }));
+        request.options.read = read;
+        self.node(&Caller::server("probes"))?.unpaced().request(request, time_limit).await.map(drop)
+    }
+}
