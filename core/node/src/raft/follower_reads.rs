@@ -7,7 +7,8 @@
 //! Guarantee G-LINEARIZABLE depends on two rules here: a read never joins a request that was sent before the read came,
 //! and is never answered below the returned index.
 //!
-//! A read is forwarded to the leader instead if the leader does not answer soon, or this replica is behind.
+//! A read is forwarded to the leader instead if the leader does not answer soon, or this replica is behind. Once
+//! the group's members have changed, a read is also forwarded if the leader relied on its lease.
 
 use keyspace::Query;
 use types::{Acks, GroupId, Guarantee, LogPosition, NodeId, Problem, contract::Read};
@@ -18,7 +19,6 @@ use crate::{
     raft::{
         RaftGroups, RoutedRequest,
         group::{ConfirmedReads, Group, ReadEvidence},
-        members,
     },
     request::Origin,
 };
@@ -112,7 +112,6 @@ impl RaftGroups {
             let Some((asked_ms, ids)) = group.reads.read_index.remove(&number) else { continue };
             match found {
                 Some(LogPosition { index, term }) => {
-                    let acks = acks.unwrap_or_else(|| members::confirmed_by(group.raft.members()));
                     let backing = ReadEvidence::ReadIndex { answered_ms: host.now.mono_ms, acks };
                     group.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids, backing });
                 }

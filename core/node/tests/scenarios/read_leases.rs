@@ -3,7 +3,7 @@
 use keyspace::QueryAnswer;
 use node::{CatalogOp, ContractChange, Op, Reply, ReplyBody};
 use types::{
-    Contract, Guarantee, Limits, NodeId, ReadLease, Role,
+    Contract, GroupId, Guarantee, Limits, NodeId, ReadLease, Role,
     contract::Changes,
     limits::{READ_LEASE_DRIFT, VOTE_REFUSAL_MS},
 };
@@ -155,6 +155,26 @@ fn the_contract_changes_while_the_keyspace_serves() {
     cluster.run_ms(200);
     read(&mut cluster, leader);
     assert_eq!(read(&mut cluster, leader).receipt.read_lease, None);
+}
+
+#[test]
+fn a_follower_counts_no_confirmations_for_a_lease_after_the_members_changed() {
+    let (mut cluster, at) = cluster(false);
+    cluster.add_node(at, NodeId(3), false);
+    cluster.run_until("the node votes", Cluster::is_settled);
+    let leader = leader(&cluster).expect("somebody leads");
+    let follows_meta = |node: &NodeId| {
+        cluster.machines[node].node.raft(GroupId::META).is_some_and(|raft| raft.role() == Role::Follower)
+    };
+    let follower = (0..3).map(NodeId).filter(follows_meta).find(|node| *node != leader).expect("one is left");
+    // The follower does not learn of the new contract, so it asks the leader only for an index.
+    cluster.deaf = Some((follower, GroupId::META));
+    call(&mut cluster, leader, "quotes", change(true)).expect("it is altered");
+    cluster.run_ms(200);
+    read(&mut cluster, leader);
+    let receipt = read(&mut cluster, follower).receipt;
+    assert_eq!((receipt.served_by, receipt.attempts, receipt.acks.got), (leader, 2, 0));
+    assert!(receipt.read_lease.is_some());
 }
 
 /// A full disk makes the leader transfer leadership. From then on it asks a majority, whatever lease it had.
