@@ -40,6 +40,8 @@ pub struct Conditions {
     pub splits: bool,
     /// Whether keys may expire by the wall clock.
     pub trusts_clock: bool,
+    /// The node knows at least this generation of the holders after a crash.
+    pub durable_generation: u64,
 }
 
 impl Default for Conditions {
@@ -50,6 +52,7 @@ impl Default for Conditions {
             bytes_max: usize::MAX,
             splits: false,
             trusts_clock: true,
+            durable_generation: u64::MAX,
         }
     }
 }

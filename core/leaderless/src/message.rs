@@ -56,7 +56,7 @@ pub(crate) struct ProgressReport {
     pub listed: u64,
     /// Number of the sender's request for the receiver's progress.
     pub question: u64,
-    /// Number of the last such request that the sender got from the receiver.
+    /// Number of the last such request that the sender got from the receiver; 0 if the report answers none.
     pub answers: u64,
     /// Whether the sender wants a report immediately.
     pub is_urgent: bool,

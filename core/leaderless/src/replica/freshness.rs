@@ -5,8 +5,8 @@
 //! the moment of the question. Once all changes in the report are here, this replica is as new, as far as that peer is
 //! concerned. Times of other clocks, or from before a restart, are never used.
 //!
-//! Only reports of this replica's generation count. A new holder accepts changes only after a quorum has reached its
-//! generation, so a replica that does not know the new holder proves no age that covers such a change.
+//! Only reports of this replica's generation count. A new holder accepts changes only after a quorum has its generation
+//! on disk, so a replica that does not know the new holder proves no age that covers such a change.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -31,6 +31,15 @@ impl Replica {
         holders.is_quorum(is_copied) || writers.iter().copied().all(is_copied)
     }
 
+    /// Whether this replica's reports may answer a peer's questions. Answers let a new holder serve, so they wait until
+    /// no crash can return this replica to a generation without that holder.
+    pub(super) fn may_answer(&self, peer: NodeId) -> bool {
+        let holders = &self.outbox.placement.holders;
+        !holders.is_joint()
+            || holders.outgoing.contains(&peer)
+            || holders.generation <= self.conditions.durable_generation
+    }
+
     /// Whether the changes that this replica had at the first call in the present placement are on the disks of a
     /// majority of the new holders, or of all that are not lost.
     pub fn has_handed_over(&mut self) -> bool {

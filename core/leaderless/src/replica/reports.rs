@@ -19,7 +19,7 @@ impl Replica {
             hash,
             listed: self.state.list.digest,
             question: self.fresh.question(),
-            answers: self.fresh.question_of(to),
+            answers: if self.may_answer(to) { self.fresh.question_of(to) } else { 0 },
             is_urgent,
             generation: self.outbox.generation(),
         };

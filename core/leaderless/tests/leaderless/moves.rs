@@ -1,6 +1,6 @@
 //! A group whose holders move from the machines 0, 1 and 2 to the machines 2, 3 and 4.
 
-use leaderless::{Change, CopyCounts, Limits, Placement, Replica, Reply, Request, RequestError};
+use leaderless::{Change, Conditions, CopyCounts, Limits, Placement, Replica, Reply, Request, RequestError};
 use types::{NodeId, ReplicaId, clock::VersionVector, topology::Holders};
 use values::{Kind, Operation};
 
@@ -90,7 +90,8 @@ fn a_quorum_write_is_found_by_the_new_holders_alone() {
     follow(&mut world, &ALL, 1);
     world.run(1_000);
     assert!(!replica(&mut world, 1).has_handed_over() && !replica(&mut world, 3).serves());
-    world.sides = vec![1, 0, 0, 0, 1];
+    // Machine 4 is alone, so only machine 3 can bring the write into the last read.
+    world.sides = vec![1, 0, 0, 0, 2];
     world.run(5_000);
     assert!(replica(&mut world, 1).has_handed_over());
     follow(&mut world, &ALL, 2);
@@ -98,6 +99,8 @@ fn a_quorum_write_is_found_by_the_new_holders_alone() {
     world.crash(3);
     world.start(3);
     assert!(replica(&mut world, 3).serves(), "a restart keeps the record of the copy");
+    assert!(!replica(&mut world, 4).serves(), "a holder without the data serves no client");
+    assert_eq!([3, 4].map(|at| replica(&mut world, at).status().keys), [1, 0]);
     assert!(matches!(run(&mut world, 3, read(2, None)), Ok(Reply::Value { value: Some(_), copies: 2, .. })));
 }
 
@@ -114,6 +117,32 @@ fn a_replica_that_missed_the_move_gets_no_quorum_and_proves_no_age() {
     follow(&mut world, &[0], 1);
     assert!(world.replies[&quorum].is_ok());
     assert!(matches!(world.replies[&all], Ok(Reply::Changed { copies: 5, .. })));
+}
+
+#[test]
+fn a_new_holder_serves_only_once_no_crash_can_undo_the_move() {
+    let mut world = before_the_move([0; 5]);
+    let make_durable = |world: &mut World, machines: &[usize], durable_generation| {
+        let conditions = Conditions { durable_generation, ..Conditions::default() };
+        machines.iter().for_each(|at| replica(world, *at).follow(&conditions));
+    };
+    make_durable(&mut world, &[0, 1, 2], 0);
+    follow(&mut world, &ALL, 1);
+    assert!(run(&mut world, 0, read(1, Some(1_000))).is_ok(), "the old holders wait for no disk");
+    assert!(!replica(&mut world, 3).serves(), "after crashes, the old holders would miss its writes");
+    make_durable(&mut world, &[1, 2], 1);
+    world.run(2_000);
+    assert!(replica(&mut world, 3).serves());
+    world.sides = vec![0, 0, 0, 1, 1];
+    assert!(run(&mut world, 3, add(1)).is_ok());
+    for (at, generation) in [(0, 0), (1, 1), (2, 1)] {
+        world.crash(at);
+        follow(&mut world, &[at], generation);
+        world.start(at);
+    }
+    for at in 0..3 {
+        assert!(matches!(run(&mut world, at, read(1, Some(1_000))), Err(RequestError::Old { .. })));
+    }
 }
 
 #[test]

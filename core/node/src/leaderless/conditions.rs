@@ -1,7 +1,7 @@
-//! The conditions of this node's replicas: disk space, the formats of the cluster's version, and the clock.
+//! The conditions of this node's replicas: disk space, the cluster's version, the clock and the durable topology.
 
 use leaderless::{Conditions, DiskAllowance};
-use types::{NodeId, versions};
+use types::{GroupId, NodeId, versions};
 
 use super::long_messages::LongMessages;
 use crate::{api::space_level::SpaceLevel, engine::Host};
@@ -9,7 +9,9 @@ use crate::{api::space_level::SpaceLevel, engine::Host};
 /// The conditions of all replicas now.
 pub(super) fn conditions(host: &Host<'_>, trusts_clock: bool) -> Conditions {
     let is_short = |peer: &NodeId| host.peer_room(*peer) < SpaceLevel::Everything;
-    let peers = host.directory.topology().peers_of(host.config.node);
+    let topology = host.directory.topology();
+    let is_topology_durable = host.store.checkpointed(GroupId::META).revision >= topology.revision;
+    let peers = topology.peers_of(host.config.node);
     let room = match host.room() {
         SpaceLevel::Everything => DiskAllowance::Everything,
         // No node accepts puts any more. Deletes wait behind the last puts, so these are stored in the reserve.
@@ -24,5 +26,6 @@ pub(super) fn conditions(host: &Host<'_>, trusts_clock: bool) -> Conditions {
         bytes_max: LongMessages::bytes_max(&host.config.limits, host.cluster_version),
         splits: host.cluster_version >= versions::SEVENTH,
         trusts_clock,
+        durable_generation: if is_topology_durable { topology.generation() } else { 0 },
     }
 }
