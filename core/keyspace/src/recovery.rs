@@ -1,13 +1,17 @@
 //! Changes that the recovery from a lost majority makes to a stopped replica. They are no log entries: the other
 //! replicas get their result as a snapshot.
 
-use storage::{Row, RowMeta, StoreError, WriteRows};
-use stream::Machine;
-use types::{GroupId, LogPosition};
+use storage::{GroupState, Row, RowMeta, StoreError, WriteRows};
+use stream::{Change, Gaps, Machine};
+use types::{Entry, GroupId, LeaseId, LogPosition, limits::RESERVED_KEY_PREFIX};
 
 use crate::{
+    ApplyError, Command, Effect, LeaseCommand, LeaseOutcome, Outcome,
     apply::{add, subtract},
-    history, streams, term_table,
+    entry::decode_entry,
+    history,
+    lease::{self, Records},
+    remembered, streams, term_table,
 };
 
 /// The numbers at which a group continues.
@@ -29,29 +33,152 @@ pub struct Jump {
 
 /// Moves a group's numbers ahead, and compacts its whole history, so that every watch from before ends.
 ///
+/// `unproven` are the entries after the group's state that may be those of a deposed leader. The lost nodes may have
+/// acknowledged these entries, or may have given their numbers to other writes. The entries run with their original
+/// revisions, so their conditions on keys decide as before. Their results then move above the jump.
+///
 /// # Errors
-/// If the store cannot be read.
+/// If the store cannot be read, or an entry cannot be applied.
 ///
 /// # Panics
-/// If the jump is not ahead of the group's state.
-pub fn jump(rows: &mut dyn WriteRows, group: GroupId, jump: &Jump) -> Result<(), StoreError> {
+/// If the jump is not ahead of the last entry.
+pub fn jump(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    jump: &Jump,
+    unproven: &[Entry],
+) -> Result<(), ApplyError> {
+    let proven = rows.state(group);
+    let mut gaps = jump.has_streams.then(|| Gaps::new(&*rows, group, jump.by)).transpose()?;
+    let leases = apply_unproven(rows, group, unproven, &mut gaps)?;
     let (mut state, LogPosition { index, term }) = (rows.state(group), jump.position);
     assert!(
         index > state.applied_index && term > state.applied_term && jump.revision > state.revision,
         "group {group}: a recovery jumps ahead"
     );
+    if state.revision > proven.revision {
+        let by = jump.revision - state.revision;
+        renumber_keys(rows, group, &mut state, proven.revision, by)?;
+    }
+    remembered::withhold_after(rows, group, &mut state, proven.applied_index)?;
+    // Another client may have the same lease ID from the lost nodes, and would share the lease's locks and tokens.
+    for id in leases {
+        if lease::record(&*rows, group, id)?.is_some() {
+            Records { rows: &mut *rows, group, state: &mut state }.end(id)?;
+        }
+    }
     // The skipped indexes belong to the new term, so that no lost entry counts as committed.
     let first_skipped = state.applied_index + 1;
     term_table::note_term(rows, group, &mut state, (term, first_skipped))?;
-    state.revision = jump.revision;
+    let revision = state.revision.max(jump.revision);
+    state.revision = revision;
     if group != GroupId::META {
-        history::compact(rows, group, &mut state, jump.revision)?;
+        history::compact(rows, group, &mut state, revision)?;
     }
-    if jump.has_streams {
-        let writes = Machine::recover(&*rows, group, term, jump.wall_ms, jump.ids_from, jump.by)?;
+    if let Some(gaps) = &gaps {
+        let writes = Machine::recover(&*rows, group, term, jump.wall_ms, jump.ids_from, gaps)?;
         streams::write(rows, group, &mut state, writes)?;
     }
     (state.applied_index, state.applied_term) = (index, term);
+    rows.set_state(group, state);
+    Ok(())
+}
+
+/// Applies entries behind the gaps of all partitions. Returns the lease IDs that the entries have chosen.
+fn apply_unproven(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    entries: &[Entry],
+    gaps: &mut Option<Gaps>,
+) -> Result<Vec<LeaseId>, ApplyError> {
+    let mut leases = Vec::new();
+    open_gaps(rows, group, gaps)?;
+    for entry in entries {
+        let command = decode_entry(&entry.data).ok().map(|decoded| decoded.command);
+        let change = if let Some(Command::Stream(own)) = &command { Some(&own.change) } else { None };
+        // Compacted batches have their original offsets, so the compaction is left unfinished.
+        let data: &[u8] = if matches!(change, Some(Change::EndRewrite { .. })) { &[] } else { &entry.data };
+        let effect = crate::apply(rows, group, LogPosition { index: entry.index, term: entry.term }, data)?;
+        if matches!(change, Some(Change::Create { .. } | Change::Alter { .. })) {
+            open_gaps(rows, group, gaps)?;
+        }
+        if matches!(command, Some(Command::Lease(LeaseCommand::Grant { id: None, .. })))
+            && let Some(Effect::Done { outcome, deduplicated: false }) = effect
+            && let Outcome::Lease(LeaseOutcome::Granted { id, .. }) = outcome
+        {
+            leases.push(id);
+        }
+    }
+    Ok(leases)
+}
+
+fn open_gaps(rows: &mut dyn WriteRows, group: GroupId, gaps: &mut Option<Gaps>) -> Result<(), StoreError> {
+    let Some(gaps) = gaps else { return Ok(()) };
+    let (mut state, writes) = (rows.state(group), gaps.open(&*rows, group)?);
+    streams::write(rows, group, &mut state, writes)?;
+    rows.set_state(group, state);
+    Ok(())
+}
+
+/// Raises each revision above `proven` in the clients' rows and in the queues of locks. The order stays the same.
+fn renumber_keys(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    proven: u64,
+    by: u64,
+) -> Result<(), StoreError> {
+    let mut keys = Vec::new();
+    rows.scan_meta(group, &[], Some(&RESERVED_KEY_PREFIX), &mut |key, row| {
+        if row.mod_revision > proven {
+            keys.push(key.to_vec());
+        }
+        true
+    })?;
+    for key in keys {
+        let Some(old) = rows.get(group, &key)? else { continue };
+        let (meta, mut create_revision) = (RowMeta::of(&old), old.create_revision);
+        if create_revision > proven {
+            let is_queued = lease::has_place(&*rows, group, &key, create_revision)?;
+            let mut records = Records { rows: &mut *rows, group, state: &mut *state };
+            lease::place_again(&mut records, &key, create_revision, false)?;
+            create_revision += by;
+            lease::place_again(&mut records, &key, create_revision, is_queued)?;
+        }
+        let row = Row { create_revision, mod_revision: old.mod_revision + by, ..old };
+        replace(rows, group, state, &key, Some(meta), row);
+    }
+    Ok(())
+}
+
+fn replace(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    key: &[u8],
+    old: Option<RowMeta>,
+    row: Row,
+) {
+    subtract(state, key, old);
+    add(state, key, RowMeta::of(&row));
+    rows.restore(group, key, row);
+}
+
+/// Raises the version of a row, if it exists, and gives the row a revision as [`put`] does.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn raise_version(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    key: &[u8],
+    by: u64,
+    revision: u64,
+) -> Result<(), StoreError> {
+    let Some(old) = rows.get(group, key)? else { return Ok(()) };
+    let (mut state, meta) = (rows.state(group), RowMeta::of(&old));
+    let row = Row { version: old.version + by, mod_revision: revision, ..old };
+    replace(rows, group, &mut state, key, Some(meta), row);
     rows.set_state(group, state);
     Ok(())
 }
@@ -76,9 +203,7 @@ pub fn put(
         lease: None,
         value,
     };
-    subtract(&mut state, key, old);
-    add(&mut state, key, RowMeta::of(&row));
-    rows.restore(group, key, row);
+    replace(rows, group, &mut state, key, old, row);
     rows.set_state(group, state);
     Ok(())
 }

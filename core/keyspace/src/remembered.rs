@@ -291,6 +291,28 @@ pub(crate) fn first_used() -> Vec<u8> {
     record_key(ORDER, &[])
 }
 
+/// Makes the keys that were used after an index match no command. A retry then neither runs again nor gets the
+/// remembered outcome.
+pub(crate) fn withhold_after(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    index: u64,
+) -> Result<(), StoreError> {
+    let (start, mut keys) = (record_key(ORDER, &[&(index + 1).to_be_bytes()]), Vec::new());
+    rows.scan_meta(group, &start, Some(&record_key(ORDER + 1, &[])), &mut |order_key, _| {
+        keys.extend(order_key.get(start.len()..).map(|key| record_key(RECORD, &[key])));
+        true
+    })?;
+    for key in keys {
+        if let Some(mut record) = rows.get(group, &key)? {
+            record.value.iter_mut().take(FINGERPRINT_BYTES).for_each(|byte| *byte = 0);
+            records::put(rows, group, state, &key, record.value)?;
+        }
+    }
+    Ok(())
+}
+
 /// Visits a group's remembered keys from a position on, the oldest first, until `visit` returns false. Returns the
 /// position to continue at.
 pub(crate) fn read(

@@ -182,5 +182,6 @@ fn print_risks(plan: &Plan) {
         tell!("{name}:\n  the keyspace is dropped, because the newest list of keyspaces lacks it");
     }
     tell!("revisions, offsets and IDs jump ahead, watches end, and open Kafka transactions are aborted");
+    tell!("versions of contracts jump ahead, and the members of Kafka groups must join again");
     tell!("never start the lost nodes again: together they could still serve their old clients");
 }

@@ -1,13 +1,14 @@
 //! The stored form of a group: [`Membership`] in postcard's encoding, whose first byte numbers the variant.
 //!
-//! A KIP-848 group with classic members has the first byte [`MIXED`] instead, and their further state follows.
+//! A KIP-848 group with classic members has the first byte [`MIXED`] instead, and their further state follows. A group
+//! that a recovery has emptied has the first byte [`EMPTIED_MEMBERSHIP`].
 //!
 //! The encoding goes by position, so the stored fields never change. A new format has a new first byte. Timers are not
 //! stored: they start again at each load.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stream::GroupSummary;
+use stream::{EMPTIED_MEMBERSHIP, GroupSummary};
 
 use super::{
     classic::Classic,
@@ -43,6 +44,10 @@ impl Membership {
     }
 
     fn decode(bytes: &[u8]) -> Option<Membership> {
+        if let [EMPTIED_MEMBERSHIP, generation @ ..] = bytes {
+            let generation = i32::from_le_bytes(generation.try_into().ok()?);
+            return Some(Membership::Classic(Classic::after(generation)));
+        }
         let [MIXED, rest @ ..] = bytes else { return stream::decode(bytes).ok() };
         let (group, classic): (Consumer, Vec<(String, ClassicState)>) = stream::decode(rest).ok()?;
         group.with_classic_states(classic).map(Membership::Consumer)
@@ -63,5 +68,16 @@ impl Membership {
             Membership::Classic(group) => group.summary(),
             Membership::Consumer(group) => group.summary(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_that_a_recovery_emptied_keeps_its_generation() {
+        let summary = Membership::load(&[EMPTIED_MEMBERSHIP, 7, 1, 0, 0], 0).unwrap().summary();
+        assert_eq!((summary.generation, summary.members), (263, 0));
     }
 }

@@ -117,8 +117,13 @@ impl Survivor<'_> {
             replay::apply_entry(store, group, entry)?;
         }
         let mut learners = Vec::new();
-        if let Some(&GroupPlan { index, term, revision, .. }) = planned.filter(|_| source == self.own) {
-            for entry in tail.unconfirmed {
+        if let Some(planned) = planned.filter(|_| source == self.own) {
+            let GroupPlan { index, term, revision, .. } = *planned;
+            // The meta group's rows keep their revisions, which identify the groups of keyspaces.
+            let renumbered = if keyspace.is_some() { planned.renumbered_entries() } else { 0 };
+            let kept = tail.unconfirmed.len().saturating_sub(renumbered as usize);
+            let (proven, unproven) = tail.unconfirmed.split_at(kept);
+            for entry in proven {
                 replay::apply_entry(store, group, entry)?;
             }
             if index <= tail.last.index || term <= tail.term || revision <= store.state(group).revision {
@@ -132,7 +137,8 @@ impl Survivor<'_> {
                 ids_from,
                 wall_ms: self.plan.request.wall_ms,
             };
-            keyspace::recovery::jump(store, group, &jump)?;
+            keyspace::recovery::jump(store, group, &jump, unproven)
+                .map_err(|error| replay::fatal(group, store.state(group).applied_index + 1, error))?;
             learners = self.plan.topology.goal_voters();
             learners.retain(|replica| *replica != source);
         }
@@ -168,6 +174,11 @@ impl Survivor<'_> {
                 risks: keyspace.risks.clone(),
             };
             rows.push((item.row_key(), item.row_value()));
+        }
+        // The lost nodes may have given the next versions to other contracts.
+        for keyspace in plan.summaries().iter().filter(|_| is_source) {
+            let key = records::keyspace_key(&keyspace.name);
+            keyspace::recovery::raise_version(store, GroupId::META, &key, plan.jump, revision)?;
         }
         for (key, value) in rows {
             keyspace::recovery::put(store, GroupId::META, &key, value, revision)?;

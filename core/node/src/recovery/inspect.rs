@@ -16,6 +16,9 @@ use crate::{
     catalog::{self, first_revisions, records, topology},
 };
 
+/// Number of blocks that are listed at once.
+const BLOCKS_PER_PAGE: usize = 1_024;
+
 /// The content of a survivor's disk. It has no keys, values or credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -78,6 +81,8 @@ pub struct GroupInspection {
     pub voter_sets: Vec<Vec<Replica>>,
     /// Whether the replica's state was found to differ from the other replicas.
     pub differs: bool,
+    /// Bytes of the blocks of streams that are missing or damaged.
+    pub missing_bytes: u64,
 }
 
 /// Describes a survivor. No data is changed.
@@ -161,7 +166,21 @@ fn inspect_group(
         revision: store.state(group).revision,
         voter_sets,
         differs: false,
+        missing_bytes: missing_bytes(store, group)?,
     })
+}
+
+/// Reads all blocks of a group's streams, and adds up those that are not intact.
+fn missing_bytes(store: &Store, group: GroupId) -> Result<u64, Fatal> {
+    let (mut cursor, mut bytes) = (store.block_cursor(group)?, 0);
+    while !cursor.is_at_end() {
+        for block in store.next_blocks(&mut cursor, BLOCKS_PER_PAGE)? {
+            if store.block(group, block).try_load().is_none() {
+                bytes += u64::from(block.bytes);
+            }
+        }
+    }
+    Ok(bytes)
 }
 
 /// The keyspaces in the meta group's state.

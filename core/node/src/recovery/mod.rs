@@ -13,9 +13,9 @@
 //! quorum loses no committed write. Each revision, offset, ID and fencing token that is assigned after the recovery is
 //! above those from before, unless the source was behind by [`Plan::jump`] or more.
 //!
-//! Not promised: the source's last entries may be those of a deposed leader. They then take effect with numbers that
-//! the lost nodes gave to other writes. [`GroupPlan::unconfirmed_entries`] counts the entries for which this is
-//! possible.
+//! The source's last entries may be a deposed leader's, whose numbers the lost nodes gave to other writes. Unless
+//! the survivors are a quorum, the [unconfirmed entries](GroupPlan::unconfirmed_entries) therefore take effect with
+//! revisions, offsets and fencing tokens above the jump.
 
 mod apply;
 mod error;

@@ -1,6 +1,9 @@
 //! The second step: the choices of a recovery, as a function of the survivors' inspections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use serde::{Deserialize, Serialize};
 use types::{
@@ -106,12 +109,21 @@ pub struct GroupPlan {
     pub has_quorum: bool,
     /// Whether the source's state was found to differ, as was that of every other survivor with data.
     pub differs: bool,
+    /// Bytes of the blocks of streams that the source lacks.
+    pub missing_bytes: u64,
     /// Index at which the group continues.
     pub index: u64,
     /// Term in which the group continues.
     pub term: u64,
     /// Revision at which the group continues.
     pub revision: u64,
+}
+
+impl GroupPlan {
+    /// Number of the source's last entries whose revisions and offsets the lost nodes may have given to other writes.
+    pub(super) fn renumbered_entries(&self) -> u64 {
+        if self.has_quorum { 0 } else { self.unconfirmed_entries }
+    }
 }
 
 impl Plan {
@@ -291,13 +303,16 @@ impl<'a> Planner<'a> {
     }
 
     /// The survivor with the highest last term and index. Its log has all entries that any survivor has applied (thesis
-    /// 3.6). A replica whose state differs is the last choice.
+    /// 3.6). A replica whose state differs is the last choice. Among equal logs, the replica with the most complete
+    /// streams is chosen.
     fn source(&self, group: GroupId) -> Option<&'a Inspection> {
-        let rank = |own: &GroupInspection| (own.last_index > 0, !own.differs, own.last_term, own.last_index);
+        let rank = |own: &GroupInspection| {
+            (own.last_index > 0, !own.differs, own.last_term, own.last_index, Reverse(own.missing_bytes))
+        };
         types::planted!(if self.planted == Some(raft_group::Planted::RecoveryPicksShorterLog) {
             return self.replicas(group).min_by_key(|(_, own)| rank(own)).map(|(found, _)| found);
         });
-        self.replicas(group).min_by_key(|(_, own)| std::cmp::Reverse(rank(own))).map(|(found, _)| found)
+        self.replicas(group).min_by_key(|(_, own)| Reverse(rank(own))).map(|(found, _)| found)
     }
 
     /// Plans a Raft group. `known` is the meta group's source, which also begins a group that no survivor has.
@@ -315,14 +330,18 @@ impl<'a> Planner<'a> {
         let is_newest = self
             .replicas(group)
             .all(|(_, other)| (other.last_term, other.last_index) <= (own.last_term, own.last_index));
+        // Of two logs that end in the same term, one is a prefix of the other. Only then is a commit index shared.
+        let alike = self.replicas(group).filter(|(_, other)| other.last_term == own.last_term);
+        let commit_index = alike.map(|(_, other)| other.commit_index).max().unwrap_or(0);
         GroupPlan {
             source: source.replica,
             last_index: own.last_index,
             last_term: own.last_term,
             last_revision: own.revision,
-            unconfirmed_entries: own.last_index.saturating_sub(highest(|other| other.commit_index)),
+            unconfirmed_entries: own.last_index.saturating_sub(commit_index),
             has_quorum: is_newest && own.voter_sets.iter().all(has_majority),
             differs: own.differs,
+            missing_bytes: own.missing_bytes,
             index: highest(|other| other.last_index) + self.jump,
             term: highest(|other| other.term) + self.jump.div_ceil(JUMP_PER_TERM),
             revision: highest(|other| other.revision).max(revisions_from) + self.jump,

@@ -58,8 +58,14 @@ pub(super) fn begin(store: &mut Store, group: GroupId, revisions_from: u64) -> R
 
 /// Applies an entry in memory.
 pub(super) fn apply_entry(store: &mut Store, group: GroupId, entry: &Entry) -> Result<Option<Effect>, Fatal> {
-    keyspace::apply(store, group, position(entry), &entry.data).map_err(|error| match error {
+    keyspace::apply(store, group, position(entry), &entry.data)
+        .map_err(|error| fatal(group, entry.index, error))
+}
+
+/// The failure of the entry at an index.
+pub(super) fn fatal(group: GroupId, index: u64, error: ApplyError) -> Fatal {
+    match error {
         ApplyError::Store(error) => Fatal::Store(error),
-        other => Fatal::Entry { group, index: entry.index, reason: other.to_string() },
-    })
+        other => Fatal::Entry { group, index, reason: other.to_string() },
+    }
 }

@@ -6,6 +6,8 @@ use types::{Contract, contract::Replication};
 use super::GroupPlan;
 
 const SINGLE_COPY: &str = "the contract allows writes that are on a single disk, and these may be lost";
+const RENUMBERED: &str = "the keys, locks and records of these entries get new revisions, tokens and offsets, and the \
+                          leases that they granted end";
 
 /// The risks of the meta group.
 pub(super) fn of_meta(meta: &GroupPlan) -> Vec<String> {
@@ -25,6 +27,9 @@ pub(super) fn of_raft(contract: &Contract, shards: &[GroupPlan]) -> Vec<String> 
         let prefix = if shards.len() > 1 { format!("shard {number}: ") } else { String::new() };
         risks.extend(of_shard(shard).into_iter().map(|risk| format!("{prefix}{risk}")));
     }
+    if shards.iter().any(|shard| shard.renumbered_entries() > 0) {
+        risks.push(RENUMBERED.to_owned());
+    }
     if shards.iter().any(|shard| !shard.has_quorum) {
         risks.push("a lock may have two holders until a lost lease would have ended".to_owned());
     }
@@ -41,6 +46,12 @@ fn of_shard(shard: &GroupPlan) -> Vec<String> {
         risks.push(format!(
             "the data is that of node {}, which was found to differ from the others",
             source.node
+        ));
+    }
+    if shard.missing_bytes > 0 {
+        risks.push(format!(
+            "node {} lacks {} bytes of streams, which are lost unless another survivor has them",
+            source.node, shard.missing_bytes
         ));
     }
     if shard.has_quorum {

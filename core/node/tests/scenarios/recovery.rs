@@ -12,7 +12,8 @@ use proptest::prelude::*;
 use serde_json::Value;
 use storage::{Identity, MemFiles, Store, StoreOptions, wal};
 use stream::{
-    Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Refusal, Transactional, batch::Header,
+    Change, ChangeResult, Fetch, FetchPart, GroupSummary, NewRecord, Partition, Refusal, Transactional,
+    batch::Header,
 };
 use types::{
     Contract, DiskId, ErrorCode, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role,
@@ -250,6 +251,91 @@ fn offsets_jump_and_producers_are_forgotten() {
     let headers = batches.iter().map(|batch| Header::parse(batch).expect("it is a batch"));
     let found: Vec<(u64, bool)> = headers.map(|header| (header.base_offset, header.is_control())).collect();
     assert_eq!(found, [(plan.jump, true), (plan.jump + 1, false)]);
+}
+
+#[test]
+fn the_entries_of_a_deposed_leader_get_numbers_above_the_jump() {
+    let (mut cluster, deposed, followers) = with_key(Cluster::new(3, Limits::default()));
+    let grant = LeaseCommand::Grant { id: None, ttl_ms: 600_000, beside: Vec::new() };
+    let [first, second] =
+        [(); 2].map(|()| match outcome(cluster.call(deposed, Op::Command(Command::Lease(grant.clone())))) {
+            Outcome::Lease(LeaseOutcome::Granted { id, .. }) => id,
+            other => panic!("{other:?}"),
+        });
+    let enter =
+        |lease| Op::Command(Command::Lease(LeaseCommand::Enter { name: "lock".into(), lease, value: None }));
+    let token = |answer| match outcome(answer) {
+        Outcome::Lease(LeaseOutcome::Entered { token, held: true, .. }) => token,
+        other => panic!("{other:?}"),
+    };
+    let append = || {
+        let records = vec![NewRecord { value: Some("v".into()), ..NewRecord::default() }];
+        Op::Command(Command::Stream(Change::Append { stream: "s".into(), records }.into()))
+    };
+    change(&mut cluster, deposed, Change::Create { stream: "s".into(), contract: Box::default() })
+        .expect("it is new");
+    cluster.isolate(deposed);
+    for op in [enter(first), put("doubted", "1"), append()] {
+        cluster.ask(deposed, op, 1_000);
+    }
+    cluster.run_ms(4_000);
+    let lost_token = token(cluster.call(followers[0], enter(second)));
+    let lost_revision = outcome(cluster.call(followers[0], put("lost", "2"))).revision();
+    cluster.call(followers[0], append()).expect("it gets offset 0");
+
+    let plan = recover(&mut cluster, &[deposed]);
+    assert!(plan.keyspaces[1].risks.iter().any(|risk| risk.contains("new revisions, tokens and offsets")));
+    assert_eq!(token(cluster.call(deposed, enter(first))), lost_token + plan.jump);
+    let ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }) =
+        cluster.call(deposed, get("doubted")).expect("it is read").body
+    else {
+        panic!("the entry has no effect")
+    };
+    assert_eq!([row.create_revision, row.mod_revision], [lost_revision + plan.jump; 2]);
+    let parts = vec![FetchPart { at: Partition::new("s", 0), offset: 0, max_bytes: u64::MAX }];
+    let fetch = Fetch { parts, min_bytes: 1, wait_ms: 0, max_bytes: u64::MAX, committed: true };
+    let ReplyBody::Records(located) = cluster.call(deposed, Op::Fetch(fetch)).expect("it is read").body
+    else {
+        panic!("not the answer to a fetch")
+    };
+    let batches = located.load().remove(0).expect("the offset is in range").batches;
+    let headers = batches.iter().map(|batch| Header::parse(batch).expect("it is a batch"));
+    let found: Vec<(u64, bool)> = headers.map(|header| (header.base_offset, header.is_control())).collect();
+    assert_eq!(found, [(plan.jump - 1, false), (plan.jump, true)]);
+}
+
+#[test]
+fn versions_of_contracts_jump_and_kafka_groups_are_emptied() {
+    let (mut cluster, leader, _) = with_key(Cluster::new(3, Limits::default()));
+    created(call(&mut cluster, leader, "k", Op::Catalog(CatalogOp::Create(Contract::default()))));
+    change(&mut cluster, leader, Change::Create { stream: "s".into(), contract: Box::default() })
+        .expect("it is new");
+    let summary =
+        GroupSummary { kind: "classic".into(), generation: 5, members: 1, ..GroupSummary::default() };
+    change(&mut cluster, leader, Change::StoreGroup { group: "g".into(), summary, membership: "m".into() })
+        .expect("it is stored");
+
+    let plan = recover(&mut cluster, &[leader]);
+    let delete = |version| Op::Catalog(CatalogOp::Delete { version: Some(version) });
+    assert!(call(&mut cluster, leader, "k", delete(1)).is_err());
+    call(&mut cluster, leader, "k", delete(1 + plan.jump)).expect("it has this version");
+    let delete = Change::Delete { stream: "s".into(), version: Some(1) };
+    assert_eq!(change(&mut cluster, leader, delete), Err(Refusal::OtherVersion(1 + plan.jump)));
+    change(&mut cluster, leader, Change::DeleteGroup { group: "g".into() }).expect("it has no members");
+}
+
+#[test]
+fn of_equal_logs_the_source_has_the_most_blocks() {
+    let (mut cluster, _, followers) = with_key(Cluster::new(5, Limits::default()));
+    let group = cluster.group();
+    let mut inspections = Disks::stop(&mut cluster).inspect(&followers[..2]);
+    let lost = (0..5).map(NodeId).filter(|node| !followers[..2].contains(node)).collect();
+    for (inspection, bytes) in inspections.iter_mut().zip([200, 100]) {
+        inspection.raft_groups.get_mut(&group).expect("it has entries").missing_bytes += bytes;
+    }
+    let plan = recovery::plan(&inspections, &PlanRequest::new(lost, 0)).expect("a majority is lost");
+    assert_eq!(plan.raft_groups[&group].source.node, followers[1]);
+    assert!(plan.keyspaces[1].risks.iter().any(|risk| risk.contains("lacks 100 bytes of streams")));
 }
 
 #[test]

@@ -30,6 +30,7 @@ use types::{GroupId, Now};
 
 pub use locate::{LocatedBlocks, locate};
 pub use queries::answer;
+pub use recovery::{EMPTIED_MEMBERSHIP, Gaps};
 pub use timers::{by_shard_clock, needs_clock, wants_tick};
 
 use crate::{Change, ChangeResult, Command, OffsetCompare, Refusal, Relation, RuleSet, TxnPart, TxnStep};

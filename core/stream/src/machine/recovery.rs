@@ -1,15 +1,81 @@
 //! The streams' part of the recovery from a lost majority: offsets and IDs jump, so that those which only the lost
 //! nodes knew are never assigned again.
+//!
+//! Offsets jump before the entries that may be those of a deposed leader, so their records follow the gap. IDs jump
+//! after these entries, because one entry names the IDs that another has assigned.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use storage::{ReadRows, STATE_FILE, StoreError};
 use types::{GroupId, Now};
 
-use super::{Machine, Step, Writes, rows::Rows, schema::key, split};
-use crate::{Producer, batch};
+use super::{
+    Machine, Step, Writes,
+    rows::Rows,
+    schema::{Place, key},
+    split,
+};
+use crate::{GroupSummary, Producer, batch};
+
+/// First byte of the membership of a Kafka group that a recovery has emptied. The group's generation follows, in 4
+/// bytes, little-endian.
+pub const EMPTIED_MEMBERSHIP: u8 = 3;
+/// Ratio of the jump of offsets to the jump of generations, which have only 31 bits.
+const OFFSETS_PER_GENERATION: u64 = 1_000;
+
+/// The offsets that a recovery skips in a keyspace's partitions.
+#[derive(Debug)]
+pub struct Gaps {
+    /// Distance by which offsets and IDs jump. A marker takes one of the offsets.
+    by: u64,
+    /// The last ID that was assigned before the first gap.
+    last_id: u64,
+    /// First offset of each partition's gap.
+    starts: BTreeMap<Place, u64>,
+}
+
+impl Gaps {
+    /// Begins a jump by at least 1, from a state that is known to be committed.
+    ///
+    /// # Errors
+    /// If the rows cannot be read.
+    pub fn new(rows: &dyn ReadRows, group: GroupId, by: u64) -> Result<Gaps, StoreError> {
+        let last_id = Rows::new(rows, group).get(&key::head())?.map_or(0, |head| head.last_id);
+        Ok(Gaps { by, last_id, starts: BTreeMap::new() })
+    }
+
+    /// Moves the end of each partition ahead that has no gap yet.
+    ///
+    /// # Errors
+    /// If the rows cannot be read.
+    pub fn open(&mut self, rows: &dyn ReadRows, group: GroupId) -> Result<Writes, StoreError> {
+        let mut rows = Rows::new(rows, group);
+        for (_, stream) in rows.take(key::stream("").onwards(0), usize::MAX)? {
+            for place in (0..stream.contract.partitions).map(|partition| (stream.id, partition)) {
+                if self.starts.contains_key(&place) {
+                    continue;
+                }
+                let mut log = split(rows.log(place))?.map_err(|refusal| unrecoverable(group, &refusal))?;
+                self.starts.insert(place, log.end);
+                log.end += self.by - 1;
+                rows.put(key::log(place), &log);
+            }
+        }
+        Ok(Writes { rows: rows.into_staged(), segments: Vec::new() })
+    }
+}
+
+fn unrecoverable(group: GroupId, refusal: &crate::Refusal) -> StoreError {
+    StoreError::Corrupt {
+        file: STATE_FILE.to_owned(),
+        reason: format!("the streams of group {group} cannot be recovered: {refusal}"),
+    }
+}
 
 impl<'a> Machine<'a> {
-    /// Moves all IDs and the end of each partition ahead by `by`, which is at least 1. Open transactions are aborted,
-    /// and all producers are forgotten, because their last sequence numbers and epochs may be lost.
+    /// Completes a jump once all gaps are open. IDs, versions and generations move ahead. Open transactions
+    /// are aborted, and all producers are forgotten, because their last sequence numbers and epochs may be lost.
     ///
     /// # Errors
     /// If the rows cannot be read, or contradict each other.
@@ -19,30 +85,30 @@ impl<'a> Machine<'a> {
         term: u64,
         wall_ms: u64,
         ids_from: u64,
-        by: u64,
+        gaps: &Gaps,
     ) -> Result<Writes, StoreError> {
         // The last reading of the clock is repeated, so no time passes.
         let mono_ms = Rows::new(rows, group).get(&key::head())?.map_or(0, |head| head.mono_ms);
         let mut machine =
             Machine::begin(rows, group, term, Now { mono_ms, wall_ms })?.with_ids_from(ids_from);
-        split(machine.jump(by))?.map_err(|refusal| StoreError::Corrupt {
-            file: STATE_FILE.to_owned(),
-            reason: format!("the streams of group {group} cannot be recovered: {refusal}"),
-        })?;
+        split(machine.jump(gaps))?.map_err(|refusal| unrecoverable(group, &refusal))?;
         Ok(machine.finish())
     }
 
-    fn jump(&mut self, by: u64) -> Step {
-        self.head.last_id += by;
-        self.head.version += by;
+    fn jump(&mut self, gaps: &Gaps) -> Step {
+        self.head.last_id += gaps.by;
+        self.head.version += gaps.by;
+        self.renumber_progress(gaps)?;
+        self.empty_groups(gaps.by)?;
         // Readers move only past batches, so a marker ends each gap. Its producer has no records.
         let marker = batch::marker(Producer { id: self.next_producer_id(), epoch: 0 }, true, self.wall_ms);
-        for (_, stream) in self.rows.take(key::stream("").onwards(0), usize::MAX)? {
+        for (key, mut stream) in self.rows.take(key::stream("").onwards(0), usize::MAX)? {
+            stream.version += gaps.by;
+            self.rows.put(key, &stream);
             for partition in 0..stream.contract.partitions {
                 let mut log = self.rows.log((stream.id, partition))?;
                 self.close_segment(&mut log);
                 self.review_in(&mut log, 0);
-                log.end += by - 1;
                 self.append_batch(&stream.contract, &mut log, marker.clone())?;
             }
         }
@@ -50,6 +116,43 @@ impl<'a> Machine<'a> {
         for (_, mut row) in self.rows.take(key::producer(0).onwards(0), usize::MAX)? {
             self.finish_transaction(&mut row, false)?;
             self.forget_producer(row.producer.id)?;
+        }
+        Ok(())
+    }
+
+    /// Fences the claims that were made after the gaps opened. Offsets that were committed since then follow their
+    /// records across the gap.
+    fn renumber_progress(&mut self, gaps: &Gaps) -> Step {
+        for (_, mut progress) in self.rows.take(key::progress(0, (0, 0)).onwards(0), usize::MAX)? {
+            let Some(start) = gaps.starts.get(&progress.place).filter(|_| progress.stamp > gaps.last_id)
+            else {
+                continue;
+            };
+            if progress.claim.is_some_and(|(token, _)| token > gaps.last_id) {
+                self.void_claim(&mut progress);
+            }
+            let end = self.rows.log(progress.place)?.end;
+            if let Some(committed) = &mut progress.committed {
+                let moved = committed.next.saturating_add(gaps.by - 1);
+                if committed.next > *start && moved <= end {
+                    committed.next = moved;
+                }
+            }
+            self.save_progress(progress);
+        }
+        Ok(())
+    }
+
+    /// Removes the members of all Kafka groups, and moves their generations ahead.
+    fn empty_groups(&mut self, by: u64) -> Step {
+        let by = i32::try_from(by / OFFSETS_PER_GENERATION).unwrap_or(i32::MAX);
+        for (_, group) in self.rows.take(key::group("").onwards(0), usize::MAX)? {
+            if !group.summary.kind.is_empty() {
+                let generation = group.summary.generation.saturating_add(by);
+                let membership = Bytes::from([&[EMPTIED_MEMBERSHIP][..], &generation.to_le_bytes()].concat());
+                let summary = GroupSummary { generation, members: 0, ..group.summary };
+                self.store_group(&group.name, summary, &membership)?;
+            }
         }
         Ok(())
     }

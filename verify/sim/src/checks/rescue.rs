@@ -32,8 +32,9 @@ use crate::{
 /// The result that a request after the recovery must have.
 #[derive(Clone, Debug)]
 enum Expectation {
-    /// A read finds this row, unless entries that were never committed have changed the key above `uncommitted_above`.
-    Row { row: Option<Row>, uncommitted_above: Option<u64> },
+    /// A read finds this row, or a row above the revision `used`. That row has the same value if the plan renumbers
+    /// entries, and any value if the source has entries that were never committed.
+    Row { row: Option<Row>, used: u64, is_renumbered: bool, has_uncommitted: bool },
     /// A write gets a higher revision than this one.
     RevisionAbove(u64),
 }
@@ -211,10 +212,11 @@ impl World {
                 let kept = self.kept_index(group, planned);
                 let revision = line.revision_after(kept).unwrap_or(0);
                 let row = line.at(key.as_bytes(), revision).cloned();
-                let uncommitted_above = (kept < planned.last_index).then_some(revision);
-                requests.push_back((put(name, &key), Expectation::RevisionAbove(line.revision())));
+                let (used, has_uncommitted) = (line.revision(), kept < planned.last_index);
+                let is_renumbered = !planned.has_quorum && planned.unconfirmed_entries > 0;
+                requests.push_back((put(name, &key), Expectation::RevisionAbove(used)));
                 let read = Request::new(name, Op::Query(Query::Get { key: key.into_bytes() }));
-                requests.push_front((read, Expectation::Row { row, uncommitted_above }));
+                requests.push_front((read, Expectation::Row { row, used, is_renumbered, has_uncommitted }));
             }
         }
         if plan.keyspaces.iter().any(|keyspace| keyspace.name == paxos::NAME) {
@@ -298,11 +300,12 @@ impl Expectation {
     fn is_met_by(&self, body: &ReplyBody) -> bool {
         match (self, body) {
             (
-                Expectation::Row { row, uncommitted_above },
+                Expectation::Row { row, used, is_renumbered, has_uncommitted },
                 ReplyBody::Answer(QueryAnswer::Get { row: found, .. }),
             ) => {
-                let is_later = |revision| found.as_ref().is_none_or(|found| found.mod_revision > revision);
-                found == row || uncommitted_above.is_some_and(is_later)
+                let is_later = found.as_ref().is_none_or(|found| found.mod_revision > *used);
+                let is_same = found.as_ref().map(|found| &found.value) == row.as_ref().map(|row| &row.value);
+                found == row || is_later && (*has_uncommitted || *is_renumbered && is_same)
             }
             (Expectation::RevisionAbove(used), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
                 revision > used
