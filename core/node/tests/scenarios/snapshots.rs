@@ -1,8 +1,12 @@
 //! Snapshots under disturbance: repeated, displaced, delayed, and with a slow or full disk beside them.
 
-use types::{Limits, NodeId};
+use std::collections::BTreeSet;
+
+use node::{CatalogOp, Op};
+use types::{Contract, Limits, NodeId};
 use wire::{PeerBody, PeerMessage, message::SnapshotChunk};
 
+use super::keyspaces::{call, created};
 use crate::cluster::{Cluster, put};
 
 /// Returns a cluster, its leader, and a node that needs a snapshot and has just restarted, cut off. Every change
@@ -113,4 +117,35 @@ fn the_log_keeps_its_old_entries_until_it_begins_at_the_installed_snapshot() {
         cluster.call(leader, put(&format!("k{number}"), &"y".repeat(600))).expect("it succeeds");
     }
     assert!(cluster.machines[&lagging].retained.get(&group).is_some_and(|needed| *needed > installed));
+}
+
+#[test]
+fn a_node_that_needs_hundreds_of_snapshots_has_to_refuse_none() {
+    let limits =
+        Limits { log_bytes_per_checkpoint: 16 * 1024, log_cache_bytes_max: 16 * 1024, ..Limits::default() };
+    let (mut cluster, new) = (Cluster::new(3, limits), NodeId(3));
+    let (at, value) = (cluster.elect(), "x".repeat(20_000));
+    for name in ["a", "b", "c"] {
+        let create = Op::Catalog(CatalogOp::Create(Contract { shards: 64, ..Contract::default() }));
+        assert!(created(call(&mut cluster, at, name, create)).1);
+        for number in 0..128 {
+            call(&mut cluster, at, name, put(&format!("k{number}"), &value)).expect("it succeeds");
+        }
+    }
+    cluster.run_ms(2_000);
+    cluster.sent.clear();
+    cluster.add_node(at, new, false);
+    cluster.run_until("the node votes", Cluster::is_settled);
+    let mut installed = BTreeSet::new();
+    for (_, _, message) in cluster.sent.iter().filter(|(from, ..)| *from == new) {
+        if let Some(PeerBody::SnapshotAck(ack)) = &message.body {
+            assert!(
+                !ack.no_space,
+                "the snapshot of group {} is refused, so its sender pauses",
+                message.group
+            );
+            installed.extend(ack.done.then_some(message.group));
+        }
+    }
+    assert!(installed.len() > 128, "only {} groups have needed a snapshot", installed.len());
 }

@@ -20,7 +20,8 @@ use crate::{
 };
 
 /// Number of incoming snapshots from which a node refuses those for its learners. Each has an open file. A majority may
-/// need a voter, so a voter's snapshot never waits, nor does that of the meta group.
+/// need a voter, so a voter's snapshot never waits, nor does that of the meta group. The senders
+/// [share](RaftGroups::has_used_share) this number, so a refusal needs transfers that their senders have abandoned.
 const INCOMING_MAX: usize = 64;
 
 impl RaftGroups {
@@ -35,6 +36,11 @@ impl RaftGroups {
         if host.space.keeps_snapshot_back(host.now, group.id, to) {
             types::mark!("snapshot_kept_back");
             // The engine asks again with the next heartbeat.
+            group.raft.report_snapshot(to, false);
+            return Ok(());
+        }
+        if self.has_used_share(group, to) {
+            // Nothing is sent and no pause grows, so the first heartbeat after the end of a transfer starts the next.
             group.raft.report_snapshot(to, false);
             return Ok(());
         }
@@ -58,6 +64,14 @@ impl RaftGroups {
         let event = NodeEvent::SnapshotSending { group: group.id, to, index: position.index };
         host.event(event);
         Ok(())
+    }
+
+    /// Whether a learner's snapshot waits for this node's other transfers to that node. Each voter may lead groups, and
+    /// has an equal share of [`INCOMING_MAX`]. One place is left for the meta group.
+    fn has_used_share(&self, group: &Group, to: NodeId) -> bool {
+        let members = group.raft.members();
+        let share = (INCOMING_MAX - 1) / members.voter_count().max(1) as usize;
+        group.id != GroupId::META && !members.is_voter(to) && self.sending.count_to(to) >= share.max(1)
     }
 
     pub(in crate::raft) fn report_ended(&mut self, ended: impl IntoIterator<Item = TransferResult>) {

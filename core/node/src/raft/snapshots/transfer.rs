@@ -75,6 +75,11 @@ impl OutgoingSnapshots {
         transfer.fill()
     }
 
+    /// Number of transfers to a node.
+    pub(crate) fn count_to(&self, node: NodeId) -> usize {
+        self.transfers.keys().filter(|(_, to)| *to == node).count()
+    }
+
     pub(crate) fn on_ack(
         &mut self,
         now_ms: u64,
