@@ -9,7 +9,9 @@ use types::{
 };
 
 use super::{
-    Catalog, facts, records,
+    Catalog, facts,
+    fixed_replicas::PendingBounds,
+    records,
     refusals::{configured, not_a_change},
     topology,
 };
@@ -26,7 +28,7 @@ impl Catalog {
     /// those of the cluster's version. A log entry creates at most one keyspace, so each unapplied entry counts as one
     /// keyspace towards the limit.
     pub(crate) fn refuse_change(
-        &self,
+        &mut self,
         now: Now,
         config: &NodeConfig,
         directory: &Directory,
@@ -45,8 +47,18 @@ impl Catalog {
         {
             return Some(configured(name));
         }
-        let is_record = facts::records(command) || topology::is_written_by(command);
-        if is_record || lost_writes::is_about_lost(command) || records::alters(command) {
+        let meta = raft.meta();
+        let (state, raft) = (store.state(GroupId::META), meta.raft().status());
+        let unapplied = raft.last_index.saturating_sub(state.applied_index) + meta.commands_waiting() as u64;
+        if unapplied == 0 && !self.changed {
+            self.pending = PendingBounds::default();
+        }
+        // One unapplied entry is the empty entry that begins the term.
+        self.pending.is_incomplete = state.applied_term != meta.raft().term() && unapplied > 1;
+        if topology::is_written_by(command) {
+            return self.pending.check_removal(directory, command);
+        }
+        if facts::records(command) || lost_writes::is_about_lost(command) || records::alters(command) {
             return None;
         }
         let Command::Put { key, .. } = command else { return Some(not_a_change()) };
@@ -56,9 +68,6 @@ impl Catalog {
         if directory.iter().any(|(name, _)| records::keyspace_key(name) == *key) {
             return None;
         }
-        let meta = raft.meta();
-        let (state, raft) = (store.state(GroupId::META), meta.raft().status());
-        let unapplied = raft.last_index.saturating_sub(state.applied_index) + meta.commands_waiting() as u64;
         let limit = KEYSPACES_MAX as u64;
         let keyspaces = directory.len() as u64;
         if keyspaces >= limit {
@@ -70,6 +79,7 @@ impl Catalog {
             return Some(problems::overloaded("keyspaces, with those being created,", limit));
         }
         refuse_groups(directory, records::shards(command), unapplied)
+            .or_else(|| self.pending.check_creation(directory, command))
     }
 }
 

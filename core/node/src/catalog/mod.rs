@@ -9,6 +9,7 @@ pub mod cluster_version;
 mod configured;
 pub mod facts;
 pub mod first_revisions;
+mod fixed_replicas;
 pub mod records;
 mod refusals;
 mod requests;
@@ -38,6 +39,7 @@ pub(crate) struct Catalog {
     changed: bool,
     /// Keyspaces of the configuration that this node proposed to create, with the meta term.
     proposed: BTreeSet<(u64, String)>,
+    pending: fixed_replicas::PendingBounds,
 }
 
 impl Catalog {

@@ -170,6 +170,14 @@ pub(crate) fn shards(creation: &Command) -> u32 {
     KeyspaceRecord::decode(value.as_slice()).map_or(1, |record| record.shards)
 }
 
+/// The fixed number of replicas of the keyspace that a change creates, if it has such a number.
+pub(crate) fn fixed_replicas(creation: &Command) -> Option<u32> {
+    let Command::Put { value, .. } = creation else { return None };
+    let record = KeyspaceRecord::decode(value.as_slice()).ok()?;
+    let json = record.contract.filter(|_| record.has_fixed_replicas == Some(true))?;
+    serde_json::from_str::<Contract>(&json).ok()?.replicas
+}
+
 /// The row that records a keyspace.
 pub(crate) fn keyspace_key(name: &str) -> Vec<u8> {
     [KEYSPACES, name.as_bytes()].concat()

@@ -3,7 +3,7 @@
 //! A change reads the row, checks itself against it, and writes it by a compare-and-set. After a conflict the change
 //! begins again, so concurrent operators lose nothing, and each change is checked against all earlier changes.
 
-use keyspace::{Command, Outcome, Query, QueryAnswer};
+use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
 use storage::{ReadRows, Row, Store};
 use types::{
     GroupId, NodeId, Problem, Topology,
@@ -56,6 +56,13 @@ pub fn write(changed: &Topology) -> Command {
 /// Whether a change to the meta group writes the row.
 pub(super) fn is_written_by(command: &Command) -> bool {
     matches!(command, Command::Put { key, .. } if key == KEY)
+}
+
+/// The topology in a command that [writes](write()) the row, with the revision that the command expects.
+pub(super) fn written_by(write: &Command) -> Option<Topology> {
+    let Command::Put { value, expect, .. } = write else { return None };
+    let revision = if let Expect::Revision(revision) = expect { *revision } else { 0 };
+    serde_json::from_slice(value).ok().map(|topology| Topology { revision, ..topology })
 }
 
 /// The read with which every request begins.

@@ -458,3 +458,42 @@ fn two_operators_at_once_lose_nothing_and_break_no_rule() {
     cluster.run_until("the node has left", Cluster::is_settled);
     assert_eq!(cluster.machines.len(), 3);
 }
+
+fn creation_with(replicas: u32) -> Op {
+    Op::Catalog(CatalogOp::Create(Contract { replicas: Some(replicas), ..accepting(Values::Register) }))
+}
+
+#[test]
+fn a_creation_counts_only_the_nodes_that_stay() {
+    let mut cluster = Cluster::new(5, Limits::default());
+    cluster.elect();
+    // Without checkpoints the first move does not end, so the last stage keeps the node of the second removal.
+    cluster.full.extend((0..5).map(NodeId));
+    assert_eq!(
+        at_once(&mut cluster, [3, 4].map(|node| TopologyChange::Remove(NodeId(node), RUNNING))),
+        [true; 2]
+    );
+    assert_eq!(cluster.topology().size(), 4);
+    let refused = call(&mut cluster, NodeId(0), "fixed", creation_with(4)).unwrap_err();
+    assert_eq!((refused.code, refused.applied), (ErrorCode::InvalidArgument, Applied::NotApplied));
+    cluster.full.clear();
+    assert!(created(call(&mut cluster, NodeId(0), "fixed", creation_with(3))).1);
+}
+
+#[test]
+fn a_creation_and_a_removal_at_once_do_not_both_succeed() {
+    for (creator, remover) in [(0, 0), (0, 1), (1, 0), (1, 2), (2, 1)] {
+        let mut cluster = Cluster::new(4, Limits::default());
+        cluster.elect();
+        let removal = change_op(TopologyChange::Remove(NodeId(3), RUNNING));
+        let (operators, deadline_ms) =
+            ([(NodeId(remover), 9_000), (NodeId(creator), 9_001)], cluster.now.mono_ms + 5_000);
+        for ((at, token), op) in operators.into_iter().zip([removal, creation_with(4)]) {
+            let input = Input::Client { token, request: node::Request::new("fixed", op), deadline_ms };
+            cluster.machines.get_mut(&at).unwrap().node.handle(cluster.now, input).unwrap();
+        }
+        cluster.run_ms(3_000);
+        let succeeded = operators.map(|(at, token)| cluster.machines[&at].answers[&token].is_ok());
+        assert_ne!(succeeded[0], succeeded[1], "created at node {creator}, removed at node {remover}");
+    }
+}

@@ -223,6 +223,16 @@ impl Topology {
         self.in_state(NodeState::Active).collect()
     }
 
+    /// Number of voters once all changes under way have ended: the active nodes, and the successors of departed nodes.
+    pub fn lasting_size(&self) -> u32 {
+        let learners = self.nodes.values().filter(|record| record.state == NodeState::Learner);
+        let invited = self.invitations.values().map(|open| open.promotion);
+        let replaced =
+            learners.map(|record| record.promotion).chain(invited).filter_map(|promotion| promotion.replaces);
+        let successors = replaced.filter(|replica| self.state_of(*replica) != Some(NodeState::Active));
+        (self.in_state(NodeState::Active).count() + successors.count()) as u32
+    }
+
     /// The nodes on which a keyspace begins if it is created now.
     pub fn last_stage(&self) -> &[Replica] {
         &self.stages[self.stages.len() - 1].replicas
