@@ -202,11 +202,36 @@ impl Roster {
         self.list_peers();
     }
 
-    /// Records that this node was removed, if the peer's topology says so.
-    pub(super) fn check_own_place(&mut self, said: &Introduction) -> Result<(), Mismatch> {
+    /// Refuses a founder that has begun a second cluster on another disk. Its topology says nothing about this node.
+    pub(super) fn check_peer_founding(&self, peer: NodeId, said: &Introduction) -> Result<(), Mismatch> {
+        let has_founded = !said.is_new && said.replica.is_none();
+        let known = self.records.known.get(&peer).filter(|_| !self.records.replicas.contains_key(&peer));
+        let is_other_disk =
+            known.is_some_and(|known| self.check(&said.starts, known) == Err(Contradiction::OtherDisk));
+        if has_founded && is_other_disk && self.records.admission.is_some() {
+            return Err(Mismatch::PeerFounding { peer });
+        }
+        Ok(())
+    }
+
+    /// The other side of [`Roster::check_peer_founding`].
+    pub(super) fn check_own_founding(&self, by: NodeId, said: &Introduction) -> Result<(), Mismatch> {
+        let has_founded = !self.is_new() && self.records.admission.is_none();
+        let is_other_disk = said
+            .knows
+            .is_some_and(|known| self.check(&self.own.starts, &known) == Err(Contradiction::OtherDisk));
+        if has_founded && is_other_disk && said.replica.is_some() {
+            return Err(Mismatch::OwnFounding { by });
+        }
+        Ok(())
+    }
+
+    /// Records that this node was removed, if the peer's topology says so. A removed peer is not believed, because it
+    /// may be a founder of a second cluster.
+    pub(super) fn check_own_place(&mut self, peer: NodeId, said: &Introduction) -> Result<(), Mismatch> {
         let own = self.replica();
         let lacks_own = |excerpt: TopologyExcerpt| own < excerpt.next_replica && excerpt.replica != Some(own);
-        self.records.is_removed |= said.topology.is_some_and(lacks_own);
+        self.records.is_removed |= said.topology.is_some_and(lacks_own) && !self.is_superseded(peer, said);
         if self.records.is_removed { Err(Mismatch::Removed { node: self.node }) } else { Ok(()) }
     }
 

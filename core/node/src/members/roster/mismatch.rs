@@ -60,6 +60,24 @@ pub enum Mismatch {
         /// This node.
         node: NodeId,
     },
+    /// The peer has a founder's number and data, on another disk than that founder had.
+    #[error(
+        "the cluster was founded twice: node {peer} lost its disk, and has begun another cluster under the same ID; the two \
+         never merge; stop node {peer}, and mount its earlier disk, or see `quorate recover` if the founders' disks are lost"
+    )]
+    PeerFounding {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// This node is a founder with data, and a node that joined knows that founder by another disk.
+    #[error(
+        "the cluster was founded twice: node {by} joined when this node had another disk, and has the data of that cluster; the \
+         two never merge; stop this node, and mount its earlier disk, or see `quorate recover` if the founders' disks are lost"
+    )]
+    OwnFounding {
+        /// The peer.
+        by: NodeId,
+    },
     /// The peer's release does not report whether the peer is new.
     #[error(
         "this node has no data, and node {peer} runs an earlier release, which does not say whether it has any; upgrade node {peer}, or, if \
@@ -176,7 +194,12 @@ impl Mismatch {
     /// Whether it is this node that is refused.
     pub fn is_own(&self) -> bool {
         let waits = matches!(self, Mismatch::NotInvited { .. } | Mismatch::Invited { .. });
-        waits || self.is_final() || matches!(self, Mismatch::OwnDisk { .. } | Mismatch::OwnCopy { .. })
+        waits
+            || self.is_final()
+            || matches!(
+                self,
+                Mismatch::OwnDisk { .. } | Mismatch::OwnCopy { .. } | Mismatch::OwnFounding { .. }
+            )
     }
 
     /// Whether this node cannot become a member by waiting.

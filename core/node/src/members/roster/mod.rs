@@ -15,7 +15,8 @@
 //! cluster.
 //!
 //! Not promised: a copy that was made since the last start that a peer knows of is not recognized by that peer. If all
-//! founders lose their disks, they form a new cluster unless a later node reaches them first.
+//! founders lose their disks, they form a second cluster unless a later node reaches them first. A later node and a
+//! founder then refuse each other, provided that the node knows the founder's earlier disk.
 
 mod admission;
 mod mismatch;
@@ -176,7 +177,7 @@ impl Roster {
         match &result {
             Ok(()) => {}
             // A peer that knows nothing of this node may have only just started, so the next hello decides.
-            Err(Mismatch::OwnDisk { .. } | Mismatch::OwnCopy { .. })
+            Err(Mismatch::OwnDisk { .. } | Mismatch::OwnCopy { .. } | Mismatch::OwnFounding { .. })
                 if said.is_some_and(|said| said.knows.is_some()) =>
             {
                 self.records.refused_by.insert(peer);
@@ -229,7 +230,9 @@ impl Roster {
             let (ours, theirs) = (self.founders().to_vec(), said.members.clone());
             return Err(Mismatch::Members { peer, ours, theirs });
         }
-        self.check_own_place(said)?;
+        self.check_peer_founding(peer, said)?;
+        self.check_own_place(peer, said)?;
+        self.check_own_founding(peer, said)?;
         self.check_peer_place(peer, said)?;
         // The records of a lagging node are about the disk that had this number before.
         let excuses_lag =

@@ -225,3 +225,47 @@ fn a_survivor_is_refused_until_it_has_the_plan_of_the_recovery() {
     recover(&mut second);
     assert_eq!(meet(&mut first, &mut second), [Ok(()), Ok(())]);
 }
+
+/// Founder 0 of a cluster that the founders have formed again on empty disks.
+fn second_founder() -> Roster {
+    let [mut first, others @ ..] = [0, 1, 2].map(|node: u8| {
+        Roster::new(NodeId(node.into()), disk(10 + node, &FOUNDERS), None, None, false, false)
+    });
+    for mut other in others {
+        assert_eq!(meet(&mut first, &mut other), [Ok(()), Ok(())]);
+    }
+    assert_eq!(first.standing(), Participation::Member);
+    first
+}
+
+#[test]
+fn a_second_founding_is_refused_by_both_sides() {
+    for has_changed in [false, true] {
+        let (mut member, mut later, mut second) = (inviting(), joiner(9), second_founder());
+        admit(&mut member, &mut later);
+        later.follow(&member.topology, versions::SEVENTH);
+        if has_changed {
+            // The second cluster has used the later node's ID, so its topology calls that node removed.
+            edit(&mut second, |topology| topology.next_replica = ReplicaId(9));
+        }
+        let refused =
+            [Err(Mismatch::PeerFounding { peer: NodeId(0) }), Err(Mismatch::OwnFounding { by: NEW })];
+        assert_eq!(meet(&mut later, &mut second), refused);
+        assert!(second.refusal().is_some_and(|reason| reason.contains("founded twice")));
+        assert_eq!(restarted(&second, true).standing(), Participation::Refused);
+        assert_eq!(later.standing(), Participation::Member);
+    }
+}
+
+#[test]
+fn a_second_founding_by_removed_founders_removes_no_node() {
+    let (mut member, mut later, mut second) = (inviting(), joiner(9), second_founder());
+    admit(&mut member, &mut later);
+    remove(&mut member, NodeId(0));
+    later.follow(&member.topology, versions::SEVENTH);
+    edit(&mut second, |topology| topology.next_replica = ReplicaId(9));
+    let refused =
+        [Err(Mismatch::PeerRemoved { peer: NodeId(0) }), Err(Mismatch::Removed { node: NodeId(0) })];
+    assert_eq!(meet(&mut later, &mut second), refused);
+    assert_eq!(later.standing(), Participation::Member);
+}
