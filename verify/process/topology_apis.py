@@ -10,10 +10,13 @@ import argparse
 import json
 import os
 import subprocess
+import threading
+from concurrent.futures import Future
 from random import Random
 
 import harness
 import programs
+from confluent_kafka import KafkaException, Producer
 from servers import wait_until
 from topology_clients import kafka_of
 from topology_cluster import ETCD, FOUNDERS, WAIT_S, ChangingCluster
@@ -120,10 +123,77 @@ def kafka_brokers(options: argparse.Namespace, folder: str, _dice: Random) -> st
     return "one client sees three brokers come and three brokers go"
 
 
+def commit(producer: Producer) -> bool:
+    """Ends the open transaction. Returns False if the library demands an abort."""
+
+    def has_committed() -> bool:
+        try:
+            producer.commit_transaction(WAIT_S)
+        except KafkaException as error:
+            if not error.args[0].retriable():
+                raise
+            return False
+        return True
+
+    try:
+        wait_until("the transaction ends", has_committed, WAIT_S)
+    except KafkaException as error:
+        if not error.args[0].txn_requires_abort():
+            raise
+        producer.abort_transaction(WAIT_S)
+        return False
+    return True
+
+
+def kafka_transactions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with ChangingCluster(options.binary, folder) as cluster:
+        cluster.invite(3)
+        voters = [0, 1, 2, 3]
+        cluster.start(3).wait_voters(voters)
+        kafka = kafka_of(cluster, voters)
+        topic = kafka.create("orders", 2)
+        producer = kafka.transactional("orders", {"transaction.timeout.ms": 2 * WAIT_S * 1000})
+
+        def transact(number: int, removes_coordinator: bool) -> list[bytes]:
+            """Writes two records to each partition. Returns their values if the transaction is committed."""
+            values = [f"{number}-{half}".encode() for half in range(2)]
+            producer.begin_transaction()
+            for value in values:
+                for partition in range(2):
+                    producer.produce(topic, value, partition=partition)
+                assert producer.flush(WAIT_S) == 0, f"{value!r} is not delivered"
+                if removes_coordinator and value == values[0]:
+                    # The keyspace's leader leads all partitions, and coordinates all transactions.
+                    coordinator = kafka.admin.list_topics(timeout=WAIT_S).topics[topic].partitions[0].leader
+                    voters.remove(coordinator)
+                    cluster.cli("node", "remove", str(coordinator), at=voters)
+                    cluster.wait_exit(coordinator)
+                    cluster.wait_voters(voters)
+            return values if commit(producer) else []
+
+        outcomes: Future[list[list[bytes]]] = Future()
+
+        def work() -> None:
+            try:
+                outcomes.set_result([transact(number, number == 5) for number in range(11)])
+            except Exception as error:
+                outcomes.set_exception(error)
+
+        # The library can block beyond its own timeouts when it has lost its coordinator.
+        threading.Thread(target=work, daemon=True).start()
+        committed = outcomes.result(3 * WAIT_S)
+        assert all(committed[:5] + committed[6:]), f"only the interrupted transaction may be aborted: {committed}"
+        expected = [value for values in committed for value in values]
+        for partition in range(2):
+            found = kafka_of(cluster, voters).values(topic, partition)
+            assert found == expected, f"partition {partition} has {found}, but {expected} was committed"
+    return f"{sum(map(bool, committed))} of 11 transactions commit while their coordinator leaves; each is read once"
+
+
 def arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--etcdctl", default="etcdctl")
 
 
 if __name__ == "__main__":
-    PARTS = (etcdctl_member, go_sync, kafka_brokers)
+    PARTS = (etcdctl_member, go_sync, kafka_brokers, kafka_transactions)
     harness.main_of_parts("topology_apis", __doc__, {part.__name__: part for part in PARTS}, arguments)

@@ -1,8 +1,11 @@
 //! Bugs in changes of the cluster's nodes. Each is caught by the invariant that its test names.
 
-use raft_group::Planted;
+use std::{path::Path, sync::Arc};
 
-use super::{by_one_invariant::are_caught, is_caught};
+use raft_group::Planted;
+use sim::{Constraints, Options, Verdict, run_seed};
+
+use super::{by_one_invariant::are_caught, comes_to_harm, is_caught};
 
 #[test]
 fn bugs_in_changes_of_raft_groups_are_caught() {
@@ -31,6 +34,18 @@ fn moves_that_never_end_are_caught() {
     for bug in [Planted::JointNeverLeft, Planted::LaggingPeerRefusesNewDisk] {
         is_caught(bug, "moves_end");
     }
+}
+
+/// A founder on an emptied disk takes part under the ID of its earlier disk.
+#[test]
+fn a_replica_id_on_a_second_disk_is_caught() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/topology/topology_new_disks.toml");
+    let scenarios = vec![Arc::new(Constraints::load(&file).expect("there is such a scenario"))];
+    let bug = Planted::OtherDiskAccepted;
+    let options = Options { planted: Some(bug), outcomes_only: true, scenarios, ..Options::default() };
+    let (seed, invariant) = comes_to_harm(bug, &options);
+    assert_eq!(invariant, "replica_ids_are_used_once");
+    assert_eq!(run_seed(seed, &Options { planted: None, ..options }).verdict, Verdict::Passed, "seed {seed}");
 }
 
 #[test]
