@@ -83,6 +83,8 @@ pub struct Introduction {
     pub invitation: Option<InvitationClaim>,
     /// The sender's topology, as far as it concerns the receiver; `None` if the sender knows of no change.
     pub topology: Option<TopologyExcerpt>,
+    /// For a receiver whose disk was admitted: the last known starts of the remaining founders, as many as fit.
+    pub founder_starts: Vec<(NodeId, KnownStart)>,
 }
 
 /// Protocol and features that two hellos agreed on, for the connection's life.
@@ -193,6 +195,21 @@ struct Body {
     invitation: Option<InvitationClaim>,
     #[prost(message, optional, tag = "20")]
     topology: Option<ExcerptBody>,
+    #[prost(message, repeated, tag = "21")]
+    founder_starts: Vec<FounderStart>,
+}
+
+/// An encoded item of [`Introduction::founder_starts`].
+#[derive(Clone, PartialEq, prost::Message)]
+struct FounderStart {
+    #[prost(uint64, tag = "1")]
+    node_id: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    disk_id: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    start_count: u64,
+    #[prost(fixed64, tag = "4")]
+    boot_id: u64,
 }
 
 impl Body {
@@ -213,7 +230,14 @@ impl Body {
         if !self.members.is_sorted() {
             return Err("its members are not sorted");
         }
+        let mut founder_starts = Vec::new();
+        for start in &self.founder_starts {
+            let known =
+                KnownStart { disk: disk(&start.disk_id)?, count: start.start_count, boot: start.boot_id };
+            founder_starts.push((NodeId(start.node_id), known));
+        }
         Ok(Some(Introduction {
+            founder_starts,
             starts: starts.ok_or("its start count does not fit its starts")?,
             address: Some(self.peer_address.clone()).filter(|address| !address.is_empty()),
             cluster_version: self.cluster_version,
@@ -237,6 +261,7 @@ impl Body {
             replica,
             invitation,
             topology,
+            founder_starts,
         } = introduction;
         self.replica = replica.map_or(0, |replica| replica.0);
         self.invitation = *invitation;
@@ -254,6 +279,18 @@ impl Body {
         if let Some(KnownStart { disk, count, boot }) = knows {
             (self.known_disk_id, self.known_start_count, self.known_boot_id) =
                 (disk.0.to_vec(), *count, *boot);
+        }
+        for (node, KnownStart { disk, count, boot }) in founder_starts {
+            self.founder_starts.push(FounderStart {
+                node_id: node.0,
+                disk_id: disk.0.to_vec(),
+                start_count: *count,
+                boot_id: *boot,
+            });
+            if self.encoded_len() > BODY_BYTES_MAX {
+                self.founder_starts.pop();
+                break;
+            }
         }
     }
 }

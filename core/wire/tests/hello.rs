@@ -32,6 +32,7 @@ fn introduced(members: Vec<NodeId>) -> Hello {
         is_new: true,
         knows: Some(KnownStart { disk: DiskId([8; 16]), count: u64::MAX, boot: u64::MAX }),
         starts,
+        founder_starts: Vec::new(),
         replica: Some(ReplicaId::UNADMITTED),
         invitation: Some(InvitationClaim { id: u64::MAX, revision: u64::MAX }),
         topology: Some(TopologyExcerpt {
@@ -55,6 +56,17 @@ fn the_longest_introduction_fits_and_comes_back() {
     let crowded = introduced((0..90).map(|node| NodeId(u64::MAX - 90 + node)).collect());
     let (read, _) = Hello::decode(&crowded.encode()).unwrap().unwrap();
     assert_eq!(read.introduction.unwrap().members, []);
+}
+
+#[test]
+fn a_hello_has_as_many_starts_of_founders_as_fit() {
+    let start = KnownStart { disk: DiskId([8; 16]), count: 1 << 20, boot: u64::MAX };
+    let starts: Vec<_> = (0..40).map(|node| (NodeId(node), start)).collect();
+    let mut hello = introduced((0..40).map(NodeId).collect());
+    hello.introduction.as_mut().unwrap().founder_starts.clone_from(&starts);
+    let (read, _) = Hello::decode(&hello.encode()).unwrap().unwrap();
+    let sent = read.introduction.unwrap().founder_starts;
+    assert!(sent.len() >= 7 && starts.starts_with(&sent), "{sent:?}");
 }
 
 #[test]

@@ -36,10 +36,8 @@ const BEHIND_MS: u64 = 200;
 pub(crate) struct ReadIndexAnswer {
     pub group: GroupId,
     number: u64,
-    /// Index that the confirmed leader had applied, and its term; `None` without an answer.
-    found: Option<LogPosition>,
-    /// The confirmations that the leader reported, unless it relied on its lease.
-    acks: Option<Acks>,
+    /// Index that the confirmed leader had applied, its term, and its confirmations; `None` without an answer.
+    found: Option<(LogPosition, Acks)>,
 }
 
 impl RaftGroups {
@@ -90,14 +88,15 @@ impl RaftGroups {
         if !self.groups.activate(group) {
             return;
         }
-        let confirmed = result.ok().filter(|reply| reply.receipt.delivered == Guarantee::Linearizable);
-        let by_round = confirmed.as_ref().filter(|reply| reply.receipt.read_lease.is_none());
-        let acks = by_round.map(|reply| reply.receipt.acks);
-        let found = confirmed.map(|Reply { receipt, .. }| LogPosition {
-            index: receipt.session.seen(group),
-            term: receipt.term,
+        // Only the leader's own receipt can state a lease, so reads that it confirmed by its lease are forwarded.
+        let confirmed = result
+            .ok()
+            .map(|reply| reply.receipt)
+            .filter(|receipt| receipt.delivered == Guarantee::Linearizable && receipt.read_lease.is_none());
+        let found = confirmed.map(|receipt| {
+            (LogPosition { index: receipt.session.seen(group), term: receipt.term }, receipt.acks)
         });
-        self.read_index_answers.push(ReadIndexAnswer { group, number, found, acks });
+        self.read_index_answers.push(ReadIndexAnswer { group, number, found });
     }
 
     /// Handles the outcomes of ReadIndex requests. Reads of answered requests wait for the state to reach the returned
@@ -108,10 +107,10 @@ impl RaftGroups {
         }
         let of_group = |answered: &mut ReadIndexAnswer| answered.group == group.id;
         let answered: Vec<ReadIndexAnswer> = self.read_index_answers.extract_if(.., of_group).collect();
-        for ReadIndexAnswer { number, found, acks, .. } in answered {
+        for ReadIndexAnswer { number, found, .. } in answered {
             let Some((asked_ms, ids)) = group.reads.read_index.remove(&number) else { continue };
             match found {
-                Some(LogPosition { index, term }) => {
+                Some((LogPosition { index, term }, acks)) => {
                     let backing = ReadEvidence::ReadIndex { answered_ms: host.now.mono_ms, acks };
                     group.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids, backing });
                 }

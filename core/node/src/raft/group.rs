@@ -134,8 +134,8 @@ pub(crate) enum ReadEvidence {
     ReadIndex {
         /// Time of the answer.
         answered_ms: u64,
-        /// The confirmations that the leader reported; `None` if the leader relied on its lease.
-        acks: Option<Acks>,
+        /// The confirmations that the leader reported.
+        acks: Acks,
     },
 }
 

@@ -165,12 +165,7 @@ impl RaftGroups {
                     ReadEvidence::Lease(lease) => {
                         self.answer_leased(host, id, group, body, confirmed.term, lease)
                     }
-                    // This replica cannot tell which members granted the leader's lease.
-                    ReadEvidence::ReadIndex { acks: None, .. } if group.members_at(applied).index > 0 => {
-                        self.retry(host, id);
-                    }
                     ReadEvidence::ReadIndex { acks, .. } => {
-                        let acks = acks.unwrap_or_else(|| members::confirmed_by(group.raft.members()));
                         types::mark!("strong_read_at_follower");
                         self.answer_confirmed(host, id, group, body, (Role::Follower, confirmed.term), acks);
                     }

@@ -68,7 +68,7 @@ pub(super) fn routes() -> Vec<Route> {
             "updateNode",
             "Change a node's addresses",
         ))
-        .body(Content::json::<NodeUpdate>("The addresses that change.")),
+        .optional_body(Content::json::<NodeUpdate>("The addresses that change.")),
         changing(Route::new(
             Method::POST,
             "/v1/nodes/{node}/promote",

@@ -7,7 +7,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use storage::peer_records::Admission;
-use types::{NodeId, Replica, ReplicaId, Topology, disk::Contradiction, topology::Stage, versions};
+use types::{
+    KnownStart, NodeId, Replica, ReplicaId, Topology, disk::Contradiction, topology::Stage, versions,
+};
 use wire::{
     Hello, Introduction,
     joining::{InvitationClaim, OpenInvitation, TopologyExcerpt},
@@ -153,6 +155,22 @@ impl Roster {
         })
     }
 
+    /// The founders' disks, for an admitted node. That node may never meet a founder's first disk, and would then
+    /// accept the founder of a second cluster.
+    pub(super) fn founder_starts(&self, to: NodeId) -> Vec<(NodeId, KnownStart)> {
+        if self.topology.nodes.get(&to).is_none_or(|record| record.disk.is_none()) {
+            return Vec::new();
+        }
+        let start_of = |node: NodeId| match node == self.node {
+            true => Some(self.own.starts.last()),
+            false => {
+                self.records.known.get(&node).copied().filter(|_| !self.records.replicas.contains_key(&node))
+            }
+        };
+        let founders = self.topology.nodes.iter().filter(|(_, record)| record.disk.is_none());
+        founders.filter_map(|(node, _)| Some((*node, start_of(*node)?))).collect()
+    }
+
     /// Decides whether this node, which has no data, is a member. Nothing is decided among founders without a topology.
     pub(super) fn apply_to(&mut self, by: NodeId, said: &Introduction) -> Result<(), Mismatch> {
         let node = self.node;
@@ -171,7 +189,7 @@ impl Roster {
         }
         let is_own_disk = excerpt.disk == Some(self.own.starts.disk()) && !said.members.is_empty();
         if let Some(replica) = excerpt.replica.filter(|_| is_own_disk) {
-            self.admit(Admission { replica, founders: said.members.clone() });
+            self.admit(Admission { replica, founders: said.members.clone() }, &said.founder_starts);
             return Ok(());
         }
         if excerpt.replica == Some(self.replica()) && excerpt.disk.is_none() && remembered == Some(Ok(())) {
@@ -191,12 +209,12 @@ impl Roster {
         })
     }
 
-    fn admit(&mut self, admission: Admission) {
+    fn admit(&mut self, admission: Admission, founder_starts: &[(NodeId, KnownStart)]) {
         self.topology = Arc::new(Topology::founding(&admission.founders));
         self.records.admission = Some(admission);
         self.records.formed = true;
-        // These records and refusals belong to a founder that this node is not.
-        self.records.known.clear();
+        // The earlier records and refusals belong to a founder that this node is not.
+        self.records.known = founder_starts.iter().copied().collect();
         self.records.refused_by.clear();
         self.peers.clear();
         self.list_peers();

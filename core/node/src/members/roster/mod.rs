@@ -16,7 +16,7 @@
 //!
 //! Not promised: a copy that was made since the last start that a peer knows of is not recognized by that peer. If all
 //! founders lose their disks, they form a second cluster unless a later node reaches them first. A later node and a
-//! founder then refuse each other, provided that the node knows the founder's earlier disk.
+//! founder then refuse each other. The node has learned the founders' disks at its admission.
 
 mod admission;
 mod mismatch;
@@ -163,6 +163,7 @@ impl Roster {
             replica: (!is_founder).then(|| self.replica()),
             invitation: self.claim.filter(|_| self.is_new()),
             topology: self.excerpt(to),
+            founder_starts: self.founder_starts(to),
         }
     }
 

@@ -269,3 +269,15 @@ fn a_second_founding_by_removed_founders_removes_no_node() {
     assert_eq!(meet(&mut later, &mut second), refused);
     assert_eq!(later.standing(), Participation::Member);
 }
+
+#[test]
+fn a_second_founding_is_refused_by_a_node_that_has_never_met_the_founder() {
+    let mut member = founder(1);
+    assert_eq!(meet(&mut member, &mut founder(0)), [Ok(()), Ok(())]);
+    member.follow(&inviting().topology, versions::SEVENTH);
+    let mut later = joiner(9);
+    admit(&mut member, &mut later);
+    let refused = [Err(Mismatch::PeerFounding { peer: NodeId(0) }), Err(Mismatch::OwnFounding { by: NEW })];
+    assert_eq!(meet(&mut later, &mut second_founder()), refused);
+    assert_eq!(meet(&mut later, &mut founder(0)), [Ok(()), Ok(())]);
+}
