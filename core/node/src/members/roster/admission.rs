@@ -7,7 +7,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use storage::peer_records::Admission;
-use types::{NodeId, Replica, ReplicaId, Topology, disk::Contradiction, topology::Stage, versions};
+use types::{
+    KnownStart, NodeId, Replica, ReplicaId, Topology, disk::Contradiction, topology::Stage, versions,
+};
 use wire::{
     Hello, Introduction,
     joining::{InvitationClaim, OpenInvitation, TopologyExcerpt},
@@ -153,6 +155,22 @@ impl Roster {
         })
     }
 
+    /// The founders' disks, for an admitted node. That node may never meet a founder's first disk, and would then
+    /// accept the founder of a second cluster.
+    pub(super) fn founder_starts(&self, to: NodeId) -> Vec<(NodeId, KnownStart)> {
+        if self.topology.nodes.get(&to).is_none_or(|record| record.disk.is_none()) {
+            return Vec::new();
+        }
+        let start_of = |node: NodeId| match node == self.node {
+            true => Some(self.own.starts.last()),
+            false => {
+                self.records.known.get(&node).copied().filter(|_| !self.records.replicas.contains_key(&node))
+            }
+        };
+        let founders = self.topology.nodes.iter().filter(|(_, record)| record.disk.is_none());
+        founders.filter_map(|(node, _)| Some((*node, start_of(*node)?))).collect()
+    }
+
     /// Decides whether this node, which has no data, is a member. Nothing is decided among founders without a topology.
     pub(super) fn apply_to(&mut self, by: NodeId, said: &Introduction) -> Result<(), Mismatch> {
         let node = self.node;
@@ -171,7 +189,7 @@ impl Roster {
         }
         let is_own_disk = excerpt.disk == Some(self.own.starts.disk()) && !said.members.is_empty();
         if let Some(replica) = excerpt.replica.filter(|_| is_own_disk) {
-            self.admit(Admission { replica, founders: said.members.clone() });
+            self.admit(Admission { replica, founders: said.members.clone() }, &said.founder_starts);
             return Ok(());
         }
         if excerpt.replica == Some(self.replica()) && excerpt.disk.is_none() && remembered == Some(Ok(())) {
@@ -191,22 +209,47 @@ impl Roster {
         })
     }
 
-    fn admit(&mut self, admission: Admission) {
+    fn admit(&mut self, admission: Admission, founder_starts: &[(NodeId, KnownStart)]) {
         self.topology = Arc::new(Topology::founding(&admission.founders));
         self.records.admission = Some(admission);
         self.records.formed = true;
-        // These records and refusals belong to a founder that this node is not.
-        self.records.known.clear();
+        // The earlier records and refusals belong to a founder that this node is not.
+        self.records.known = founder_starts.iter().copied().collect();
         self.records.refused_by.clear();
         self.peers.clear();
         self.list_peers();
     }
 
-    /// Records that this node was removed, if the peer's topology says so.
-    pub(super) fn check_own_place(&mut self, said: &Introduction) -> Result<(), Mismatch> {
+    /// Refuses a founder that has begun a second cluster on another disk. Its topology says nothing about this node.
+    pub(super) fn check_peer_founding(&self, peer: NodeId, said: &Introduction) -> Result<(), Mismatch> {
+        let has_founded = !said.is_new && said.replica.is_none();
+        let known = self.records.known.get(&peer).filter(|_| !self.records.replicas.contains_key(&peer));
+        let is_other_disk =
+            known.is_some_and(|known| self.check(&said.starts, known) == Err(Contradiction::OtherDisk));
+        if has_founded && is_other_disk && self.records.admission.is_some() {
+            return Err(Mismatch::PeerFounding { peer });
+        }
+        Ok(())
+    }
+
+    /// The other side of [`Roster::check_peer_founding`].
+    pub(super) fn check_own_founding(&self, by: NodeId, said: &Introduction) -> Result<(), Mismatch> {
+        let has_founded = !self.is_new() && self.records.admission.is_none();
+        let is_other_disk = said
+            .knows
+            .is_some_and(|known| self.check(&self.own.starts, &known) == Err(Contradiction::OtherDisk));
+        if has_founded && is_other_disk && said.replica.is_some() {
+            return Err(Mismatch::OwnFounding { by });
+        }
+        Ok(())
+    }
+
+    /// Records that this node was removed, if the peer's topology says so. A removed peer is not believed, because it
+    /// may be a founder of a second cluster.
+    pub(super) fn check_own_place(&mut self, peer: NodeId, said: &Introduction) -> Result<(), Mismatch> {
         let own = self.replica();
         let lacks_own = |excerpt: TopologyExcerpt| own < excerpt.next_replica && excerpt.replica != Some(own);
-        self.records.is_removed |= said.topology.is_some_and(lacks_own);
+        self.records.is_removed |= said.topology.is_some_and(lacks_own) && !self.is_superseded(peer, said);
         if self.records.is_removed { Err(Mismatch::Removed { node: self.node }) } else { Ok(()) }
     }
 
