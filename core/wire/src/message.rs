@@ -8,7 +8,7 @@ pub struct PeerMessage {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     /// The content. It is missing if a newer peer sends an unknown kind; such a message is ignored and counted.
-    #[prost(oneof = "PeerBody", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 20")]
+    #[prost(oneof = "PeerBody", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 20, 21")]
     pub body: Option<PeerBody>,
     /// The sender's hybrid logical clock ([`types::Hlc`]) at the time of sending; 0 if it sends none. The message
     /// is valid with any value.
@@ -62,6 +62,9 @@ pub enum PeerBody {
     /// A message about the replacement of a member's disk: JSON, which only the server uses.
     #[prost(bytes = "bytes", tag = "20")]
     Members(bytes::Bytes),
+    /// A question or an answer about the users: JSON, which only the server uses. It needs cluster version 7.
+    #[prost(bytes = "bytes", tag = "21")]
+    Access(bytes::Bytes),
     /// Comparison of the states of a group's replicas.
     #[prost(message, tag = "14")]
     Compare(Compare),

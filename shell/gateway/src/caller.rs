@@ -1,7 +1,11 @@
 //! The origin of a request.
 
-use std::sync::Arc;
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::AtomicU64},
+};
 
+use access::{Api, Credential, Secret};
 use host::admission::{Priority, QueueKey};
 
 use crate::tls::CommonName;
@@ -9,31 +13,80 @@ use crate::tls::CommonName;
 /// The client on whose behalf a request is made, or the server itself. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// The client's name for itself, or its address. It selects the flow of the fair queue, and proves nothing.
+    /// The client's name for itself, or its address. It proves nothing.
     name: Arc<str>,
-    certificate_name: Option<CommonName>,
+    /// `None` for the server itself.
+    connection: Option<Arc<Connection>>,
+    login: Option<Arc<Login>>,
     priority: Priority,
     /// Whether each read is a separate call of the client, not one of many that a single call makes.
     reads_are_calls: bool,
 }
 
+/// The facts of a client's connection.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) api: Api,
+    pub(crate) address: SocketAddr,
+    /// Whether an authority of the API has signed a certificate of the client.
+    pub(crate) has_certificate: bool,
+    pub(crate) certificate_name: Option<CommonName>,
+    /// Wall time at which the client was last listed as a client without a user.
+    pub(crate) listed_ms: AtomicU64,
+}
+
+/// A user who has proved a credential.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Login {
+    pub(crate) realm: Realm,
+    pub(crate) user: String,
+    pub(crate) credential: Credential,
+}
+
+/// The set of users that a login belongs to.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Realm {
+    /// The users of the record.
+    Stored,
+    /// The tokens file of the HTTP API, or the password file of the Redis API.
+    File,
+    /// The users of etcd's own scheme, with the hash of the password unless a certificate named the user.
+    Etcd(Option<Secret>),
+    /// The users of Kafka's own scheme, with the user's verifiers.
+    Kafka(Secret),
+}
+
+impl Connection {
+    pub(crate) fn new(api: Api, address: SocketAddr) -> Connection {
+        Connection {
+            api,
+            address,
+            has_certificate: false,
+            certificate_name: None,
+            listed_ms: AtomicU64::new(0),
+        }
+    }
+}
+
 impl Caller {
-    /// The client of a connection.
-    pub(crate) fn new(name: Arc<str>, certificate_name: Option<CommonName>) -> Caller {
-        Caller { name, certificate_name, priority: Priority::default(), reads_are_calls: false }
+    /// The client of a connection, which has not logged in.
+    pub(crate) fn new(connection: Connection) -> Caller {
+        let name = connection.address.ip().to_string();
+        Caller { connection: Some(Arc::new(connection)), ..Caller::server(&name) }
     }
 
-    /// The server itself. Its tasks with the same name share one flow of the fair queue.
-    pub fn server(task: &str) -> Caller {
-        Caller::new(task.into(), None)
+    /// The server itself, whose requests are not checked. Tasks of the same name share one flow of the fair queue.
+    pub(crate) fn server(task: &str) -> Caller {
+        let priority = Priority::default();
+        Caller { name: task.into(), connection: None, login: None, priority, reads_are_calls: false }
     }
 
     /// The same client in one call, for which it may have chosen a name and a priority. The ledger counts each read of
     /// this caller as a call.
     pub fn in_call(&self, name: Option<Arc<str>>, priority: Priority) -> Caller {
-        let (name, certificate_name) =
-            (name.unwrap_or_else(|| self.name.clone()), self.certificate_name.clone());
-        Caller { name, certificate_name, priority, reads_are_calls: true }
+        let (connection, login) = (self.connection.clone(), self.login.clone());
+        let name = name.unwrap_or_else(|| self.name.clone());
+        Caller { name, connection, login, priority, reads_are_calls: true }
     }
 
     /// The same client, for further reads of a single call.
@@ -41,14 +94,72 @@ impl Caller {
         Caller { reads_are_calls: false, ..self.clone() }
     }
 
-    /// The same client, at an API where its certificate identifies no user.
+    /// The same client before a login, at an API where its certificate identifies no user.
     pub fn without_certificate(&self) -> Caller {
-        Caller { certificate_name: None, ..self.clone() }
+        let connection = self.connection().map(|known| {
+            let has_certificate = known.has_certificate;
+            Arc::new(Connection { has_certificate, ..Connection::new(known.api, known.address) })
+        });
+        Caller { connection, login: None, ..self.clone() }
+    }
+
+    /// The same client with another login.
+    pub(crate) fn with_login(&self, login: Option<Login>) -> Caller {
+        Caller { login: login.map(Arc::new), ..self.clone() }
+    }
+
+    /// The client's API; `None` for the server itself.
+    pub fn api(&self) -> Option<Api> {
+        self.connection().map(|connection| connection.api)
+    }
+
+    /// The client's address; `None` for the server itself.
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.connection().map(|connection| connection.address)
+    }
+
+    /// The user who has logged in.
+    pub fn user(&self) -> Option<&str> {
+        self.login().map(|login| login.user.as_str())
+    }
+
+    /// The credential of the login.
+    pub fn credential(&self) -> &Credential {
+        static NONE: Credential = Credential::None;
+        self.login().map_or(&NONE, |login| &login.credential)
     }
 
     /// The common name of the client's certificate, which an authority of its API has signed.
     pub fn certificate_name(&self) -> Option<&str> {
-        self.certificate_name.as_ref().map(|CommonName(name)| &**name)
+        self.connection()?.certificate_name.as_ref().map(|CommonName(name)| &**name)
+    }
+
+    /// Whether both callers have the same API, user and credential, so that an admitted request of one caller may be
+    /// merged with a request of the other.
+    pub fn is_same_login(&self, other: &Caller) -> bool {
+        self.api() == other.api() && self.login == other.login
+    }
+
+    /// Whether the user belongs to etcd's or Kafka's own scheme, not to the stored users.
+    pub fn is_of_old_scheme(&self) -> bool {
+        self.login().is_some_and(|login| matches!(login.realm, Realm::Etcd(_) | Realm::Kafka(_)))
+    }
+
+    pub(crate) fn is_server(&self) -> bool {
+        self.connection.is_none()
+    }
+
+    pub(crate) fn connection(&self) -> Option<&Connection> {
+        self.connection.as_deref()
+    }
+
+    pub(crate) fn login(&self) -> Option<&Login> {
+        self.login.as_deref()
+    }
+
+    /// The user's name if the login is that of a stored user.
+    pub(crate) fn stored_user(&self) -> Option<&str> {
+        self.login().filter(|login| login.realm == Realm::Stored).map(|login| login.user.as_str())
     }
 
     pub(crate) fn name(&self) -> &Arc<str> {
@@ -59,8 +170,8 @@ impl Caller {
         self.reads_are_calls
     }
 
-    /// The place of a request to this keyspace in the fair queue.
+    /// The place of a request to this keyspace in the fair queue. A stored user has one flow under all names.
     pub(crate) fn queue_key(&self, keyspace: &str) -> QueueKey {
-        QueueKey::new(&self.name, keyspace, self.priority)
+        QueueKey::new(self.stored_user().unwrap_or(&self.name), keyspace, self.priority)
     }
 }

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use access::Api;
 use axum::http::Extensions;
 use futures_util::stream;
 use host::log_limit::LogLimit;
@@ -22,7 +23,8 @@ use tokio::{
 };
 
 use crate::{
-    caller::Caller,
+    access::title,
+    caller::{Caller, Connection},
     descriptors::ConnectionSlots,
     seldom::Seldom,
     tls::{CommonName, DoorTls},
@@ -44,8 +46,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
 /// Protocol of a client API.
 pub trait Protocol: Clone + Send + 'static {
-    /// Name of the API, for the log.
-    const DOOR: &'static str;
+    /// The API.
+    const API: Api;
     /// Time in which a client has to acknowledge the data sent to it.
     const WRITE_TIMEOUT_MS: u32;
 
@@ -60,6 +62,7 @@ pub trait Protocol: Clone + Send + 'static {
 
 /// The client of a connection.
 pub struct Client {
+    api: Api,
     /// The client's address.
     pub address: SocketAddr,
     /// The client's certificate, if it presented one. It is signed by an authority that the API trusts.
@@ -67,9 +70,13 @@ pub struct Client {
 }
 
 impl Client {
-    /// The origin of the connection's requests.
+    /// The origin of the connection's requests, before a login.
     pub fn caller(&self) -> Caller {
-        Caller::new(self.address.ip().to_string().into(), self.certificate.as_ref().and_then(CommonName::of))
+        Caller::new(Connection {
+            has_certificate: self.certificate.is_some(),
+            certificate_name: self.certificate.as_ref().and_then(CommonName::of),
+            ..Connection::new(self.api, self.address)
+        })
     }
 }
 
@@ -112,7 +119,7 @@ impl Server {
         let stopped = Stopped(Some(stopped));
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(port, speaker(stopped.clone()), stopped));
-        Server { door: P::DOOR, stop, tasks }
+        Server { door: title(P::API), stop, tasks }
     }
 
     /// Accepts no more connections, waits for running requests, then closes the remaining connections.
@@ -158,7 +165,7 @@ async fn accept<P: Protocol>(port: Port, speaker: P, mut stopped: Stopped) {
         if slots.are_taken() && waits_logged.admit(Instant::now()).is_some() {
             tracing::warn!(
                 "new connections to the {} API wait: it has reached `http_connections_max` or the limit of open files",
-                P::DOOR
+                title(P::API)
             );
         }
         let next = async { (slots.acquire().await, listener.accept().await) };
@@ -177,7 +184,7 @@ async fn accept<P: Protocol>(port: Port, speaker: P, mut stopped: Stopped) {
             }
             Err(error) => {
                 if let Some(left_out) = failures_logged.admit(Instant::now()) {
-                    tracing::warn!(%error, left_out, "could not accept a connection to the {} API", P::DOOR);
+                    tracing::warn!(%error, left_out, "could not accept a connection to the {} API", title(P::API));
                 }
                 sleep(ACCEPT_PAUSE).await;
             }
@@ -196,10 +203,10 @@ async fn admit<P: Protocol>(
     stopped: Stopped,
 ) {
     if let Err(error) = prepare(&stream, P::WRITE_TIMEOUT_MS) {
-        tracing::debug!(%error, "could not prepare a connection to the {} API", P::DOOR);
+        tracing::debug!(%error, "could not prepare a connection to the {} API", title(P::API));
     }
-    let Some((stream, certificate)) = handshake(stream, address, tls, P::DOOR).await else { return };
-    speaker.speak(stream, Client { address, certificate }, stopped).await;
+    let Some((stream, certificate)) = handshake(stream, address, tls, title(P::API)).await else { return };
+    speaker.speak(stream, Client { api: P::API, address, certificate }, stopped).await;
 }
 
 /// Returns the socket and the client's certificate, or `None` if the TLS handshake fails.

@@ -1,19 +1,24 @@
 //! The gateway between the client APIs and the node: listening, TLS, credentials, admission and memory budgets.
 //!
 //! An API reaches the node only through a [`NodeHandle`], and gets one only for a [`Caller`] ([`Gateway::node`]). So
-//! every request of every API passes one place that knows who asks.
+//! every request of every API passes one place that knows who asks, and that checks the permissions.
 
+pub mod access;
 mod admission;
+mod backups;
 mod caller;
 pub mod connections;
 pub mod credentials;
 pub mod descriptors;
+mod gate;
 mod handle;
 pub mod idle;
 mod join_token;
 pub mod kafka_users;
 pub mod ledger;
+mod logins;
 pub mod member;
+mod monitoring;
 mod nodes;
 pub mod own_wakes;
 pub mod receipt_json;
@@ -23,8 +28,10 @@ pub mod sites;
 mod state;
 pub mod streams;
 pub mod tls;
+mod users;
 
 pub use caller::Caller;
+pub use gate::{ConnectionPermit, PermittedWatch, WatchHandle, WatchSet};
 pub use handle::{NodeHandle, unexpected};
 // The types of the host that the APIs need. None of them can send a request.
 pub use host::{
@@ -35,10 +42,9 @@ pub use host::{
     replica::ReplicaView,
     run::{Decisions, Lead, MemberState, Members, NodeView, Participation, Scrub},
 };
-// Only a `NodeHandle` creates these.
-pub use host::run::{WatchHandle, WatchSet};
 pub use join_token::{JoinToken, JoinTokenError};
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
+pub use users::{RootToken, request_root_token};
 
 /// The keyspace of a new cluster.
 pub const KEYSPACE_DEFAULT: &str = "default";

@@ -8,12 +8,14 @@ use std::{
 
 use host::{
     metrics::Metrics,
+    peer::PeerTransport,
     run::{Host, Members, NodeView},
 };
 use tokio::sync::Semaphore;
-use types::{ClusterId, ErrorCode, NodeId, Problem, Timing};
+use types::{ClusterId, NodeId, Problem, Timing};
 
 use crate::{
+    access::{AccessCollector, AccessOptions, Keeper, audit::Audit, starting},
     admission::FreeMemory,
     caller::Caller,
     credentials::{Credentials, ExpiryCollector},
@@ -53,6 +55,8 @@ pub struct GatewayOptions {
     pub disk_free_bytes_min: u64,
     /// Free memory below which requests are rejected; 0 disables the check.
     pub memory_reserve_bytes: u64,
+    /// The settings by which each API admits clients besides the stored users.
+    pub access: AccessOptions,
 }
 
 /// State that all APIs share. Clones share it.
@@ -64,6 +68,8 @@ struct Inner {
     options: GatewayOptions,
     node: OnceLock<Arc<RunningNode>>,
     credentials: Arc<Credentials>,
+    keeper: Arc<Keeper>,
+    audit: Arc<Audit>,
     started: Instant,
     metrics: Arc<Metrics>,
     stream_metrics: StreamMetrics,
@@ -72,11 +78,18 @@ struct Inner {
 }
 
 impl Gateway {
-    /// A gateway to a node that does not run yet.
-    pub fn new(options: GatewayOptions, metrics: Arc<Metrics>, credentials: Arc<Credentials>) -> Gateway {
+    /// A gateway to a node that has not opened its state yet.
+    pub fn new(mut options: GatewayOptions, metrics: Arc<Metrics>, credentials: Arc<Credentials>) -> Gateway {
         metrics
             .register(|registry| registry.register_collector(Box::new(ExpiryCollector(credentials.clone()))));
+        let audit = Arc::new(Audit::new(options.node, &options.data_dir));
+        let access = std::mem::take(&mut options.access);
+        let keeper = Arc::new(Keeper::new(options.node, &options.data_dir, access, audit.clone()));
+        let collector = AccessCollector(Arc::downgrade(&keeper));
+        metrics.register(|registry| registry.register_collector(Box::new(collector)));
         Gateway(Arc::new(Inner {
+            keeper,
+            audit,
             options,
             node: OnceLock::new(),
             credentials,
@@ -90,6 +103,8 @@ impl Gateway {
 
     /// Admits requests to this host's node from now on. Returns the handle for the server's own work.
     pub fn open(&self, host: &Host) -> NodeHandle {
+        self.0.audit.open(host.link().clone());
+        self.0.keeper.open(host.link().clone(), host.transport().map(PeerTransport::handle));
         let memory = FreeMemory::watch(self.0.options.memory_reserve_bytes);
         let node = Arc::new(RunningNode::new(
             host.link().clone(),
@@ -97,6 +112,8 @@ impl Gateway {
             self.0.options.members.clone(),
             memory,
             self.0.metrics.clone(),
+            self.0.keeper.clone(),
+            self.0.audit.clone(),
         ));
         assert!(self.0.node.set(node.clone()).is_ok(), "a server starts its node once");
         NodeHandle::new(node, Caller::server(""))
@@ -112,13 +129,7 @@ impl Gateway {
     }
 
     pub(crate) fn running(&self) -> Result<&Arc<RunningNode>, Problem> {
-        self.0.node.get().ok_or_else(|| {
-            Problem::not_applied(
-                ErrorCode::Unavailable,
-                "this node is still reading its log and state from disk",
-                "wait until GET /readyz returns 200, or use another node",
-            )
-        })
+        self.0.node.get().ok_or_else(starting)
     }
 
     /// The node, for requests on behalf of this caller; an `UNAVAILABLE` error while it starts.
@@ -146,15 +157,16 @@ impl Gateway {
         self.0.node.get().map_or(Ok(()), |node| node.check_memory())
     }
 
-    /// All metrics as OpenMetrics text. While the node starts, there are no metrics of groups, but all others.
-    pub async fn metrics_text(&self, caller: &Caller) -> String {
-        let Ok(node) = self.node(caller) else { return self.0.metrics.text(None) };
-        let status = node.status().await.ok();
-        if let Some(status) = &status {
-            let (lags, is_complete) = streams::lags(&node, self.fetch_budget(), status).await;
-            self.0.stream_metrics.set_lags(lags, is_complete);
-        }
-        self.0.metrics.text(status.as_ref())
+    pub(crate) fn keeper(&self) -> &Arc<Keeper> {
+        &self.0.keeper
+    }
+
+    pub(crate) fn audit(&self) -> &Arc<Audit> {
+        &self.0.audit
+    }
+
+    pub(crate) fn stream_metrics(&self) -> &StreamMetrics {
+        &self.0.stream_metrics
     }
 
     /// This node.

@@ -3,6 +3,7 @@
 //! An unknown key is an error that names the nearest known one; nothing is ignored.
 
 mod announced;
+mod apis;
 mod discovery;
 mod joining;
 #[cfg(test)]
@@ -109,8 +110,9 @@ pub struct ServerConfig {
     pub http: String,
     /// TLS of the HTTP API. Without it, connections are not encrypted.
     pub http_tls: Option<DoorCertificates>,
-    /// File with the bearer tokens that HTTP clients may use, one per line. Each request must carry one of these
-    /// tokens, except requests for `/healthz` and `/readyz`. Without the file, no token is required.
+    /// File with the bearer tokens that HTTP clients may use, one per line. Each request must carry one of these tokens
+    /// or the credential of a stored user, except requests for `/healthz` and `/readyz`. Without the file, no token is
+    /// required.
     pub http_tokens_file: Option<PathBuf>,
     /// Host names that clients may use to address this node's HTTP and etcd APIs. `localhost` and IP addresses are
     /// always allowed. Requests for any other host name are rejected, which prevents DNS rebinding attacks. Without

@@ -14,7 +14,7 @@ mod run;
 pub use api_http::explain;
 pub use config::{ConfigError, ServerConfig};
 pub use error::ServerError;
-pub use gateway::JoinToken;
+pub use gateway::{JoinToken, RootToken, request_root_token};
 pub use host::{
     disk, peer,
     run::{EXIT_BROKEN_INVARIANT, EXIT_DISK},

@@ -10,6 +10,7 @@ use api_kafka::{KafkaMetrics, KafkaOptions};
 use api_redis::{Arrivals, Channels, RedisOptions};
 use gateway::{
     Gateway, GatewayOptions,
+    access::AccessOptions,
     connections::Port,
     credentials::{self, Credentials},
     descriptors,
@@ -73,6 +74,7 @@ pub async fn run(
 ) -> Result<(), ServerError> {
     let config = config.completed()?;
     config.check()?;
+    choose_planted_bug()?;
     if let Err(error) = config.check_client_authorities(ClientCertificates::Required) {
         tracing::warn!("{error}");
     }
@@ -93,7 +95,6 @@ pub async fn run(
     let claim = token.map(|token| InvitationClaim { id: token.invitation, revision: token.revision });
     let tls = load_tls(&config, config.has_peers() || has_outlived_its_list(&data_dir))?;
     let ports = Ports::bind(&config).await?;
-    warn_of_addresses(&config, ports.http.address());
     let peer_listener = match (&tls, config.peer_listen_address()) {
         (Some(_), Some(address)) => Some(PeerListener::bind(resolve(address).await?).await?),
         _ => None,
@@ -111,12 +112,15 @@ pub async fn run(
     let metrics = Arc::new(Metrics::default());
     // Every node has these metrics, so that dashboards need not know which nodes serve the API.
     let kafka_metrics = metrics.register(KafkaMetrics::register);
-    let gateway = Gateway::new(gateway_options(&config, tls.is_some())?, metrics.clone(), credentials);
+    let access = AccessOptions { setup: config.api_setup(), http_tokens: tokens, redis_password: password };
+    let gateway =
+        Gateway::new(gateway_options(&config, tls.is_some(), access)?, metrics.clone(), credentials);
 
     let http = ports.http.address();
+    warn_of_addresses(&config, http, gateway.is_enforced());
     let [etcd, redis, kafka] =
         [&ports.etcd, &ports.redis, &ports.kafka].map(|port| port.as_ref().map(Port::address));
-    let options = HttpOptions { tokens, zone: config.zone().map(str::to_owned) };
+    let options = HttpOptions { zone: config.zone().map(str::to_owned) };
     let mut apis = vec![api_http::serve(ports.http, gateway.clone(), options)];
     if let Some(port) = ports.etcd {
         let progress_every = Duration::from_millis(config.etcd_progress_ms);
@@ -124,8 +128,7 @@ pub async fn run(
     }
     let channels = Arc::new(Channels::default());
     if let Some((port, redis)) = ports.redis.zip(config.redis.as_ref()) {
-        let options =
-            RedisOptions { databases: redis.keyspaces()?, password, may_degrade: redis.provisional };
+        let options = RedisOptions { databases: redis.keyspaces()?, may_degrade: redis.provisional };
         apis.push(api_redis::serve(port, gateway.clone(), options, channels.clone()));
     }
 
@@ -145,17 +148,24 @@ pub async fn run(
         (None, _) if recovered.roster.contacts().is_empty() => None,
         (None, _) => return Err(no_peer_port().into()),
     };
-    let host = Host::start(recovered, host_options(&config, peers, &channels)?, metrics);
+    let host = Host::start(recovered, host_options(&config, peers, &channels, &gateway)?, metrics);
     if let Some(transport) = host.transport() {
         channels.connect(transport.handle());
     }
     let node = gateway.open(&host);
+    background.spawn(gateway.clone().keep_users());
+    gateway.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     background.spawn(gateway.clone().compact_streams(node.clone()));
     let own = config.own_addresses([Some(http), etcd, kafka], peer_address.as_deref());
     background.spawn(gateway.clone().record_addresses(node.clone(), own));
     // Kafka's clients wait at the port until the node runs.
     if let Some((port, config)) = ports.kafka.zip(config.kafka.clone()) {
-        apis.push(api_kafka::serve(port, gateway, node, KafkaOptions { config, metrics: kafka_metrics }));
+        apis.push(api_kafka::serve(
+            port,
+            gateway.clone(),
+            node,
+            KafkaOptions { config, metrics: kafka_metrics },
+        ));
     }
     let peer = host.transport().map(PeerTransport::address);
     let (node, cluster, pid) = (config.node_id(), config.cluster_id()?, std::process::id());
@@ -175,8 +185,19 @@ pub async fn run(
     for api in apis {
         api.stop().await;
     }
+    gateway.close_audit_log().await;
     host.stop().await;
     rejection.map_or(Ok(()), |reason| Err(reason.into()))
+}
+
+/// Switches on the deliberate bug that the environment names. Only a build for tests has such bugs.
+fn choose_planted_bug() -> Result<(), ConfigError> {
+    const KEY: &str = "QUORATE_PLANTED_ACCESS";
+    let Some(name) = std::env::var(KEY).ok().filter(|name| !name.is_empty()) else { return Ok(()) };
+    access::planted::choose(&name).map_err(|problem| ConfigError::Value {
+        key: KEY,
+        reason: format!("{}; {}", problem.message, problem.next_step),
+    })
 }
 
 /// Whether the directory records that the nodes have changed, so that the configuration need not list them. The only
@@ -206,8 +227,8 @@ fn no_peer_port() -> ConfigError {
     ConfigError::Value { key: "join", reason: reason.to_owned() }
 }
 
-fn warn_of_addresses(config: &ServerConfig, http_address: SocketAddr) {
-    if !http_address.ip().is_loopback() && config.http_is_open() {
+fn warn_of_addresses(config: &ServerConfig, http_address: SocketAddr, is_enforced: bool) {
+    if !http_address.ip().is_loopback() && config.http_is_open() && !is_enforced {
         tracing::warn!(%http_address, "the HTTP API is open to the whole network: it requires neither a certificate nor a token");
     }
     if config.allowed_hosts.is_none() && (config.http_is_open() || config.etcd.is_some()) {
@@ -226,7 +247,11 @@ fn warn_of_addresses(config: &ServerConfig, http_address: SocketAddr) {
     }
 }
 
-fn gateway_options(config: &ServerConfig, has_peer_port: bool) -> Result<GatewayOptions, ConfigError> {
+fn gateway_options(
+    config: &ServerConfig,
+    has_peer_port: bool,
+    access: AccessOptions,
+) -> Result<GatewayOptions, ConfigError> {
     Ok(GatewayOptions {
         node: config.node_id(),
         cluster: config.cluster_id()?,
@@ -239,6 +264,7 @@ fn gateway_options(config: &ServerConfig, has_peer_port: bool) -> Result<Gateway
         etcd_tls: config.etcd_tls.is_some(),
         disk_free_bytes_min: config.limits.limits().disk_free_bytes_min,
         memory_reserve_bytes: config.limits.memory_reserve_bytes(),
+        access,
     })
 }
 
@@ -246,6 +272,7 @@ fn host_options(
     config: &ServerConfig,
     peers: Option<(PeerTls, PeerListener)>,
     channels: &Arc<Channels>,
+    gateway: &Gateway,
 ) -> Result<HostOptions, ConfigError> {
     let cluster = config.cluster_id()?;
     let peers = peers.map(|(tls, listener)| {
@@ -255,7 +282,9 @@ fn host_options(
         let join = config.join.clone().unwrap_or_default();
         let arrivals = Arrivals::to(channels.clone());
         let published = Arc::new(move |published| arrivals.push(published));
-        PeerNetwork { cluster, listener, tls, addresses, join, compress: config.compress, published }
+        let inbox = gateway.peer_inbox();
+        let access = Arc::new(move |from, message| inbox.push(from, message));
+        PeerNetwork { cluster, listener, tls, addresses, join, compress: config.compress, published, access }
     });
     Ok(HostOptions {
         node: config.node_id(),

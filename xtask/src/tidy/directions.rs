@@ -14,7 +14,7 @@ const ALLOWED: [(&str, &[&str]); 11] = [
     ("etcd", &["access"]),
     ("redis", &["access"]),
     ("host", &["node"]),
-    ("gateway", &["access", "node", "host"]),
+    ("gateway", &["access", "etcd", "node", "host"]),
     ("api-http", &["access", "node", "gateway"]),
     ("api-etcd", &["access", "node", "gateway", "etcd"]),
     ("api-redis", &["access", "node", "gateway", "redis"]),

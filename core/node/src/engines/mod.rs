@@ -131,7 +131,8 @@ impl Engines {
             | PeerBody::ForwardReply(_)
             | PeerBody::NodeHeartbeat(_)
             | PeerBody::Published(_)
-            | PeerBody::Members(_) => Ok(()),
+            | PeerBody::Members(_)
+            | PeerBody::Access(_) => Ok(()),
         }
     }
 

@@ -20,3 +20,11 @@ pub const PEER_AUTHORITY_FILE: &str = "peer-ca.pem";
 pub const PEER_CERTIFICATE_FILE: &str = "peer.pem";
 /// Name of the file with that token's key.
 pub const PEER_KEY_FILE: &str = "peer.key";
+/// Name of the file with the last proof that the node's users were current.
+pub const ACCESS_PROOF_FILE: &str = "access.proof";
+/// Name of the file with which `quorate access recover` requests a token.
+pub const ROOT_REQUEST_FILE: &str = "root-request";
+/// Name of the file with the node's answer to that request.
+pub const ROOT_ANSWER_FILE: &str = "root-answer";
+/// Name of the file that exists while the node may have audit records that are not appended.
+pub const AUDIT_MARKER_FILE: &str = "audit.open";

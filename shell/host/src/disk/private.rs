@@ -9,7 +9,10 @@ use storage::{
     STATE_FILE, identity::IDENTITY_FILE, own_disk, peer_records::PEERS_FILE, reserve::RESERVE_FILE,
 };
 
-use super::{JOIN_TOKEN_FILE, PEER_AUTHORITY_FILE, PEER_CERTIFICATE_FILE, PEER_KEY_FILE, lock::LOCK_FILE};
+use super::{
+    ACCESS_PROOF_FILE, AUDIT_MARKER_FILE, JOIN_TOKEN_FILE, PEER_AUTHORITY_FILE, PEER_CERTIFICATE_FILE,
+    PEER_KEY_FILE, ROOT_ANSWER_FILE, ROOT_REQUEST_FILE, lock::LOCK_FILE,
+};
 
 /// Mode of a new file.
 pub(super) const FILE_MODE: u32 = 0o600;
@@ -23,7 +26,7 @@ const WRITE_NOT_OWNER: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
 /// Fixed names of the node's files. Each may also have the suffix `.tmp`.
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 15] = [
     LOCK_FILE,
     IDENTITY_FILE,
     own_disk::DISK_FILE,
@@ -35,6 +38,10 @@ const NAMES: [&str; 11] = [
     PEER_AUTHORITY_FILE,
     PEER_CERTIFICATE_FILE,
     PEER_KEY_FILE,
+    ACCESS_PROOF_FILE,
+    AUDIT_MARKER_FILE,
+    ROOT_REQUEST_FILE,
+    ROOT_ANSWER_FILE,
 ];
 /// Prefixes and suffixes of the node's numbered files.
 const PATTERNS: [(&str, &str); 5] =

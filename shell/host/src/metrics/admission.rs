@@ -5,7 +5,7 @@ use prometheus_client::{metrics::counter::Counter, registry::Registry};
 /// Counters of rejected requests.
 #[derive(Debug, Default)]
 pub struct AdmissionMetrics {
-    /// Requests beyond the rate limit of a contract.
+    /// Requests beyond the rate limit of a contract or a user.
     pub too_fast: Counter,
     /// Requests that arrived while memory was short.
     pub short_of_memory: Counter,
@@ -16,7 +16,7 @@ pub struct AdmissionMetrics {
 impl AdmissionMetrics {
     pub(crate) fn register(registry: &mut Registry) -> AdmissionMetrics {
         let metrics = AdmissionMetrics::default();
-        let help = "Requests rejected because of the rate limit in their keyspace's contract";
+        let help = "Requests rejected because of the rate limit of their contract or user";
         registry.register("requests_too_fast", help, metrics.too_fast.clone());
         let help = "Requests rejected because memory was low";
         registry.register("requests_short_of_memory", help, metrics.short_of_memory.clone());

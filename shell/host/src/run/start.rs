@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, thread, time::Duration};
 
+use bytes::Bytes;
 use node::{Input, Node, Roster};
 use storage::{Files, wal::Wal};
 use tokio::{
@@ -66,6 +67,8 @@ pub struct PeerNetwork {
     pub compress: bool,
     /// Receives the messages that clients of other nodes have published. It must not block.
     pub published: Arc<dyn Fn(ChannelMessage) + Send + Sync>,
+    /// Receives the messages of other nodes about users, with their senders. It must not block.
+    pub access: Arc<dyn Fn(NodeId, Bytes) + Send + Sync>,
 }
 
 /// A running node with its threads and peers.
@@ -191,7 +194,8 @@ fn start_peers(
     members: &Arc<Members>,
     inbox: &Arc<Inbox>,
 ) -> PeerTransport {
-    let PeerNetwork { cluster, listener, tls, addresses, join, compress, published: deliver } = network;
+    let PeerNetwork { cluster, listener, tls, addresses, join, compress, published: deliver, access } =
+        network;
     let options = PeerOptions {
         node,
         cluster,
@@ -204,6 +208,7 @@ fn start_peers(
     let (inbox, members) = (inbox.clone(), members.clone());
     let events: EventSink = Arc::new(move |events| {
         let (inbox, deliver, members) = (inbox.clone(), deliver.clone(), members.clone());
+        let access = access.clone();
         Box::pin(async move {
             for event in events {
                 match event {
@@ -215,6 +220,10 @@ fn start_peers(
                         from,
                         message: PeerMessage { body: Some(PeerBody::Members(bytes)), .. },
                     } => members.arrived(from, &bytes),
+                    PeerEvent::Message {
+                        from,
+                        message: PeerMessage { body: Some(PeerBody::Access(bytes)), .. },
+                    } => access(from, bytes),
                     PeerEvent::Message { from, message } => inbox.push_peer(from, message).await,
                     PeerEvent::Up(peer) => tracing::info!(%peer, "connected to peer"),
                     PeerEvent::Down(peer) => {

@@ -16,8 +16,12 @@ pub struct RedisDoor {
     #[serde(default = "databases_default")]
     pub databases: BTreeMap<String, String>,
     /// File with the password that clients must send. Without the file, a client is accepted only if it has a
-    /// certificate or runs on this machine.
+    /// certificate, runs on this machine, or logs in as a stored user.
     pub password_file: Option<PathBuf>,
+    /// Whether every client must log in, even without `password_file`. Local clients then also need the credential of a
+    /// stored user, and a certificate counts only if it names a stored user.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub login_required: bool,
     /// Whether a degraded node (a node that cannot reach a majority) keeps serving Redis clients. If true, the node
     /// serves stale reads, and accepts `SET` and `DEL` as provisional writes, which the leader may refuse later.
     /// Clients cannot distinguish a degraded node's replies from ordinary replies.
@@ -38,6 +42,7 @@ impl RedisDoor {
             listen,
             databases: databases_default(),
             password_file: None,
+            login_required: false,
             provisional: false,
             tls: None,
         }

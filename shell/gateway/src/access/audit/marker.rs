@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const FILE: &str = "audit.open";
+use host::disk::AUDIT_MARKER_FILE as FILE;
 
 /// The file in a data directory.
 #[derive(Clone, Debug)]

@@ -1,0 +1,368 @@
+//! Logins at all APIs. Until access control is enforced, an API's own scheme is tried before the stored users.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use access::{Api, Credential, HTTP_FILE_USER, REDIS_FILE_USER, Secret, Verifier};
+use kafka::sasl::Users;
+use types::{ErrorCode, Now, Problem};
+
+use super::{
+    Keeper, Policies,
+    audit::Event,
+    entropy, kafka_users,
+    passwords::{NOBODY, matches_hash},
+    policies::{no_credential, revoked},
+    sessions::Session,
+    tokens::{digest_of, is_token},
+};
+use crate::caller::{Caller, Connection, Login, Realm};
+
+/// Time for which a refusal waits for newer policies.
+const PROOF_TIME_LIMIT: Duration = Duration::from_secs(2);
+
+/// The credential that a client sends.
+#[derive(Clone, Copy)]
+pub enum Shown<'a> {
+    /// No credential, except for the connection's certificate.
+    Nothing,
+    /// An API token, a token of the tokens file, or the Redis password.
+    Secret(&'a [u8]),
+    /// A user's name and password. An API token of the user works in place of the password.
+    Password {
+        /// The name.
+        user: &'a str,
+        /// The password.
+        password: &'a [u8],
+    },
+    /// A token of etcd's `Authenticate`, or an API token.
+    EtcdSession(&'a str),
+}
+
+/// The result of checking a credential against one version of the policies.
+enum Verdict {
+    Accepted(Login),
+    /// The API has no use for such a credential, and treats the client like one that sent none.
+    Ignored,
+    Refused,
+}
+
+impl Shown<'_> {
+    fn has_token(self) -> bool {
+        match self {
+            Shown::Nothing => false,
+            Shown::Secret(secret) | Shown::Password { password: secret, .. } => is_token(secret),
+            Shown::EtcdSession(token) => is_token(token.as_bytes()),
+        }
+    }
+}
+
+impl Keeper {
+    /// The caller with the login of this credential, in place of an earlier login.
+    pub(crate) async fn log_in(&self, caller: &Caller, shown: Shown<'_>) -> Result<Caller, Problem> {
+        let Some(connection) = caller.connection() else { return Ok(caller.clone()) };
+        if connection.api == Api::Kafka && matches!(shown, Shown::Password { .. }) {
+            self.require_current().await?;
+        }
+        let mut policies = self.policies();
+        let mut verdict = self.check_credential(&policies, connection, shown).await?;
+        let is_doubtful = match verdict {
+            Verdict::Accepted(_) => false,
+            Verdict::Ignored => !matches!(shown, Shown::Nothing) && self.lacks_record(),
+            Verdict::Refused => true,
+        };
+        if is_doubtful && Box::pin(self.await_newer(&policies, connection, shown)).await? {
+            policies = self.policies();
+            verdict = self.check_credential(&policies, connection, shown).await?;
+        }
+        let login = match verdict {
+            Verdict::Accepted(login) => Some(login),
+            Verdict::Ignored => policies.login_by_certificate(connection),
+            Verdict::Refused => {
+                let user = if let Shown::Password { user, .. } = shown { Some(user) } else { None };
+                // Sessions expire in normal use, and cannot be guessed.
+                let pauses = !matches!(shown, Shown::EtcdSession(_));
+                Box::pin(self.note_failure(caller, user, pauses)).await;
+                return Err(refusal());
+            }
+        };
+        self.admit(&policies, caller, connection, login)
+    }
+
+    fn admit(
+        &self,
+        policies: &Policies,
+        caller: &Caller,
+        connection: &Connection,
+        login: Option<Login>,
+    ) -> Result<Caller, Problem> {
+        match &login {
+            None if !policies.setup().admits(connection) => return Err(no_credential()),
+            Some(login) if policies.rights_of(login, self.now_ms()).is_none() => {
+                return Err(revoked(&login.user));
+            }
+            _ => {}
+        }
+        let caller = caller.with_login(login);
+        self.audit.note_login(&caller);
+        Ok(caller)
+    }
+
+    /// Waits for a proof if the credential may be newer than the policies, and returns whether they have changed. It
+    /// fails only where a refusal could be wrong, since clients do not retry after a refusal.
+    async fn await_newer(
+        &self,
+        policies: &Policies,
+        connection: &Connection,
+        shown: Shown<'_>,
+    ) -> Result<bool, Problem> {
+        let names_user = matches!(shown, Shown::Password { user, .. } if user != REDIS_FILE_USER);
+        let is_new_node = self.remembered.is_none() && names_user;
+        let is_needed = self.lacks_record()
+            || (!self.proofs.freshness().has_proof() && (shown.has_token() || is_new_node))
+            || (connection.api == Api::Etcd && policies.has_etcd_realm());
+        if is_needed {
+            self.prove(PROOF_TIME_LIMIT).await?;
+        } else if policies.has_record() && !self.passwords.is_slowed(connection.address.ip()) {
+            let _ = self.prove(PROOF_TIME_LIMIT).await;
+        }
+        Ok(self.generation() != policies.generation())
+    }
+
+    /// Counts and audits a failed login. The name is recorded only if it is a user's, since it may be a password.
+    pub(crate) async fn note_failure(&self, caller: &Caller, user: Option<&str>, pauses: bool) {
+        let Some(connection) = caller.connection() else { return };
+        let policies = self.policies();
+        let user = user.filter(|user| {
+            policies.record().users.contains_key(*user)
+                || policies.etcd.value.store.user(user).is_some()
+                || policies.kafka.value.verifiers.contains_key(*user)
+        });
+        self.counters.failed_logins[connection.api as usize].fetch_add(1, Ordering::Relaxed);
+        self.audit.note(Event::failed_login(caller, user));
+        if pauses {
+            self.passwords.pause_after_failure(connection.address.ip()).await;
+        }
+    }
+
+    async fn check_credential(
+        &self,
+        policies: &Arc<Policies>,
+        connection: &Connection,
+        shown: Shown<'_>,
+    ) -> Result<Verdict, Problem> {
+        let (api, record) = (connection.api, policies.stored.readable()?.record());
+        // An API without a secret of its own ignores unknown credentials, as proxies add theirs to HTTP requests.
+        let ignores = !record.is_enforced && policies.setup().admits(connection) && !shown.has_token();
+        let (login, is_ignored) = match (shown, api) {
+            (Shown::Nothing, _) => (None, true),
+            (Shown::EtcdSession(token), _) => return self.check_session(policies, token),
+            (Shown::Secret(secret), Api::Redis) => {
+                (self.by_password(policies, connection, REDIS_FILE_USER, secret).await?, false)
+            }
+            (Shown::Secret(secret), _) => {
+                let is_of_file =
+                    api == Api::Http && self.http_tokens.as_ref().is_some_and(|it| it.contain(secret));
+                let login =
+                    if is_of_file { Some(file_login(HTTP_FILE_USER)) } else { by_token(policies, secret) };
+                (login, ignores)
+            }
+            (Shown::Password { user, password }, _) => {
+                let accepts_any = api == Api::Http || (api == Api::Redis && user == REDIS_FILE_USER);
+                if ignores && accepts_any && !record.users.contains_key(user) {
+                    return Ok(Verdict::Ignored);
+                }
+                (self.by_password(policies, connection, user, password).await?, false)
+            }
+        };
+        Ok(match login.filter(|login| policies.rights_of(login, self.now_ms()).is_some()) {
+            Some(login) => Verdict::Accepted(login),
+            None if is_ignored => Verdict::Ignored,
+            None => Verdict::Refused,
+        })
+    }
+
+    async fn by_password(
+        &self,
+        policies: &Arc<Policies>,
+        connection: &Connection,
+        user: &str,
+        password: &[u8],
+    ) -> Result<Option<Login>, Problem> {
+        let (api, address) = (connection.api, connection.address.ip());
+        // Redis' libraries send this name if they have only a secret.
+        let is_nameless = api == Api::Redis && user == REDIS_FILE_USER;
+        if is_nameless && self.redis_password.as_ref().is_some_and(|known| known.contain(password)) {
+            return Ok(Some(file_login(REDIS_FILE_USER)));
+        }
+        if let Some(login) = by_token(policies, password) {
+            return Ok((login.user == user || user.is_empty() || is_nameless).then_some(login));
+        }
+        let mut candidates = Vec::new();
+        for (login, hash) in password_logins(policies, api, user)? {
+            let key = self.passwords.cache_key(address, &hash.0, password)?;
+            if self.passwords.is_cached(&key) {
+                return Ok(Some(login));
+            }
+            candidates.push((login, hash.clone(), key));
+        }
+        let has_users =
+            policies.has_record() || api == Api::Kafka || (api == Api::Etcd && policies.has_etcd_realm());
+        if candidates.is_empty() && has_users && !is_nameless && !is_token(password) {
+            // An unknown user takes as long as a wrong password.
+            let (user, password, is_scram) =
+                (user.to_owned(), password.to_vec(), !policies.has_record() && api == Api::Kafka);
+            let decoy = move || {
+                std::hint::black_box(match is_scram {
+                    true => matches_scram(&Users::new([0; 32]), &user, &password),
+                    false => matches_hash(&password, NOBODY),
+                });
+                false
+            };
+            Box::pin(self.passwords.check(address, Vec::new(), decoy)).await?;
+        }
+        for (login, hash, key) in candidates {
+            let is_scram = matches!(login.credential, Credential::Scram(_));
+            let (policies, user, password) = (policies.clone(), user.to_owned(), password.to_vec());
+            let is_stored = login.realm == Realm::Stored;
+            let is_right = move || match (is_scram, is_stored) {
+                (false, _) => matches_hash(&password, &hash.0),
+                (true, true) => matches_scram(&Users::of_record(policies.record()), &user, &password),
+                (true, false) => kafka_users(&policies.kafka.value.fact)
+                    .is_ok_and(|users| matches_scram(&users, &user, &password)),
+            };
+            if Box::pin(self.passwords.check(address, key, is_right)).await? {
+                return Ok(Some(login));
+            }
+        }
+        Ok(None)
+    }
+
+    fn check_session(&self, policies: &Policies, token: &str) -> Result<Verdict, Problem> {
+        let now = Now { mono_ms: self.clock.mono_ms(), wall_ms: self.now_ms() };
+        let store =
+            if policies.record().is_enforced { &policies.etcd.value.store } else { policies.etcd_store()? };
+        let of_realm = policies.has_etcd_realm().then(|| Session::signed_by(token, store.secret())).flatten();
+        let login = if let Some(session) = of_realm {
+            let known = store.user(&session.user).filter(|known| known.since <= session.serial);
+            known.filter(|_| self.sessions.extend(&session, now)).map(|known| Login {
+                realm: Realm::Etcd(known.password.clone().map(Secret)),
+                user: session.user.clone(),
+                credential: Credential::Password(known.since),
+            })
+        } else if let Some(session) = Session::signed_by(token, &policies.record().secret.0) {
+            let credential = if session.is_of_token { Credential::Token } else { Credential::Password };
+            let is_valid = self.sessions.extend(&session, now);
+            is_valid.then(|| Login {
+                realm: Realm::Stored,
+                credential: credential(session.serial),
+                user: session.user,
+            })
+        } else if is_token(token.as_bytes()) || policies.has_etcd_realm() || policies.record().is_enforced {
+            by_token(policies, token.as_bytes())
+        } else {
+            return Ok(Verdict::Ignored);
+        };
+        let login = login.filter(|login| policies.rights_of(login, now.wall_ms).is_some());
+        Ok(login.map_or(Verdict::Refused, Verdict::Accepted))
+    }
+
+    /// A session token for a caller who has logged in with a password or an API token.
+    pub(crate) fn etcd_session(&self, caller: &Caller) -> Result<String, Problem> {
+        let (policies, issued_ms) = (self.policies(), self.now_ms());
+        let login = caller.login().filter(|login| policies.rights_of(login, issued_ms).is_some());
+        let (login, store) = (login.ok_or_else(refusal)?, &policies.etcd.value.store);
+        let (secret, serial, is_of_token) = match (&login.realm, &login.credential) {
+            (Realm::Etcd(Some(_)), _) if policies.has_etcd_realm() => {
+                (store.secret(), store.revision(), false)
+            }
+            (Realm::Stored, Credential::Password(serial)) => {
+                (&policies.record().secret.0[..], *serial, false)
+            }
+            (Realm::Stored, Credential::Token(id)) => (&policies.record().secret.0[..], *id, true),
+            _ => return Err(refusal()),
+        };
+        let number = entropy()?[..16].to_vec();
+        Ok(Session { user: login.user.clone(), serial, issued_ms, number, is_of_token }.sign(secret))
+    }
+
+    /// The current users who can log in with SCRAM.
+    pub(crate) async fn scram_users(&self) -> Result<Users, Problem> {
+        self.require_current().await?;
+        let policies = self.policies();
+        let record = policies.stored.readable()?.record();
+        if record.is_enforced || (policies.has_record() && policies.kafka.revision == 0) {
+            return Ok(Users::of_record(record));
+        }
+        Ok(kafka_users(&policies.kafka.readable()?.fact)?.or(Users::of_record(record)))
+    }
+
+    /// The caller who has proved the password of a user of `users`, unless that password has changed meanwhile.
+    pub(crate) fn scram_proven(&self, caller: &Caller, user: &str, users: &Users) -> Result<Caller, Problem> {
+        let (policies, proven) = (self.policies(), users.secret_of(user));
+        let mut logins = password_logins(&policies, Api::Kafka, user)?.into_iter();
+        let (login, _) = logins.find(|(_, hash)| Some(*hash) == proven.as_ref()).ok_or_else(refusal)?;
+        self.admit(&policies, caller, caller.connection().ok_or_else(refusal)?, Some(login))
+    }
+}
+
+/// The logins that a password could prove for a name at an API, in order, each with its hash or verifiers.
+fn password_logins<'a>(
+    policies: &'a Policies,
+    api: Api,
+    user: &str,
+) -> Result<Vec<(Login, &'a Secret)>, Problem> {
+    let mut logins = Vec::new();
+    let mut add = |verifier: Option<&'a Verifier>,
+                   realm: fn(&Secret) -> Realm,
+                   credential: fn(u64) -> Credential| {
+        if let Some(verifier) = verifier.filter(|verifier| verifier.only_at.is_none_or(|only| only == api)) {
+            let (realm, credential) = (realm(&verifier.hash), credential(verifier.serial));
+            logins.push((Login { realm, user: user.to_owned(), credential }, &verifier.hash));
+        }
+    };
+    if api == Api::Etcd && policies.has_etcd_realm() {
+        let known = policies.etcd.value.policy.record().users.get(user);
+        add(
+            known.and_then(|known| known.password.as_ref()),
+            |hash| Realm::Etcd(Some(hash.clone())),
+            Credential::Password,
+        );
+    }
+    if api == Api::Kafka && !policies.record().is_enforced {
+        add(
+            policies.kafka.readable()?.verifiers.get(user),
+            |hash| Realm::Kafka(hash.clone()),
+            Credential::Scram,
+        );
+    }
+    if let Some(stored) = policies.record().users.get(user).filter(|stored| !stored.is_disabled) {
+        add(stored.password.as_ref(), |_| Realm::Stored, Credential::Password);
+        add(stored.scram.as_ref().filter(|_| api == Api::Kafka), |_| Realm::Stored, Credential::Scram);
+    }
+    Ok(logins)
+}
+
+fn matches_scram(users: &Users, user: &str, password: &[u8]) -> bool {
+    str::from_utf8(password).is_ok_and(|password| users.accepts_password(user, password))
+}
+
+fn by_token(policies: &Policies, secret: &[u8]) -> Option<Login> {
+    let (user, id) = policies.stored.value.token(&is_token(secret).then(|| digest_of(secret))?)?;
+    Some(Login { realm: Realm::Stored, user: user.to_owned(), credential: Credential::Token(id) })
+}
+
+fn file_login(user: &str) -> Login {
+    Login { realm: Realm::File, user: user.to_owned(), credential: Credential::File }
+}
+
+/// The error for a wrong credential. It does not say whether the user exists.
+fn refusal() -> Problem {
+    Problem::not_applied(
+        ErrorCode::Unauthenticated,
+        "the token, or the user's name and password, are not valid",
+        "check the credential; `quorate user list` and `quorate token list` show the valid ones",
+    )
+}

@@ -1,0 +1,73 @@
+//! Metrics of denials, failed logins and proofs.
+
+use std::{
+    fmt,
+    sync::{
+        Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use access::Api;
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
+};
+
+use super::Keeper;
+use crate::caller::Caller;
+
+/// Counters for each API.
+#[derive(Debug, Default)]
+pub(super) struct AccessCounters {
+    denials: [AtomicU64; Api::ALL.len()],
+    pub(super) failed_logins: [AtomicU64; Api::ALL.len()],
+}
+
+impl Keeper {
+    /// Counts a request that lacked a permission.
+    pub(crate) fn count_denial(&self, caller: &Caller) {
+        if let Some(api) = caller.api() {
+            self.counters.denials[api as usize].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Reads a keeper's state when the metrics are requested. The reference is weak, since the keeper has the metrics.
+#[derive(Debug)]
+pub(crate) struct AccessCollector(pub(crate) Weak<Keeper>);
+
+impl Collector for AccessCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let Some(keeper) = self.0.upgrade() else { return Ok(()) };
+        for (name, help, counters) in [
+            ("access_denials", "Requests that lacked a permission", &keeper.counters.denials),
+            ("access_failed_logins", "Logins with a wrong credential", &keeper.counters.failed_logins),
+        ] {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            for api in Api::ALL {
+                let labels = [("api", api.name())];
+                let count = counters[api as usize].load(Ordering::Relaxed);
+                ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
+            }
+        }
+        let age_s = keeper.proof_age_ms() as f64 / 1e3;
+        for (name, help, value) in [
+            ("access_proof_age_seconds", "Time since a majority confirmed this node's users", age_s),
+            (
+                "access_enforced",
+                "Whether the stored users are the only way in",
+                f64::from(keeper.is_enforced()),
+            ),
+        ] {
+            ConstGauge::new(value).encode(encoder.encode_descriptor(
+                name,
+                help,
+                None,
+                MetricType::Gauge,
+            )?)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,33 @@
+//! A node's knowledge of users: their policies, the proofs that these are current, and logins. See
+//! `docs/internals/access.md`.
+
+pub mod audit;
+mod facts;
+mod keeper;
+mod logins;
+mod metrics;
+mod outcomes;
+mod passwords;
+mod peers;
+mod policies;
+mod proof_file;
+mod proofs;
+mod sessions;
+mod setup;
+mod strangers;
+#[cfg(test)]
+mod tests;
+mod tokens;
+
+pub(crate) use facts::{KAFKA_FACT, RECORD_FACT, etcd_fact, etcd_store, kafka_users};
+pub(crate) use keeper::{Keeper, starting};
+pub use logins::Shown;
+pub(crate) use metrics::AccessCollector;
+pub use outcomes::{Changed, EnableOptions, Enabled};
+pub use peers::PeerInbox;
+pub(crate) use policies::Policies;
+pub(crate) use proofs::Strictness;
+pub(crate) use setup::title;
+pub use setup::{AccessOptions, ApiSetup, KafkaSetup, RedisSetup};
+pub use strangers::UnknownClient;
+pub use tokens::{NewToken, entropy};

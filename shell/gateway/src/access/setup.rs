@@ -1,0 +1,151 @@
+//! The settings by which each API admits clients besides the stored users.
+
+use std::path::Path;
+
+use access::Api;
+use serde::{Deserialize, Serialize};
+
+use super::proof_file::StoredProof;
+use crate::{caller::Connection, credentials::Secrets};
+
+/// A node's settings for logins.
+#[derive(Debug, Default)]
+pub struct AccessOptions {
+    /// The node's APIs.
+    pub setup: ApiSetup,
+    /// The tokens file of the HTTP API.
+    pub http_tokens: Option<Secrets>,
+    /// The password file of the Redis API.
+    pub redis_password: Option<Secrets>,
+}
+
+/// The APIs of a node. Nodes send this to each other, so it has no secret.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ApiSetup {
+    /// Whether the HTTP API has a tokens file.
+    pub has_http_tokens: bool,
+    /// Whether the HTTP API rejects clients without a certificate.
+    pub http_requires_certificates: bool,
+    /// Whether the etcd API is on.
+    pub has_etcd: bool,
+    /// The keyspace of the etcd API, also while that API is off.
+    pub etcd_keyspace: String,
+    /// Whether the etcd API rejects clients without a certificate.
+    pub etcd_requires_certificates: bool,
+    /// The Redis API, if it is on.
+    pub redis: Option<RedisSetup>,
+    /// The Kafka API, if it is on.
+    pub kafka: Option<KafkaSetup>,
+}
+
+/// The Redis API of a node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RedisSetup {
+    /// The keyspaces of its databases.
+    pub keyspaces: Vec<String>,
+    /// Whether it has a password file.
+    pub has_password: bool,
+    /// Whether it rejects clients without a user even if it has no password file.
+    pub requires_login: bool,
+    /// Whether it rejects clients without a certificate.
+    pub requires_certificates: bool,
+}
+
+/// The Kafka API of a node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct KafkaSetup {
+    /// Its keyspace.
+    pub keyspace: String,
+    /// Whether clients must log in.
+    pub requires_login: bool,
+    /// Whether clients of other machines need no certificate.
+    pub allows_anonymous: bool,
+    /// Whether it rejects clients without a certificate.
+    pub requires_certificates: bool,
+}
+
+impl ApiSetup {
+    /// Whether the API serves this connection without a login.
+    pub(super) fn admits(&self, connection: &Connection) -> bool {
+        let is_trusted = connection.has_certificate || connection.address.ip().to_canonical().is_loopback();
+        match connection.api {
+            Api::Http => !self.has_http_tokens,
+            Api::Etcd => true,
+            Api::Redis => self
+                .redis
+                .as_ref()
+                .is_some_and(|redis| !redis.has_password && !redis.requires_login && is_trusted),
+            Api::Kafka => self
+                .kafka
+                .as_ref()
+                .is_some_and(|kafka| !kafka.requires_login && (kafka.allows_anonymous || is_trusted)),
+        }
+    }
+
+    /// The warnings as far as a data directory shows its users without being opened.
+    pub fn warnings_before_start(&self, data_dir: &Path) -> Vec<String> {
+        let proof = StoredProof::load(data_dir).unwrap_or_default();
+        // The users of the etcd API may or may not have authentication on. An earlier release has left no proof.
+        let may_have_etcd_users =
+            proof.etcd_revision > 0 || (proof.wall_ms == 0 && data_dir.join(storage::STATE_FILE).exists());
+        if proof.is_enforced { Vec::new() } else { self.warnings((!may_have_etcd_users).then_some(false)) }
+    }
+
+    /// A sentence for each API that leaves open a keyspace which another API protects, while access control is not
+    /// enforced. `has_etcd_auth` is `None` if the state of etcd's authentication is unknown.
+    pub(crate) fn warnings(&self, has_etcd_auth: Option<bool>) -> Vec<String> {
+        // Each API with its keyspaces (`None`: all), and with whether it requires a credential.
+        let mut apis: Vec<(Api, Option<Vec<&String>>, bool)> =
+            vec![(Api::Http, None, self.has_http_tokens || self.http_requires_certificates)];
+        let etcd = if self.etcd_requires_certificates { Some(true) } else { has_etcd_auth };
+        if let Some(is_protected) = etcd.filter(|_| self.has_etcd) {
+            apis.push((Api::Etcd, Some(vec![&self.etcd_keyspace]), is_protected));
+        }
+        apis.extend(self.redis.as_ref().map(|redis| {
+            let is_protected = redis.has_password || redis.requires_login || redis.requires_certificates;
+            (Api::Redis, Some(redis.keyspaces.iter().collect()), is_protected)
+        }));
+        apis.extend(self.kafka.as_ref().map(|kafka| {
+            (Api::Kafka, Some(vec![&kafka.keyspace]), kafka.requires_login || kafka.requires_certificates)
+        }));
+        let mut warnings = Vec::new();
+        for (open, served, _) in apis.iter().filter(|(_, _, is_protected)| !is_protected) {
+            let shares_data = |other: Api, keyspaces: &Option<Vec<&String>>| match (served, keyspaces) {
+                // Kafka serves only streams, and the other two serve only keys.
+                (Some(_), Some(_)) if [*open, other].contains(&Api::Kafka) => false,
+                (Some(own), Some(others)) => own.iter().any(|keyspace| others.contains(keyspace)),
+                _ => true,
+            };
+            let protecting = apis
+                .iter()
+                .find(|(api, keyspaces, is_protected)| *is_protected && shares_data(*api, keyspaces));
+            warnings.extend(protecting.map(|(protecting, ..)| {
+                format!(
+                    "the {} API serves clients without a credential the data that the {} API protects; {ADVICE}",
+                    title(*open),
+                    title(*protecting)
+                )
+            }));
+        }
+        let is_shared = |redis: &RedisSetup| redis.keyspaces.contains(&self.etcd_keyspace);
+        if warnings.is_empty() && self.has_etcd && has_etcd_auth == Some(true) {
+            let has_redis = self.redis.as_ref().is_some_and(is_shared);
+            let others = if has_redis { "HTTP and Redis APIs" } else { "HTTP API" };
+            warnings
+                .push(format!("etcd's permissions do not restrict the clients of the {others}; {ADVICE}"));
+        }
+        warnings
+    }
+}
+
+const ADVICE: &str = "`quorate access enable` applies one set of users to all APIs";
+
+/// An API's name in a sentence.
+pub(crate) fn title(api: Api) -> &'static str {
+    match api {
+        Api::Http => "HTTP",
+        Api::Etcd => "etcd",
+        Api::Redis => "Redis",
+        Api::Kafka => "Kafka",
+    }
+}

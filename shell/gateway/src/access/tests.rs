@@ -1,0 +1,216 @@
+//! Logins and rights of a keeper whose facts the tests install.
+
+use std::{net::SocketAddr, path::Path, sync::Arc};
+
+use access::{Action, Actor, Api, Change, Need, Record, Rights, Secret, Token, UserEdit};
+use etcd::auth::Store;
+use node::Fact;
+use types::{ErrorCode, NodeId};
+
+use super::{audit::Audit, *};
+use crate::{
+    caller::{Caller, Connection},
+    credentials::Secrets,
+};
+
+const LOCAL: &str = "[::ffff:127.0.0.1]:1";
+const REMOTE: &str = "192.0.2.1:1";
+
+/// A keeper that has had a proof. It has no node, so each further proof fails at once.
+fn keeper(options: AccessOptions) -> Keeper {
+    let nowhere = Path::new("/nonexistent");
+    let keeper = Keeper::new(NodeId(0), nowhere, options, Arc::new(Audit::new(NodeId(0), nowhere)));
+    keeper.update_deadlines(|freshness| freshness.proven(0));
+    keeper
+}
+
+fn with(setup: ApiSetup) -> Keeper {
+    keeper(AccessOptions {
+        setup: ApiSetup { etcd_keyspace: "default".into(), ..setup },
+        ..Default::default()
+    })
+}
+
+fn client(api: Api, address: &str) -> Caller {
+    Caller::new(Connection::new(api, address.parse::<SocketAddr>().unwrap()))
+}
+
+fn hash(password: &str) -> Vec<u8> {
+    bcrypt::hash(password, 4).unwrap().into_bytes()
+}
+
+fn install(keeper: &Keeper, name: &str, value: Vec<u8>) {
+    keeper.install(name, &Fact { revision: keeper.generation() + 1, value });
+}
+
+/// A record with the user `ann`, who has no grants, and the text of her token.
+fn record() -> (Record, String) {
+    let NewToken { text, digest } = NewToken::random().unwrap();
+    let token = Token { digest, label: String::new(), created_ms: 0, expires_ms: None, roles: None };
+    let edit = |edit| Change::EditUser { user: "ann".into(), edit };
+    let changes = [
+        Change::AddUser { user: "ann".into(), owner: None },
+        edit(UserEdit::Password(Some(Secret(hash("secret"))))),
+        edit(UserEdit::AddToken(token)),
+    ];
+    let mut record = Record { secret: Secret(vec![1; 32]), ..Record::default() };
+    record.apply(&changes, &Actor { user: "", rights: &Rights::root() }).unwrap();
+    (record, text)
+}
+
+/// Whether the login gives every right.
+async fn is_root(keeper: &Keeper, caller: &Caller, shown: Shown<'_>) -> Result<bool, ErrorCode> {
+    let caller = keeper.log_in(caller, shown).await.map_err(|problem| problem.code)?;
+    Ok(keeper.policies().rights(&caller, keeper.now_ms()).unwrap().is_root())
+}
+
+const REFUSED: Result<bool, ErrorCode> = Err(ErrorCode::Unauthenticated);
+
+#[tokio::test]
+async fn an_open_http_port_ignores_unknown_credentials_and_holds_stored_users_to_their_grants() {
+    let (keeper, caller, (mut record, token)) =
+        (with(ApiSetup::default()), client(Api::Http, REMOTE), record());
+    install(&keeper, RECORD_FACT, record.encode().unwrap());
+    let unknown = NewToken::random().unwrap().text;
+    for (shown, expected) in [
+        (Shown::Nothing, Ok(true)),
+        (Shown::Secret(b"of a proxy"), Ok(true)),
+        (Shown::Password { user: "proxy", password: b"x" }, Ok(true)),
+        (Shown::Secret(token.as_bytes()), Ok(false)),
+        (Shown::Password { user: "ann", password: b"secret" }, Ok(false)),
+        (Shown::Password { user: "ann", password: token.as_bytes() }, Ok(false)),
+        (Shown::Password { user: "bob", password: token.as_bytes() }, REFUSED),
+        (Shown::Password { user: "ann", password: b"wrong" }, REFUSED),
+        (Shown::Secret(unknown.as_bytes()), REFUSED),
+    ] {
+        assert_eq!(is_root(&keeper, &caller, shown).await, expected);
+    }
+    assert_eq!(keeper.policies().unknown().recent(NodeId(0), keeper.now_ms()).len(), 1);
+    record.is_enforced = true;
+    install(&keeper, RECORD_FACT, record.encode().unwrap());
+    assert_eq!(is_root(&keeper, &caller, Shown::Nothing).await, Ok(false));
+    assert_eq!(is_root(&keeper, &caller, Shown::Secret(b"of a proxy")).await, REFUSED);
+}
+
+#[tokio::test]
+async fn a_secret_of_a_file_works_only_at_its_api() {
+    let file = |secret: &'static [u8]| {
+        Secrets::of("file".into(), move || Ok::<_, String>(vec![secret.to_vec()])).ok()
+    };
+    let redis = Some(RedisSetup { has_password: true, ..RedisSetup::default() });
+    let setup = ApiSetup { has_http_tokens: true, redis, ..ApiSetup::default() };
+    let keeper = keeper(AccessOptions { setup, http_tokens: file(b"http"), redis_password: file(b"redis") });
+    for (api, own, other) in [(Api::Http, "http", "redis"), (Api::Redis, "redis", "http")] {
+        let caller = client(api, LOCAL);
+        assert_eq!(is_root(&keeper, &caller, Shown::Secret(own.as_bytes())).await, Ok(true));
+        assert_eq!(is_root(&keeper, &caller, Shown::Secret(other.as_bytes())).await, REFUSED);
+        assert_eq!(is_root(&keeper, &caller, Shown::Nothing).await, REFUSED);
+        assert!(keeper.policies().rights(&caller, 0).is_err());
+    }
+}
+
+#[tokio::test]
+async fn redis_and_kafka_serve_other_machines_only_with_a_user_or_a_setting() {
+    let setup = |requires_login, allows_anonymous| ApiSetup {
+        redis: Some(RedisSetup { requires_login, ..RedisSetup::default() }),
+        kafka: Some(KafkaSetup { requires_login, allows_anonymous, ..KafkaSetup::default() }),
+        ..ApiSetup::default()
+    };
+    let (open, closed) = (with(setup(false, false)), with(setup(true, false)));
+    for api in [Api::Redis, Api::Kafka] {
+        assert_eq!(is_root(&open, &client(api, LOCAL), Shown::Nothing).await, Ok(true));
+        assert_eq!(is_root(&open, &client(api, REMOTE), Shown::Nothing).await, REFUSED);
+        assert_eq!(is_root(&closed, &client(api, LOCAL), Shown::Nothing).await, REFUSED);
+    }
+    assert_eq!(
+        is_root(&with(setup(false, true)), &client(Api::Kafka, REMOTE), Shown::Nothing).await,
+        Ok(true)
+    );
+    let (record, token) = record();
+    install(&closed, RECORD_FACT, record.encode().unwrap());
+    assert_eq!(
+        is_root(&closed, &client(Api::Redis, REMOTE), Shown::Secret(token.as_bytes())).await,
+        Ok(false)
+    );
+}
+
+#[tokio::test]
+async fn an_etcd_session_ends_with_its_password_and_a_login_outlasts_the_import() {
+    let (keeper, caller) =
+        (with(ApiSetup { has_etcd: true, ..ApiSetup::default() }), client(Api::Etcd, REMOTE));
+    assert_eq!(is_root(&keeper, &caller, Shown::EtcdSession("ignored")).await, Ok(true));
+    let (mut store, fact) = (Store::default(), etcd_fact("default"));
+    for user in ["root", "bob"] {
+        store.add_user(user, Some(hash(user))).unwrap();
+    }
+    store.grant_role("root", "root").unwrap();
+    store.enable(vec![7; 32]).unwrap();
+    install(&keeper, &fact, store.encode().unwrap());
+    assert!(!keeper.is_fresh(&caller, Strictness::Strict) && keeper.is_fresh(&caller, Strictness::Lenient));
+    let log_in =
+        |user: &'static str| keeper.log_in(&caller, Shown::Password { user, password: user.as_bytes() });
+    let (root, bob) = (log_in("root").await.unwrap(), log_in("bob").await.unwrap());
+    let [of_root, of_bob] = [&root, &bob].map(|caller| keeper.etcd_session(caller).unwrap());
+    assert_eq!(is_root(&keeper, &caller, Shown::EtcdSession(&of_bob)).await, Ok(false));
+    store.change_password("bob", hash("other")).unwrap();
+    install(&keeper, &fact, store.encode().unwrap());
+    assert_eq!(is_root(&keeper, &caller, Shown::EtcdSession(&of_root)).await, Ok(true));
+    assert!(is_root(&keeper, &caller, Shown::EtcdSession(&of_bob)).await.is_err());
+
+    let mut record = Record { is_enforced: true, ..Record::default() };
+    record.import(store.to_record("default"), false).unwrap();
+    install(&keeper, RECORD_FACT, record.encode().unwrap());
+    let policies = keeper.policies();
+    let rights = policies.rights(&root, 0).unwrap();
+    assert!(rights.allows(&Need::key(Action::Write, "default", b"k")) && !rights.is_root());
+    assert!(policies.rights(&bob, 0).is_err());
+    let elsewhere = Shown::Password { user: "root", password: b"root" };
+    assert_eq!(is_root(&keeper, &client(Api::Http, LOCAL), elsewhere).await, REFUSED);
+}
+
+#[tokio::test]
+async fn a_removed_user_is_revoked_and_an_older_record_does_not_return() {
+    let (keeper, (mut record, token)) = (Arc::new(with(ApiSetup::default())), record());
+    let first = Fact { revision: 1, value: record.encode().unwrap() };
+    keeper.install(RECORD_FACT, &first);
+    let ann = keeper.log_in(&client(Api::Http, LOCAL), Shown::Secret(token.as_bytes())).await.unwrap();
+    let mut revoked = Box::pin(keeper.revoked(&ann));
+    assert!(futures_util::FutureExt::now_or_never(&mut revoked).is_none());
+    record.users.clear();
+    install(&keeper, RECORD_FACT, record.encode().unwrap());
+    keeper.install(RECORD_FACT, &first);
+    assert_eq!(revoked.await.code, ErrorCode::Unauthenticated);
+}
+
+#[test]
+fn a_new_data_directory_serves_only_monitoring() {
+    let nowhere = Path::new("/nonexistent");
+    let keeper =
+        Keeper::new(NodeId(0), nowhere, AccessOptions::default(), Arc::new(Audit::new(NodeId(0), nowhere)));
+    keeper.update_deadlines(|_| {});
+    let is_fresh = |strictness| keeper.is_fresh(&client(Api::Http, LOCAL), strictness);
+    assert_eq!(
+        [Strictness::Strict, Strictness::Lenient, Strictness::Monitor].map(is_fresh),
+        [false, false, true]
+    );
+}
+
+#[test]
+fn a_warning_names_an_open_api_that_serves_protected_data() {
+    let redis = |has_password| {
+        Some(RedisSetup { keyspaces: vec!["cache".into()], has_password, ..Default::default() })
+    };
+    let setup = ApiSetup {
+        has_etcd: true,
+        etcd_keyspace: "default".into(),
+        redis: redis(false),
+        ..Default::default()
+    };
+    assert_eq!(setup.warnings(Some(false)), [""; 0]);
+    let warnings = setup.warnings(Some(true));
+    assert!(
+        matches!(&warnings[..], [only] if only.starts_with("the HTTP API") && only.contains("the etcd API"))
+    );
+    let closed = ApiSetup { has_http_tokens: true, redis: redis(true), ..setup };
+    assert_eq!([None, Some(false), Some(true)].map(|auth| closed.warnings(auth).len()), [0, 1, 1]);
+}

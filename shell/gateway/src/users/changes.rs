@@ -1,0 +1,164 @@
+//! Changes of the record: compare-and-set after an audit record, and then the confirmation by the other nodes.
+
+use std::time::Duration;
+
+use access::{Change, Need, Record, Secret};
+use node::FactOp;
+use types::{ErrorCode, NodeId, Problem, versions};
+
+use crate::{
+    access::{
+        Changed, Policies, RECORD_FACT,
+        audit::{Event, Outcome},
+        entropy,
+    },
+    handle::NodeHandle,
+};
+
+/// Attempts at a change while other nodes change the users concurrently.
+pub(super) const ATTEMPTS_MAX: usize = 16;
+/// Time limit of a proof before a read or a change.
+pub(super) const PROOF_TIME_LIMIT: Duration = Duration::from_secs(10);
+/// The action of a change in the audit log.
+pub(super) const CHANGE_ACTION: &str = "change access";
+
+/// A stored version of the record.
+pub(super) struct Committed {
+    pub(super) record: Record,
+    pub(super) revision: u64,
+    pub(super) unconfirmed: Vec<NodeId>,
+}
+
+impl NodeHandle {
+    /// The part of the current record that the caller may see.
+    pub async fn users(&self) -> Result<Record, Problem> {
+        self.pass().check("read users", &[Need::Known]).await?;
+        let keeper = &self.running().keeper;
+        keeper.prove(PROOF_TIME_LIMIT).await?;
+        let policies = keeper.policies();
+        Ok(policies.record().visible_to(&policies.actor(self.caller(), keeper.now_ms())?))
+    }
+
+    /// The revision of this node's copy of the record; 0 if there is none.
+    pub fn access_revision(&self) -> u64 {
+        self.running().keeper.policies().revision()
+    }
+
+    /// Makes changes of the record atomically, if the caller may. `changes` gets the whole record, and may run on
+    /// several versions. A revocation returns once no node admits strict requests with the revoked right.
+    pub async fn change_users(
+        &self,
+        changes: impl Fn(&Record) -> Result<Vec<Change>, Problem>,
+    ) -> Result<Changed, Problem> {
+        self.pass().check(CHANGE_ACTION, &[Need::Known]).await?;
+        let keeper = &self.running().keeper;
+        let edit = |policies: &Policies| {
+            let actor = policies.actor(self.caller(), keeper.now_ms())?;
+            let (changes, mut record) = (changes(policies.record())?, policies.record().clone());
+            let text = changes.iter().map(Change::to_string).collect::<Vec<_>>().join("; ");
+            record.apply(&changes, &actor).inspect_err(|problem| self.note_denial(problem, &text))?;
+            Ok((record, text))
+        };
+        let Committed { record, revision, unconfirmed } = self.commit(CHANGE_ACTION, edit).await?;
+        // The change may have removed the caller's own credential.
+        let policies = keeper.policies();
+        let actor = policies.actor(self.caller(), keeper.now_ms());
+        let record = actor.map(|actor| record.visible_to(&actor)).unwrap_or_default();
+        Ok(Changed { record, revision, unconfirmed })
+    }
+
+    fn note_denial(&self, problem: &Problem, resource: &str) {
+        if matches!(problem.code, ErrorCode::PermissionDenied | ErrorCode::Unauthenticated) {
+            let running = self.running();
+            running.keeper.count_denial(self.caller());
+            running.audit.note(Event::new(
+                self.caller(),
+                CHANGE_ACTION,
+                resource.to_owned(),
+                Outcome::Denied,
+            ));
+        }
+    }
+
+    /// Stores the record that `edit` makes of the current policies. `edit` also describes the change for the audit log.
+    pub(super) async fn commit(
+        &self,
+        action: &str,
+        edit: impl Fn(&Policies) -> Result<(Record, String), Problem>,
+    ) -> Result<Committed, Problem> {
+        let mut audited = None;
+        let stored = self.store_record(action, edit, &mut audited).await;
+        let (record, revision, is_revocation) = stored.inspect_err(|problem| {
+            if let Some(event) = audited {
+                self.running().audit.note(event.with_outcome(Outcome::of(problem)));
+            }
+        })?;
+        let unconfirmed = self.running().keeper.confirm(RECORD_FACT, revision, is_revocation).await;
+        Ok(Committed { record, revision, unconfirmed })
+    }
+
+    /// Returns the record, its revision, and whether the other nodes have to confirm it.
+    async fn store_record(
+        &self,
+        action: &str,
+        edit: impl Fn(&Policies) -> Result<(Record, String), Problem>,
+        audited: &mut Option<Event>,
+    ) -> Result<(Record, u64, bool), Problem> {
+        let (keeper, audit) = (&self.running().keeper, &self.running().audit);
+        let _changing = keeper.changing.lock().await;
+        let mut attempts = 1;
+        loop {
+            keeper.prove(PROOF_TIME_LIMIT).await?;
+            let policies = keeper.policies();
+            let (mut record, text) = edit(&policies)?;
+            if record == *policies.record() {
+                return Ok((record, policies.revision(), false));
+            }
+            check_version(self.cluster_version())?;
+            if record.secret.0.is_empty() {
+                record.secret = Secret(entropy()?.to_vec());
+            }
+            let put = FactOp::Put { value: record.encode()?, revision: policies.revision() };
+            let event = Event::new(self.caller(), action, text, Outcome::Allowed).creating_the_log();
+            if access::has_bug!(AuditRowAfterChange) {
+                let revision = keeper.ask(RECORD_FACT, put).await?.revision;
+                audit.note(event);
+                return Ok((record, revision, true));
+            }
+            if audited.as_ref() != Some(&event) {
+                audited
+                    .take()
+                    .into_iter()
+                    .for_each(|earlier| audit.note(earlier.with_outcome(Outcome::Failed)));
+                audit.record(event.clone()).await?;
+                *audited = Some(event);
+            }
+            match keeper.ask(RECORD_FACT, put).await {
+                Err(problem) if problem.code == ErrorCode::Conflict && attempts < ATTEMPTS_MAX => {
+                    attempts += 1
+                }
+                stored => {
+                    // A node without the record requires no proofs, so it has to learn of the first version.
+                    let is_revocation =
+                        !policies.has_record() || Record::takes_away(policies.record(), &record);
+                    return Ok((record, stored?.revision, is_revocation));
+                }
+            }
+        }
+    }
+}
+
+/// Nodes of an earlier release would ignore the record, and admit everybody.
+fn check_version(version: u32) -> Result<(), Problem> {
+    if version >= versions::SEVENTH {
+        return Ok(());
+    }
+    Err(Problem::not_applied(
+        ErrorCode::UnsupportedVersion,
+        format!(
+            "users, roles and protections need cluster version {}, and the cluster is at {version}",
+            versions::SEVENTH
+        ),
+        "once all nodes run this release, finalize the upgrade: quorate upgrade finalize",
+    ))
+}

@@ -1,0 +1,108 @@
+//! The users of etcd's and Kafka's own schemes, which can change until access control is enforced.
+
+use access::{Need, Record};
+use etcd::auth::Store;
+use node::{Fact, FactOp};
+use types::{ErrorCode, Problem};
+
+use super::changes::{ATTEMPTS_MAX, PROOF_TIME_LIMIT};
+use crate::{
+    access::{
+        audit::{Event, Outcome},
+        etcd_fact, etcd_store,
+    },
+    handle::NodeHandle,
+};
+
+/// The new value of a fact, and whether the other nodes have to confirm it. `None` leaves the fact as it is.
+type FactChange = Option<(Vec<u8>, bool)>;
+
+impl NodeHandle {
+    /// The current users of etcd's own scheme. No permission is checked, since etcd's login needs them.
+    pub async fn etcd_users(&self) -> Result<Store, Problem> {
+        let keeper = &self.running().keeper;
+        keeper.prove(PROOF_TIME_LIMIT).await?;
+        Ok(Store::clone(keeper.policies().etcd_store()?))
+    }
+
+    /// Changes the users of etcd's own scheme atomically. `change` may run on several versions, and `what` describes it
+    /// for the audit log.
+    pub async fn change_etcd_users<T, E: From<Problem>>(
+        &self,
+        what: &str,
+        change: impl Fn(&mut Store) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let keyspace = self.running().keeper.policies().setup().etcd_keyspace.clone();
+        let edit = |fact: &Fact| -> Result<(T, FactChange), E> {
+            let before = etcd_store(fact)?;
+            let mut after = before.clone();
+            let result = change(&mut after)?;
+            if after == before {
+                return Ok((result, None));
+            }
+            let value = after.encode().map_err(|refused| {
+                Problem::not_applied(
+                    ErrorCode::InvalidArgument,
+                    refused.message.to_string(),
+                    "remove users or roles",
+                )
+            })?;
+            let is_revocation = before.is_enabled() != after.is_enabled()
+                || (after.is_enabled()
+                    && Record::takes_away(&before.to_record(&keyspace), &after.to_record(&keyspace)));
+            Ok((result, Some((value, is_revocation))))
+        };
+        self.change_realm(&etcd_fact(&keyspace), Need::Admin(keyspace.as_str().into()), what, edit).await
+    }
+
+    /// The current fact of a realm, for a caller with this permission.
+    pub(crate) async fn read_realm(&self, name: &str, need: &Need<'_>, what: &str) -> Result<Fact, Problem> {
+        let keeper = &self.running().keeper;
+        let fact = keeper.ask(name, FactOp::Get).await?;
+        // The permission is checked against users that are at least as new as the fact.
+        keeper.prove(PROOF_TIME_LIMIT).await?;
+        self.pass().check(what, std::slice::from_ref(need)).await?;
+        if keeper.is_enforced() {
+            return Err(Problem::not_applied(
+                ErrorCode::Conflict,
+                "access control is enforced, so this API no longer has users of its own",
+                "repeat the request, or use `quorate user`",
+            ));
+        }
+        Ok(fact)
+    }
+
+    /// Changes the fact of a realm by compare-and-set, after an audit record.
+    pub(crate) async fn change_realm<T, E: From<Problem>>(
+        &self,
+        name: &str,
+        need: Need<'_>,
+        what: &str,
+        edit: impl Fn(&Fact) -> Result<(T, FactChange), E>,
+    ) -> Result<T, E> {
+        let (keeper, audit) = (&self.running().keeper, &self.running().audit);
+        let event = Event::new(self.caller(), what, name.to_owned(), Outcome::Allowed);
+        let mut attempts = 1;
+        loop {
+            let fact = self.read_realm(name, &need, what).await?;
+            let (result, change) = edit(&fact)?;
+            let Some((value, is_revocation)) = change else { return Ok(result) };
+            if attempts == 1 {
+                audit.record(event.clone()).await?;
+            }
+            match keeper.ask(name, FactOp::Put { value, revision: fact.revision }).await {
+                Ok(stored) => {
+                    keeper.confirm(name, stored.revision, is_revocation).await;
+                    return Ok(result);
+                }
+                Err(problem) if problem.code == ErrorCode::Conflict && attempts < ATTEMPTS_MAX => {
+                    attempts += 1
+                }
+                Err(problem) => {
+                    audit.note(event.with_outcome(Outcome::of(&problem)));
+                    return Err(problem.into());
+                }
+            }
+        }
+    }
+}
