@@ -26,7 +26,9 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (mut nodes, mut failed) = (Vec::new(), Vec::new());
     for endpoint in endpoints {
         // The status is checked first, since a node that hangs would otherwise use up the long time limit.
-        if let Err(error) = only(&client, &endpoint).status().send().await {
+        if let Err(error) = only(&client, &endpoint).status().send().await
+            && !error.is_denial()
+        {
             failed.push(error.to_string());
             continue;
         }

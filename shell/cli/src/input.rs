@@ -3,7 +3,9 @@
 
 use std::{
     collections::VecDeque,
-    io::{self, BufRead, BufReader, Cursor, Read},
+    fs::File,
+    io::{self, BufRead, BufReader, Cursor, IsTerminal, Read},
+    path::Path,
 };
 
 use spelling::TextError;
@@ -11,11 +13,26 @@ use spelling::TextError;
 /// The byte order marks of UTF-8, UTF-32 and big-endian UTF-16. That of little-endian UTF-16 begins the second mark.
 const MARKS: [&[u8]; 4] = [b"\xef\xbb\xbf", b"\xff\xfe\0\0", b"\0\0\xfe\xff", b"\xfe\xff"];
 
+/// Reads a password: the first line of a file, or of standard input for `None`. Spaces belong to the password.
+///
+/// # Errors
+/// If the input cannot be read, is a terminal, or begins with an empty line.
+pub fn password(file: Option<&Path>) -> io::Result<String> {
+    /// The server refuses a password that is cut here.
+    const BYTES_MAX: u64 = 8 * 1024;
+    let line = match file {
+        Some(path) => first_line(File::open(path)?, BYTES_MAX)?,
+        None if io::stdin().is_terminal() => return Err(io::Error::other("the terminal would show it")),
+        None => first_line(io::stdin(), BYTES_MAX)?,
+    };
+    if line.is_empty() { Err(io::Error::other("the first line is empty")) } else { Ok(line) }
+}
+
 /// Reads the first line, of at most `bytes_max` bytes, without waiting for the end of the input.
 ///
 /// # Errors
 /// If the input cannot be read, or the line is not text.
-pub fn first_line(input: impl Read, bytes_max: u64) -> io::Result<String> {
+fn first_line(input: impl Read, bytes_max: u64) -> io::Result<String> {
     let mut line = Vec::new();
     let lines = LineFeeds { input: without_mark(input)?, follows_cr: false };
     BufReader::new(lines.take(bytes_max)).read_until(b'\n', &mut line)?;

@@ -1,10 +1,6 @@
 //! `quorate kafka`: manages the users of the Kafka API.
 
-use std::{
-    fs::File,
-    io::{self, IsTerminal, Read},
-    path::Path,
-};
+use std::path::Path;
 
 use spelling::printable;
 
@@ -15,9 +11,6 @@ use crate::{
     input,
     output::say,
 };
-
-/// Maximum number of bytes that are read of a password. The server refuses a password that was cut here.
-const LINE_BYTES_MAX: u64 = 8 * 1024;
 
 /// Runs `quorate kafka`.
 ///
@@ -51,18 +44,8 @@ pub async fn run(KafkaCommand::User(command): KafkaCommand, json: bool) -> Resul
 }
 
 fn password(file: Option<&Path>) -> Result<String, Failure> {
-    let line = match file {
-        Some(path) => File::open(path).and_then(first_line),
-        None if io::stdin().is_terminal() => Err(io::Error::other("the terminal would show it")),
-        None => first_line(io::stdin()),
-    };
-    line.map_err(|error| {
+    input::password(file).map_err(|error| {
         Failure::usage(format!("cannot read the password: {error}; nothing was changed"))
             .next("pipe it to standard input, or name a file with --password-file")
     })
-}
-
-fn first_line(input: impl Read) -> io::Result<String> {
-    let line = input::first_line(input, LINE_BYTES_MAX)?;
-    if line.is_empty() { Err(io::Error::other("the first line is empty")) } else { Ok(line) }
 }

@@ -20,6 +20,7 @@ use types::{
 };
 
 use crate::{
+    accounts::set_protection,
     args::{Alter, Apply, Create, DeleteKeyspace, KeyspaceCommand, NamedKeyspace},
     client::Call,
     failure::{Exit, Failure, note},
@@ -46,6 +47,12 @@ pub async fn run(command: KeyspaceCommand, json: bool) -> Result<(), Failure> {
         KeyspaceCommand::List(args) => list(&args.connection.client()?, json).await,
         KeyspaceCommand::Alter(args) => alter(&args, json).await,
         KeyspaceCommand::Delete(args) => delete(&args, json).await,
+        KeyspaceCommand::Protect(args) => {
+            set_protection(&args.connection, &args.name, None, true, json).await
+        }
+        KeyspaceCommand::Unprotect(args) => {
+            set_protection(&args.connection, &args.name, None, false, json).await
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 // These macros would pass on control characters; `output` has their replacements.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod accounts;
 mod args;
 mod backup;
 mod bench;
@@ -167,6 +168,12 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Ledger(args) => erased(ledger::run(&args.connection, json)).await,
         Command::Mcp(args) => erased(mcp::run(args)).await,
         Command::Status(args) => erased(status::run(&args.connection, json)).await,
+        Command::User(command) => erased(accounts::users::run(command, json)).await,
+        Command::Role(command) => erased(accounts::roles::run(command, json)).await,
+        Command::Token(command) => erased(accounts::tokens::run(command, json)).await,
+        Command::Access(command) => erased(accounts::mode::run(command, json)).await,
+        Command::Whoami(args) => erased(accounts::users::whoami(&args.connection, json)).await,
+        Command::Audit(args) => erased(accounts::audit::run(args, json)).await,
         Command::Kafka(args) => erased(kafka::run(args.command, json)).await,
         Command::Upgrade(args) => erased(upgrade::run(args.command, json)).await,
         Command::Bench(mut args) => match args.command.take() {

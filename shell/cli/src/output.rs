@@ -10,6 +10,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
+use comfy_table::{Table, presets};
 use quorate::{Receipt, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -126,6 +127,11 @@ fn add_nulls(receipt: &mut Value) {
             fields.entry(field).or_insert(Value::Null);
         }
     }
+}
+
+/// Formats a table without borders.
+pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    Table::new().load_preset(presets::NOTHING).set_header(header).add_rows(rows).trim_fmt()
 }
 
 /// Formats an optional value for a table.

@@ -182,6 +182,7 @@ async fn cluster(args: &args::Plan, json: bool) -> Result<Cluster, Failure> {
 async fn running(connection: &args::Connection, contracts: bool, json: bool) -> Result<Cluster, Failure> {
     let or_describe = "start it, name it with --endpoints, or describe one with --nodes";
     let (_, answers) = status::ask_all(connection).await?;
+    status::denial(&answers).map_or(Ok(()), Err)?;
     let statuses: Vec<Status> = answers.into_iter().flatten().map(|report| report.status).collect();
     let Some(any) = statuses.first() else {
         return Err(Failure::new(Exit::Unavailable, "no endpoint answers").next(or_describe));

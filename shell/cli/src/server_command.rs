@@ -18,7 +18,12 @@ use tokio::{
 };
 use types::ClusterId;
 
-use crate::{args::Server, failure::Failure, output::say, server_log};
+use crate::{
+    args::Server,
+    failure::{Failure, note},
+    output::say,
+    server_log,
+};
 
 /// Runs `quorate server` until the node is requested to stop.
 ///
@@ -95,14 +100,18 @@ async fn serve(args: Server) -> Result<(), Failure> {
 /// Runs `quorate server --check`.
 async fn check(config: &ServerConfig, json: bool) -> Result<(), Failure> {
     server::check(config).await.map_err(|error| Failure::usage(error.to_string()))?;
-    let members = config.member_ids().len();
+    let (members, warnings) = (config.member_ids().len(), config.access_warnings());
     if json {
         say!(
             "{}",
-            json!({ "valid": true, "cluster": config.cluster, "node": config.node, "members": members })
+            json!({
+                "valid": true, "cluster": config.cluster, "node": config.node, "members": members,
+                "warnings": warnings,
+            })
         );
     } else {
         say!("the configuration is valid: node {} of {members} in cluster {}", config.node, config.cluster);
+        warnings.iter().for_each(|warning| note(warning, None));
     }
     Ok(())
 }

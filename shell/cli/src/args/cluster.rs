@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use clap::{ArgAction, Args, Subcommand};
 
-use super::{connection::DEV_HTTP_PORT, node::DiskLoss};
+use super::{Credential, connection::DEV_HTTP_PORT, node::DiskLoss};
 
 /// Maximum number of nodes in a cluster on one machine. With more, HTTP ports and peer ports would overlap.
 pub const DEV_NODES_MAX: u16 = 99;
@@ -79,8 +79,9 @@ Examples:
   quorate dev add --data-dir /tmp/q
 
 The running `quorate dev` invites the next number, issues its certificate, and starts the node. A single node is first
-prepared and restarted. A second node stays a learner until you add a third node.")]
-    Add,
+prepared and restarted. A second node stays a learner until you add a third node.
+After `quorate access enable`, log in as a user with the action operate.")]
+    Add(Credential),
     /// Retire a node of the running cluster, and wait until it has handed over its data.
     Remove(DevRemove),
 }
@@ -103,6 +104,9 @@ pub struct DevRemove {
     /// Allow fewer than three voters to remain; such a cluster survives no failure
     #[arg(long)]
     pub below_three: bool,
+    /// The login.
+    #[command(flatten)]
+    pub credential: Credential,
 }
 
 /// `quorate server`.

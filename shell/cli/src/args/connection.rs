@@ -3,13 +3,10 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Command, FromArgMatches};
-use quorate::{
-    AccessError, Client, Keyspace,
-    wire::{Endpoint, Transport},
-};
+use quorate::{Client, Keyspace, wire::Endpoint};
 use server::config::KEYSPACE_DEFAULT;
 
-use super::units;
+use super::{Credential, units};
 use crate::{client, failure::Failure};
 
 /// Default HTTP port of the first node of `quorate dev`.
@@ -34,9 +31,9 @@ pub struct Connection {
     /// Private key of the client certificate
     #[arg(long, env = "QUORATE_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// File whose first line is the token for nodes that require one
-    #[arg(long, env = "QUORATE_TOKEN_FILE", value_name = "FILE")]
-    pub token_file: Option<PathBuf>,
+    /// The login.
+    #[command(flatten)]
+    pub credential: Credential,
     /// Keyspace to read and write
     #[arg(long, default_value = KEYSPACE_DEFAULT, value_name = "NAME")]
     pub keyspace: String,
@@ -114,17 +111,7 @@ impl Connection {
     /// As for [`Connection::client`].
     pub fn session_client(&self, timeout: Duration) -> Result<Client, Failure> {
         let shown = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
-        let transport = Transport::from_files(self.tls_ca.as_deref(), shown, self.token_file.as_deref());
-        let transport = transport.map_err(|error| {
-            let failure = Failure::usage(error.to_string());
-            match error {
-                AccessError::NotPem(_) | AccessError::Unusable(_) => failure.next(
-                    "give --tls-ca and --tls-cert X.509 version 3 certificates, and --tls-key the unencrypted key of \
-                     --tls-cert",
-                ),
-                _ => failure,
-            }
-        })?;
+        let transport = self.credential.transport(self.tls_ca.as_deref(), shown)?;
         Ok(client::connect(transport, &self.endpoints()?, timeout))
     }
 

@@ -10,12 +10,24 @@ use clap::{ArgMatches, FromArgMatches, parser::ValueSource};
 use quorate::wire::Endpoint;
 use serde::Serialize;
 
-use super::{Cli, Command, Connection, Export, KeyspaceCommand, NodeCommand, Target, stream::StreamCommand};
+use super::{
+    AccessCommand, Cli, Command, Connection, Export, KeyspaceCommand, NodeCommand, RoleCommand, Target,
+    TokenCommand, stream::StreamCommand,
+};
 use crate::{backup, failure::Failure, nodes};
 
 const TLS: [&str; 3] = ["tls_ca", "tls_cert", "tls_key"];
 /// The options that reach a cluster's HTTP API.
-const HTTP: [&str; 6] = ["endpoints", "tls_ca", "tls_cert", "tls_key", "token_file", "timeout_ms"];
+const HTTP: [&str; 8] = [
+    "endpoints",
+    "tls_ca",
+    "tls_cert",
+    "tls_key",
+    "token_file",
+    "login",
+    "login_password_file",
+    "timeout_ms",
+];
 /// The options that reach a cluster's etcd API.
 const ETCD: [&str; 5] = ["etcd_endpoints", "etcd_user", "etcd_cacert", "etcd_cert", "etcd_key"];
 const KEYSPACE: [&str; 1] = ["keyspace"];
@@ -121,6 +133,9 @@ impl GivenOptions {
                     "name the nodes' HTTP addresses with --endpoints",
                 )
             }
+            Command::Token(TokenCommand::Create(_)) if self.has("keyspace") => {
+                ("--keyspace does not limit a token", "limit the token to roles of its user with --role")
+            }
             Command::Check(args) if args.list && args.history.is_some() => {
                 ("--list checks no history", "omit --list to check the history")
             }
@@ -137,7 +152,9 @@ impl GivenOptions {
                 let (name, connection) = match &args.command {
                     KeyspaceCommand::List(_) => return rule(&KEYSPACE, "the command lists all keyspaces"),
                     KeyspaceCommand::Create(args) => (&args.name, &args.connection),
-                    KeyspaceCommand::Show(args) => (&args.name, &args.connection),
+                    KeyspaceCommand::Show(args)
+                    | KeyspaceCommand::Protect(args)
+                    | KeyspaceCommand::Unprotect(args) => (&args.name, &args.connection),
                     KeyspaceCommand::Alter(args) => (&args.name, &args.connection),
                     KeyspaceCommand::Delete(args) => (&args.name, &args.connection),
                 };
@@ -146,9 +163,18 @@ impl GivenOptions {
                     false => rule(&KEYSPACE, &format!("the command applies to keyspace {name:?}")),
                 }
             }
-            Command::Defragment(_) | Command::Ledger(_) | Command::Kafka(_) | Command::Upgrade(_) => {
-                whole_cluster()
+            Command::Role(RoleCommand::Grant(_) | RoleCommand::Revoke(_))
+            | Command::Access(AccessCommand::Check(_)) => Vec::new(),
+            Command::User(_) | Command::Role(_) | Command::Token(_) => {
+                rule(&KEYSPACE, "only a grant has a keyspace; see `quorate role grant --help`")
             }
+            Command::Access(_)
+            | Command::Whoami(_)
+            | Command::Audit(_)
+            | Command::Defragment(_)
+            | Command::Ledger(_)
+            | Command::Kafka(_)
+            | Command::Upgrade(_) => whole_cluster(),
             Command::Node(args) if matches!(args.command, NodeCommand::Rebuild(_)) => Vec::new(),
             Command::Node(args) => [whole_cluster(), self.of_node_command(&args.command)].concat(),
             Command::Dev(args) if args.command.is_some() => {
@@ -170,7 +196,16 @@ impl GivenOptions {
                 rule(&HTTP, "a snapshot is read from the etcd API, whose options begin with --etcd-")
             }
             Command::Bench(args) if args.target == Target::Etcd => {
-                rule(&["keyspace", "token_file"], "the etcd API serves one keyspace, and has no such token")
+                let login =
+                    rule(&["login", "login_password_file"], "the command does not log in at the etcd API");
+                [
+                    rule(
+                        &["keyspace", "token_file"],
+                        "the etcd API serves one keyspace, and has no such token",
+                    ),
+                    login,
+                ]
+                .concat()
             }
             Command::Check(args) if args.list => {
                 rule(&["checker", "svg", "budget", "clock_slack_ms"], "--list checks no history")
@@ -219,6 +254,9 @@ impl GivenOptions {
         let mut rules = Vec::new();
         if connection.is_default() {
             rules.extend(rule(&["endpoints"], "it is empty, so the command uses the nodes of `quorate dev`"));
+        }
+        if connection.credential.names_password() {
+            rules.extend(rule(&["token_file"], "the command logs in with a password"));
         }
         if connection.named_keyspace().is_none() {
             rules.extend(rule(&KEYSPACE, "it is empty"));

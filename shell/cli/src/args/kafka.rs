@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::Connection;
+use super::{Connection, without_alias};
 
 /// `quorate kafka`.
 #[derive(Clone, Debug, Args)]
@@ -15,6 +15,7 @@ Examples:
   quorate kafka user remove billing
 
 Clients need a user if the table [kafka] of the configuration has sasl = true.
+These users work only at the Kafka API. The users of `quorate user` work at every API.
 Topics are streams: see `quorate stream`, and docs/concepts/kafka.md.")]
 pub struct KafkaArgs {
     /// The subcommand.
@@ -34,6 +35,7 @@ pub enum KafkaCommand {
 #[derive(Clone, Debug, Subcommand)]
 pub enum KafkaUserCommand {
     /// Add a user, or replace the user's password.
+    #[command(mut_arg("login", without_alias), mut_arg("login_password_file", without_alias))]
     Add {
         /// Name of the user
         name: String,
@@ -44,7 +46,7 @@ pub enum KafkaUserCommand {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Remove a user. The user's open connections stay.
+    /// Remove a user.
     Remove {
         /// Name of the user
         name: String,

@@ -56,6 +56,17 @@ Examples:
 This permanently deletes the keys, idempotency keys and revisions. A new keyspace with the same name starts empty.
 Exit code 4 if the contract does not have the version of --if-version.")]
     Delete(DeleteKeyspace),
+    /// Protect a keyspace and its streams from being deleted or emptied through any API, also by root.
+    #[command(after_help = "\
+Examples:
+  quorate keyspace protect orders
+  quorate access status                     lists the protections
+
+Deleting the keyspace or one of its streams, trimming, FLUSHDB and `restore --replace` then fail with PROTECTED.
+Clients can still change and delete single keys.")]
+    Protect(NamedKeyspace),
+    /// Lift a keyspace's protection.
+    Unprotect(NamedKeyspace),
 }
 
 /// A keyspace, with the changes of its contract.

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 
-use clap::{Args, Command};
+use clap::{Arg, Args, Command};
 
 use super::Connection;
 
@@ -18,9 +18,9 @@ pub fn behind_command(root: &Command, line: impl IntoIterator<Item = OsString>) 
     let mut command = root;
     while let Some(word) = line.next() {
         if !has_endpoints(command)
-            && let Some(has_value) = connection_option(&word)
+            && let Some((option, has_value)) = connection_option(&word)
         {
-            moved.push(word);
+            moved.push(option);
             if !has_value {
                 moved.extend(line.next());
             }
@@ -44,13 +44,15 @@ pub fn behind_command(root: &Command, line: impl IntoIterator<Item = OsString>) 
     found
 }
 
-/// Whether a word is a connection option; if so, whether it contains the option's value.
-fn connection_option(word: &OsString) -> Option<bool> {
+/// A connection option under its own name, since the command may use its alias for another purpose. Also returns
+/// whether the word contains the option's value.
+fn connection_option(word: &OsString) -> Option<(OsString, bool)> {
     let word = word.to_str()?.strip_prefix("--")?;
-    let (name, has_value) = word.split_once('=').map_or((word, false), |(name, _)| (name, true));
+    let (name, value) = word.split_at(word.find('=').unwrap_or(word.len()));
     let options = Connection::augment_args(Command::new("connection"));
-    let known = options.get_arguments().any(|option| option.get_long() == Some(name));
-    known.then_some(has_value)
+    let mut names = options.get_arguments().filter_map(Arg::get_long_and_visible_aliases);
+    let long = names.find(|names| names.contains(&name))?[0];
+    Some((format!("--{long}{value}").into(), !value.is_empty()))
 }
 
 fn has_endpoints(command: &Command) -> bool {
@@ -78,6 +80,10 @@ mod tests {
             "quorate --json lease list --keyspace=x --timeout-ms 9"
         );
         assert_eq!(moved("quorate --endpoints a:1 bench --keys 5"), "quorate bench --endpoints a:1 --keys 5");
+        assert_eq!(
+            moved("quorate --user=a --password-file f user add b --password-file g"),
+            "quorate user add --login=a --login-password-file f b --password-file g"
+        );
         for same in
             ["quorate put k --endpoints a:1", "quorate get -- --endpoints", "quorate", "quorate --endpoints"]
         {

@@ -10,9 +10,11 @@ use super::{Connection, units};
 Examples:
   claude mcp add quorate -- quorate mcp --agent planner
   quorate mcp --read-only --keyspace prices --calls-per-minute 30
+  quorate mcp --token-file planner.token
 
 The command serves the Model Context Protocol on standard input and output. An agent's program starts one process for
-each agent. docs/concepts/agents.md describes the tools for keys and streams.")]
+each agent. docs/concepts/agents.md describes the tools for keys and streams.
+The agent has the permissions of the login, which the cluster enforces.")]
 pub struct Mcp {
     /// Name of the agent in the ledger and in the list of lost writes
     #[arg(long, default_value = "agent", value_name = "NAME", value_parser = name)]

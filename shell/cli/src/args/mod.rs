@@ -13,10 +13,13 @@ mod kafka;
 mod keyspace;
 mod leading;
 mod lease;
+mod login;
 mod lost;
 mod mcp;
 mod migrate;
+mod names;
 mod node;
+mod permissions;
 mod plan;
 pub mod provisional;
 mod recover;
@@ -25,6 +28,7 @@ mod style;
 mod txn;
 pub mod units;
 mod upgrade;
+mod users;
 pub mod value;
 mod watch;
 
@@ -49,17 +53,21 @@ pub use lease::{
     Campaign, ElectionArgs, ElectionCommand, Grant, LeaseArgs, LeaseCommand, Leases, Lock, LockedCommand,
     NamedLease, Observe, Proclaim, Resign,
 };
+pub use login::{Credential, LOGIN_ADVICE, without_alias};
 pub use lost::LostWrites;
 pub use mcp::Mcp;
 pub use migrate::{EtcdConnection, Migrate};
+pub use names::{CHANNELS, SelectedNames};
 pub use node::{
     AddNode, Certificates, ChangeOptions, ClientAddresses, ListNodes, NodeArgs, NodeCommand, PrepareNode,
     PromoteNode, Rebuild, RemoveNode, ReplaceNode, UpdateNode,
 };
+pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleCommand, RoleGrant, SetRole};
 pub use plan::Plan;
 pub use recover::{RecoverArgs, RecoverCommand};
 pub use txn::{Pipeline, Txn};
 pub use upgrade::{UpgradeArgs, UpgradeCommand};
+pub use users::{CreateToken, Named, OfUser, SetUser, TokenCommand, UserCommand, UserFields, UserRoles};
 pub use value::ValueArgs;
 pub use watch::{Compact, Watch};
 
@@ -177,6 +185,56 @@ Examples:
 Degraded nodes, pending provisional writes and differences of all keyspaces follow the table.
 Exit code 0 if a leader with a quorum is known, 5 otherwise.")]
     Status(StatusArgs),
+    /// Add, change and remove the users of all APIs.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  quorate role grant shop read,write --keyspace default --prefix shop/
+  quorate user add ann --role shop --password-file ann.pw
+  quorate get shop/cart --user ann --password-file ann.pw
+  quorate user remove ann
+
+A user has credentials and roles, and a role has grants. `quorate access --help` shows how to begin."
+    )]
+    User(UserCommand),
+    /// Grant and revoke permissions, which users get through roles.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  quorate role grant shop read,write --keyspace default --prefix shop/
+  quorate user grant ann shop
+  quorate role show shop
+
+Grants only add up: there are no deny rules. `quorate role grant --help` lists the actions."
+    )]
+    Role(RoleCommand),
+    /// Create, list and revoke the API tokens of users.
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Turn on access control, check a permission, or recover a lost administrator.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  quorate user add admin --role root --password-file admin.pw
+  quorate token create --user admin > admin.token
+  export QUORATE_TOKEN_FILE=$PWD/admin.token
+  quorate access enable                      lists the clients that it would lock out
+  quorate access enable --reject-unknown     continues
+
+docs/operating/security.md leads to a secure cluster."
+    )]
+    Access(AccessCommand),
+    /// Show the user that you log in as, with the user's roles and grants.
+    #[command(after_help = "\
+Examples:
+  quorate whoami --token-file ann.token
+  quorate whoami --user ann --password-file ann.pw")]
+    Whoami(StatusArgs),
+    /// Print the audit log: who changed or was denied what.
+    Audit(Audit),
     /// Manage the users of the Kafka API.
     Kafka(KafkaArgs),
     /// Show, hold or finalize an upgrade to a newer release.

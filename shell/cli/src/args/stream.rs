@@ -60,6 +60,16 @@ partition, so its new records have no order relative to its old records.")]
     List(Connection),
     /// Delete a stream with all its records.
     Delete(Delete),
+    /// Protect a stream from being deleted or trimmed through any API, also by root.
+    #[command(after_help = "\
+Examples:
+  quorate stream protect orders
+  quorate access status                     lists the protections
+
+The stream's retention still removes old records, but cannot be shortened.")]
+    Protect(NamedStream),
+    /// Lift a stream's protection.
+    Unprotect(NamedStream),
     /// Permanently remove a partition's oldest records.
     #[command(after_help = "\
 Examples:

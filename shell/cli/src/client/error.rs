@@ -9,6 +9,7 @@ use quorate::{
 };
 
 use crate::{
+    args::LOGIN_ADVICE,
     failure::{Exit, Failure},
     provisional::notices,
 };
@@ -71,6 +72,11 @@ impl CallError {
         }
     }
 
+    /// Whether a node answered, but rejected the login or missed a permission.
+    pub fn is_denial(&self) -> bool {
+        matches!(self.code(), Some("UNAUTHENTICATED" | "PERMISSION_DENIED"))
+    }
+
     /// Whether the same call may succeed later without any correction.
     pub fn is_temporary(&self) -> bool {
         is_temporary(&self.error)
@@ -114,6 +120,12 @@ impl From<CallError> for Failure {
         let (message, step) = match &call.error {
             AttemptError::Problem(problem) => {
                 let step = Some(problem.next_step.clone()).filter(|step| !step.is_empty());
+                let step = match step {
+                    Some(step) if problem.code == "UNAUTHENTICATED" => {
+                        Some(format!("{LOGIN_ADVICE}; {step}"))
+                    }
+                    step => step,
+                };
                 let notice = problem.typed_receipt().as_ref().and_then(notices::of_read);
                 let notice = notice.map(|notice| format!("\n  note: {notice}")).unwrap_or_default();
                 (format!("{}: {}{notice}", problem.code, problem.detail), step)

@@ -10,7 +10,6 @@ use std::{
 use quorate::{
     Client,
     api::nodes::{Membership, NewNode, Nodes, Removal},
-    wire::Transport,
 };
 use serde_json::json;
 use server::{
@@ -25,7 +24,7 @@ use super::{
     layout,
 };
 use crate::{
-    args::{DEV_HTTP_PORT_MAX, DEV_NODES_MAX, DevCommand, DevRemove, dev_endpoint},
+    args::{Credential, DEV_HTTP_PORT_MAX, DEV_NODES_MAX, DevCommand, DevRemove, dev_endpoint},
     client::{Call, connect},
     failure::{Exit, Failure, note},
     nodes::{
@@ -56,15 +55,16 @@ struct RunningCluster {
 /// # Errors
 /// If no `quorate dev` runs in the directory, or the cluster refuses the change.
 pub async fn run(command: DevCommand, dir: &Path, json: bool) -> Result<(), Failure> {
-    let cluster = RunningCluster::find(dir, json)?;
+    let (DevCommand::Add(credential) | DevCommand::Remove(DevRemove { credential, .. })) = &command;
+    let cluster = RunningCluster::find(dir, credential, json)?;
     match command {
-        DevCommand::Add => cluster.add().await,
+        DevCommand::Add(_) => cluster.add().await,
         DevCommand::Remove(args) => cluster.remove(args).await,
     }
 }
 
 impl RunningCluster {
-    fn find(dir: &Path, json: bool) -> Result<RunningCluster, Failure> {
+    fn find(dir: &Path, credential: &Credential, json: bool) -> Result<RunningCluster, Failure> {
         let directory = layout::running(dir)?;
         let turn = File::create(directory.path.join("change.lock"))?;
         turn.lock()?;
@@ -79,7 +79,7 @@ impl RunningCluster {
                 .next("wait until `quorate dev` has started its nodes, or restart it")
         })?;
         let endpoints: Vec<_> = numbers.iter().map(|node| dev_endpoint(ports.http(*node).port())).collect();
-        let client = connect(Transport::new(), &endpoints, CALL_TIMEOUT).explicit();
+        let client = connect(credential.transport(None, None)?, &endpoints, CALL_TIMEOUT).explicit();
         Ok(RunningCluster { directory, ports, client, json, _turn: turn })
     }
 
@@ -150,7 +150,7 @@ impl RunningCluster {
         Ok(())
     }
 
-    async fn remove(&self, DevRemove { node, loss, below_three }: DevRemove) -> Result<(), Failure> {
+    async fn remove(&self, DevRemove { node, loss, below_three, .. }: DevRemove) -> Result<(), Failure> {
         let is_running = self.directory.nodes()?.numbers.contains(&node);
         if !is_running && !self.directory.config(node).exists() {
             return Err(Failure::usage(format!("`quorate dev` has no node {node}; nothing was done"))

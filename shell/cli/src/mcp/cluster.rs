@@ -127,5 +127,14 @@ pub fn describe_error(error: CallError) -> String {
 }
 
 fn describe_problem(problem: &RemoteProblem) -> String {
-    format!("{}: {}; next: {}", problem.code, problem.detail, problem.next_step)
+    let next = match problem.code.as_str() {
+        "PERMISSION_DENIED" | "PROTECTED" => {
+            "a retry fails too; continue with other data, or tell your operator, for whom the next step is"
+        }
+        "UNAUTHENTICATED" => {
+            "a retry fails too; ask your operator to start `quorate mcp` with a valid --token-file; the node advises"
+        }
+        _ => "next",
+    };
+    format!("{}: {}; {next}: {}", problem.code, problem.detail, problem.next_step)
 }

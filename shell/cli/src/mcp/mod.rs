@@ -45,8 +45,11 @@ pub async fn run(args: Mcp) -> Result<(), Failure> {
 async fn follow_changes(client: Client) {
     loop {
         tokio::time::sleep(FOLLOW_EVERY).await;
-        if client.nodes().await.is_ok_and(|nodes| nodes.revision > 0) {
-            return client.follow_nodes(FOLLOW_EVERY).await;
+        match client.nodes().await {
+            Ok(nodes) if nodes.revision > 0 => return client.follow_nodes(FOLLOW_EVERY).await,
+            // Each repetition would be a denial in the audit log.
+            Err(error) if error.is_denial() => return,
+            _ => {}
         }
     }
 }

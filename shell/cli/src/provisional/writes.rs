@@ -88,7 +88,11 @@ async fn list(context: &Context, connection: &Connection) -> Result<(), Failure>
     let (mut writes, mut nodes, mut unanswered, mut failure) = (Vec::new(), Vec::new(), Vec::new(), None);
     for (endpoint, status) in endpoints.into_iter().zip(statuses) {
         let listed = async {
-            status?;
+            if let Err(error) = status
+                && !error.is_denial()
+            {
+                return Err(Failure::from(error));
+            }
             pending_at(context, &endpoint, &mut writes).await
         };
         match listed.await {

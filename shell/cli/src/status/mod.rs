@@ -21,7 +21,7 @@ use types::GroupId;
 
 use crate::{
     args::{Connection, DEV_HTTP_PORT, DEV_NODES_MAX, dev_endpoint},
-    client::CallError,
+    client::{Call, CallError},
     failure::{Exit, Failure},
     output::{cell, coloured_line, readable_bytes, say},
     provisional::{state, words},
@@ -48,12 +48,19 @@ pub fn statuses(answers: &[StatusResult]) -> impl Iterator<Item = &Status> {
     answers.iter().flatten().map(|report| &report.status)
 }
 
+/// The denial of an endpoint, if no endpoint sent its status.
+pub fn denial(answers: &[StatusResult]) -> Option<Failure> {
+    let denied = answers.iter().filter_map(|answer| answer.as_ref().err()).find(|error| error.is_denial())?;
+    answers.iter().all(Result::is_err).then(|| denied.clone().into())
+}
+
 /// Runs `quorate status`.
 ///
 /// # Errors
 /// If no leader with a quorum is known; the known part is printed first.
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, answers) = ask_all(connection).await?;
+    let denied = denial(&answers);
     let notes = [
         free_space(&answers),
         membership(&answers),
@@ -81,7 +88,7 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     if !json {
         notes.iter().for_each(|note| say!("{note}"));
     }
-    shown
+    denied.map_or(shown, |denied| Err(Failure { exit: Exit::Unavailable, ..denied }))
 }
 
 /// Whether nodes answer, and none runs the Raft keyspace. The default keyspace stands for the whole cluster, even
@@ -135,19 +142,26 @@ pub async fn ask_all(connection: &Connection) -> Result<(Vec<Endpoint>, Vec<Stat
     let client = connection.client()?;
     let mut endpoints = client.endpoints().to_vec();
     let mut answers = ask(&client, &endpoints).await;
-    if connection.is_default()
-        && let Some(report) = answers.iter().flatten().next()
-    {
-        let in_range = report
-            .status
-            .members
-            .iter()
-            .map(|member| member.node)
-            .filter(|&node| node < u64::from(DEV_NODES_MAX));
-        endpoints = in_range.map(|node| dev_endpoint(DEV_HTTP_PORT + node as u16)).collect();
-        answers = ask(&client, &endpoints).await;
+    if connection.is_default() {
+        let members = members(&client, &answers).await;
+        let in_range = members.iter().map(|(node, _)| *node).filter(|&node| node < u64::from(DEV_NODES_MAX));
+        let found: Vec<_> = in_range.map(|node| dev_endpoint(DEV_HTTP_PORT + node as u16)).collect();
+        if !found.is_empty() {
+            answers = ask(&client, &found).await;
+            endpoints = found;
+        }
     }
     Ok((endpoints, answers))
+}
+
+/// The number and HTTP address of each node. A user without `monitor` gets them from the list of nodes.
+async fn members(client: &Client, answers: &[StatusResult]) -> Vec<(u64, Option<String>)> {
+    if let Some(status) = statuses(answers).next() {
+        return status.members.iter().map(|member| (member.node, member.http.clone())).collect();
+    }
+    let listed = if denial(answers).is_some() { client.nodes().send().await.ok() } else { None };
+    let nodes = listed.into_iter().flat_map(|listed| listed.into_result().nodes);
+    nodes.map(|listed| (listed.node, listed.http)).collect()
 }
 
 /// Asks all these endpoints at the same time, and returns the responses in the order of the endpoints.
@@ -176,6 +190,11 @@ pub async fn ask_one(client: &Client, endpoint: &Endpoint) -> StatusResult {
 /// If no endpoint is this node or knows its address.
 pub async fn endpoint_of(connection: &Connection, node: u64) -> Result<Endpoint, Failure> {
     let (endpoints, answers) = ask_all(connection).await?;
+    if let Some(denied) = denial(&answers) {
+        let members = members(&connection.client()?, &answers).await;
+        let address = members.into_iter().find_map(|(member, http)| http.filter(|_| member == node));
+        return address.and_then(|address| endpoint_at(&address, &endpoints)).ok_or(denied);
+    }
     endpoint_among(node, &endpoints, &answers).ok_or_else(|| {
         Failure::new(
             Exit::Unavailable,
@@ -193,6 +212,11 @@ fn endpoint_among(node: u64, endpoints: &[Endpoint], answers: &[StatusResult]) -
     }
     let members = statuses(answers).flat_map(|status| &status.members);
     let address = members.filter(|member| member.node == node).find_map(|member| member.http.as_ref())?;
+    endpoint_at(address, endpoints)
+}
+
+/// The endpoint at an address, with the scheme of the other endpoints.
+fn endpoint_at(address: &str, endpoints: &[Endpoint]) -> Option<Endpoint> {
     let scheme = endpoints.first()?.to_string();
     format!("{}://{address}", scheme.split("://").next()?).parse().ok()
 }

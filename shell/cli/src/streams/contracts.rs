@@ -11,7 +11,7 @@ use crate::{
     },
     failure::{Failure, note},
     keyspaces::confirm,
-    output::readable_bytes,
+    output::{self, readable_bytes},
     tree::keys::readable,
 };
 
@@ -59,7 +59,7 @@ pub async fn show(args: &NamedStream, json: bool) -> Result<(), Failure> {
             [bounds.start, bounds.stable, bounds.high_watermark].map(|at| at.to_string());
         [bounds.partition.to_string(), start, stable, end, readable_bytes(bounds.bytes)]
     });
-    let table = print::table(["PARTITION", "START", "STABLE", "END", "SIZE"], rows);
+    let table = output::table(["PARTITION", "START", "STABLE", "END", "SIZE"], rows);
     print::result(json, &state, format!("{text}\n{table}"));
     Ok(())
 }
@@ -70,7 +70,7 @@ pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
         let field = |name| setting(stream.contract.get(name));
         [stream.name.clone(), field("partitions"), field("delivery"), field("cleanup"), field("retention_s")]
     });
-    let table = print::table(["NAME", "PARTITIONS", "DELIVERY", "CLEANUP", "RETENTION S"], rows);
+    let table = output::table(["NAME", "PARTITIONS", "DELIVERY", "CLEANUP", "RETENTION S"], rows);
     print::result(json, &json!({"streams": streams}), table);
     Ok(())
 }

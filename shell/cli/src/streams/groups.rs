@@ -16,7 +16,7 @@ use crate::{
     },
     failure::{Exit, Failure, note},
     keyspaces::confirm,
-    output::{cell, readable_seconds},
+    output::{self, cell, readable_seconds},
     provisional::words,
     tree::keys::readable,
 };
@@ -35,7 +35,7 @@ pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
         let (name, streams) = (readable(group.name.as_bytes()), Vec::from_iter(streams).join(","));
         rows.push([name, group.kind, members, streams, state.lag().to_string(), behind(state.lag_ms())]);
     }
-    let table = print::table(["GROUP", "KIND", "MEMBERS", "STREAMS", "LAG", "BEHIND"], rows);
+    let table = output::table(["GROUP", "KIND", "MEMBERS", "STREAMS", "LAG", "BEHIND"], rows);
     print::result(json, &json!({"groups": documents}), table);
     Ok(())
 }
@@ -58,7 +58,7 @@ pub async fn lag(args: &NamedGroup, json: bool) -> Result<(), Failure> {
     });
     let header =
         ["STREAM", "PARTITION", "COMMITTED", "END", "LAG", "BEHIND", "OWNER", "ATTEMPTS", "LAST COMMIT"];
-    print::result(json, &with_lag(json!(state), &state), print::table(header, rows));
+    print::result(json, &with_lag(json!(state), &state), output::table(header, rows));
     Ok(())
 }
 

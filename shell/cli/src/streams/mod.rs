@@ -18,6 +18,7 @@ use quorate::{
 };
 
 use crate::{
+    accounts::set_protection,
     args::{
         Connection,
         stream::{NamedStream, StreamCommand},
@@ -37,6 +38,12 @@ pub async fn run(command: StreamCommand, json: bool) -> Result<(), Failure> {
         StreamCommand::Show(args) => contracts::show(&args, json).await,
         StreamCommand::List(connection) => contracts::list(&connection, json).await,
         StreamCommand::Delete(args) => contracts::delete(&args, json).await,
+        StreamCommand::Protect(NamedStream { stream, connection }) => {
+            set_protection(&connection, &connection.keyspace, Some(&stream), true, json).await
+        }
+        StreamCommand::Unprotect(NamedStream { stream, connection }) => {
+            set_protection(&connection, &connection.keyspace, Some(&stream), false, json).await
+        }
         StreamCommand::Trim(args) => contracts::trim(&args, json).await,
         StreamCommand::Put(args) => put::run(&args, json).await,
         StreamCommand::Read(args) => read::run(&args, json).await,

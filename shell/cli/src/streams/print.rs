@@ -3,7 +3,6 @@
 use std::io::{self, BufWriter, IsTerminal, Write};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use comfy_table::{Table, presets};
 use quorate::streams::Record;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -16,10 +15,6 @@ use crate::{
 /// Prints the result of a command: the document with `--json`, otherwise the text.
 pub fn result(json: bool, document: &impl Serialize, text: String) {
     say!("{}", if json { output::document(document).to_string() } else { text });
-}
-
-pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    Table::new().load_preset(presets::NOTHING).set_header(header).add_rows(rows).trim_fmt()
 }
 
 /// The format of printed records.

@@ -1,5 +1,6 @@
 //! Tests of the binary, with nodes in processes of their own.
 
+mod access;
 mod backups;
 mod cluster;
 mod degrade;

@@ -1,0 +1,102 @@
+//! Users, roles and the audit log, from an open cluster to enforced access control.
+
+use serde_json::Value;
+
+use crate::cluster::Cluster;
+
+const ADMIN: &str = "--token-file admin.token";
+const ANN: &str = "--user ann --password-file ann.crlf";
+
+#[tokio::test]
+async fn a_newcomer_secures_a_cluster() {
+    let (cluster, _) = Cluster::single(1);
+    cluster.run(0, "put bank/1 secret-value").await;
+    enable(&cluster).await;
+    a_prefix_is_enough_for_its_keys(&cluster).await;
+    a_denial_names_a_command_that_works(&cluster).await;
+    jobs_need_only_their_action(&cluster).await;
+    protections_hold_for_root(&cluster).await;
+    cluster.run(0, &format!("user remove ann {ADMIN}")).await;
+    assert_eq!(cluster.json(1, &format!("get shop/1 {ANN}")).await["error"]["code"], "UNAUTHENTICATED");
+
+    let log = cluster.run(0, &format!("audit --json {ADMIN}")).await;
+    let records: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let is_removal =
+        |record: &Value| record["user"] == "admin" && record.to_string().contains("remove the user");
+    assert!(records.iter().any(is_removal));
+    assert!(["secret-value", "correct horse"].iter().all(|secret| !log.contains(secret)));
+
+    let recovered = cluster.binary("access recover --data-dir node-0").output().await.unwrap();
+    cluster.write("root.token", &String::from_utf8(recovered.stdout).unwrap());
+    assert_eq!(cluster.json(0, "whoami --token-file root.token").await["root"], true);
+}
+
+/// Writes the standard output of `token create` to the file `USER.token`.
+async fn create_token(cluster: &Cluster, user: &str, login: &[&str]) {
+    let mut command = cluster.binary(&format!("token create --user {user} --timeout-ms 30000"));
+    let output = command.args(login).env("QUORATE_ENDPOINTS", &cluster.endpoints[0]).output().await.unwrap();
+    let token = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(token.split_whitespace().count(), 1, "{}", String::from_utf8_lossy(&output.stderr));
+    cluster.write(&format!("{user}.token"), &token);
+}
+
+async fn enable(cluster: &Cluster) {
+    cluster.write("admin.pw", "battery staple\n");
+    cluster.run(0, "user add admin --role root --password-file admin.pw").await;
+    create_token(cluster, "admin", &[]).await;
+    assert!(cluster.run(4, &format!("access enable {ADMIN}")).await.contains("127.0.0.1"));
+    cluster.run(0, &format!("access enable --reject-unknown {ADMIN}")).await;
+    assert!(cluster.run(1, "get bank/1").await.contains("--token-file"));
+    assert!(cluster.run(5, "status").await.contains("error: UNAUTHENTICATED"));
+}
+
+async fn a_prefix_is_enough_for_its_keys(cluster: &Cluster) {
+    cluster.write("ann.pw", "correct horse");
+    cluster.write("ann.crlf", "\u{feff}correct horse\r\n");
+    cluster.run(2, &format!("role grant shop read,write --prefix shop/ {ADMIN}")).await;
+    cluster.run(0, &format!("role grant shop read,write --keyspace default --prefix shop/ {ADMIN}")).await;
+    cluster.run(0, &format!("user add ann --role shop --password-file ann.pw {ADMIN}")).await;
+    for line in ["put shop/1 a", "get shop/1", "list shop/", "export out --prefix shop/", "stream list"] {
+        cluster.run(0, &format!("{line} {ANN}")).await;
+    }
+    cluster.run(0, &format!("lock shop/lock {ANN} --timeout-ms 30000 -- true")).await;
+    create_token(cluster, "ann", &["--password-file", "ann.pw"]).await;
+    assert_eq!(cluster.json(0, "whoami --token-file ann.token").await["user"], "ann");
+}
+
+async fn a_denial_names_a_command_that_works(cluster: &Cluster) {
+    let check = format!("access check --user ann read --keyspace default --key bank/1 {ADMIN}");
+    assert!(cluster.run(1, &check).await.starts_with("no: "));
+    let denial = cluster.json(1, &format!("get bank/1 {ANN}")).await;
+    let (_, grant) = denial["error"]["next_step"].as_str().unwrap().split_once(": quorate ").unwrap();
+    cluster.run(0, &format!("{grant} {ADMIN}")).await;
+    assert!(cluster.run(0, &check).await.contains("role user:ann: read --keyspace default --key bank/1"));
+    assert_eq!(cluster.run(0, &format!("get bank/1 {ANN}")).await, "secret-value");
+    cluster.run(0, &format!("{} {ADMIN}", grant.replace("role grant", "role revoke"))).await;
+    cluster.run(1, &format!("get bank/1 {ANN}")).await;
+}
+
+async fn jobs_need_only_their_action(cluster: &Cluster) {
+    cluster.run(0, &format!("stream create orders {ADMIN}")).await;
+    for action in ["monitor", "backup"] {
+        cluster.run(0, &format!("role grant {action} {action} {ADMIN}")).await;
+        cluster.run(0, &format!("user add {action} --role {action} {ADMIN}")).await;
+        create_token(cluster, action, &["--token-file", "admin.token"]).await;
+        cluster.run(1, &format!("get bank/1 --token-file {action}.token")).await;
+    }
+    cluster.run(0, "status --token-file monitor.token").await;
+    let backup = cluster.json(0, "backup all.qbk --token-file backup.token").await;
+    assert_eq!(backup["streams_omitted"]["default"][0], "orders");
+}
+
+async fn protections_hold_for_root(cluster: &Cluster) {
+    let delete = format!("stream delete orders --yes {ADMIN}");
+    cluster.run(0, &format!("stream protect orders {ADMIN}")).await;
+    assert_eq!(
+        cluster.json(0, &format!("access status {ADMIN}")).await["protections"][0]["stream"],
+        "orders"
+    );
+    assert_eq!(cluster.json(1, &delete).await["error"]["code"], "PROTECTED");
+    cluster.run(0, &format!("stream unprotect orders {ADMIN}")).await;
+    cluster.run(0, &delete).await;
+}
