@@ -147,6 +147,11 @@ pub(super) fn retain_visible(rights: &Rights, keyspace: &str, body: &mut ReplyBo
             keys.retain(|key| sees_key(rights, keyspace, key));
         }
         ReplyBody::Answer(QueryAnswer::Stream { result: Ok(answer), .. }) => {
+            // A backup must name the streams and groups that it omits.
+            let is_inventory = matches!(answer, Answer::Streams { .. } | Answer::Groups { .. });
+            if is_inventory && rights.allows(&Need::Cluster(Action::Backup)) {
+                return None;
+            }
             let next = retain_visible_names(answer, |kind, name| sees(rights, keyspace, kind, name))?;
             return Some(Op::Query(Query::Stream(next)));
         }
