@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, path::PathBuf};
 
-use clap::{ArgGroup, Args, Subcommand, builder::NonEmptyStringValueParser, value_parser};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum, builder::NonEmptyStringValueParser, value_parser};
 use quorate::streams::{Contract, Start};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -226,6 +226,7 @@ Examples:
   quorate stream put orders --file orders.csv --key-separator ,
   tail -f app.log | quorate stream put logs --file -
   quorate stream put jobs retry-17 --delay-ms 60000
+  quorate stream read orders --json | quorate stream put copy --file - --format json
 
 Each record is appended once, even if a node fails meanwhile. Only the records of one partition have
 an order: give related records the same key. If --file stops early, the error names the options that
@@ -251,6 +252,12 @@ pub struct Put {
     /// With --file: split each line into key and value at the first occurrence of this text
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "value"], value_parser = NonEmptyStringValueParser::new())]
     pub key_separator: Option<String>,
+    /// With --file: the format of the lines [default: text]
+    #[arg(long, value_name = "FORMAT", conflicts_with_all = ["tombstone", "value"])]
+    pub format: Option<LineFormat>,
+    /// With --format json: select each record's partition by its key, not by its field `partition`
+    #[arg(long, requires = "format", conflicts_with_all = ["partition", "tombstone", "value"])]
+    pub repartition: bool,
     /// With --file: begin at this line
     #[arg(long, value_name = "N", default_value_t = 1, conflicts_with_all = ["tombstone", "value"], value_parser = value_parser!(u64).range(1..))]
     pub from_line: u64,
@@ -275,6 +282,15 @@ pub struct Put {
     /// The value; `-` reads it from standard input
     #[arg(help_heading = None, allow_negative_numbers = true)]
     pub value: Option<OsString>,
+}
+
+/// The format of the lines of `quorate stream put --file`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum LineFormat {
+    /// Each line is a value, or a key and a value
+    Text,
+    /// Each line is a record as `stream read --json` prints it
+    Json,
 }
 
 /// `quorate stream read`.

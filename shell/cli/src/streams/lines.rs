@@ -7,30 +7,44 @@ use std::io::{BufRead, BufReader, Read};
 
 use quorate::streams::APPEND_RECORDS_MAX;
 
+use super::json_lines;
+
 /// Size of the read buffer, in bytes.
 const BUFFER_BYTES: usize = 256 * 1024;
 /// Size at which a chunk of several lines ends, in bytes.
 const CHUNK_BYTES_MAX: usize = 512 * 1024;
 /// Size of a record batch's header, in bytes.
 const BATCH_HEADER_BYTES: usize = 61;
+/// Maximum number of bytes that the encoding adds to a record, or to a header.
+pub const FRAMING_BYTES_MAX: usize = 32;
+/// Most bytes of JSON for one byte of a record: six as escaped text, and up to two more in base64.
+const JSON_BYTES_PER_BYTE: usize = 8;
+/// Room in a line of JSON for the names of the fields, in bytes.
+const JSON_NAMES_BYTES: usize = 128 * 1024;
 
-/// A line that is not empty, without its line end.
-#[derive(Debug)]
+/// The record in a line that is not empty.
+#[derive(Debug, Default)]
 pub struct Line {
     /// Number of the line in the input, from 1.
     pub number: u64,
     pub key: Option<Vec<u8>>,
-    pub value: Vec<u8>,
+    /// `None` is a tombstone.
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<(String, Option<Vec<u8>>)>,
+    pub partition: Option<u32>,
+    pub timestamp_ms: Option<u64>,
 }
 
 impl Line {
     /// Whether the line has a CR that did not count as a line end.
     pub fn has_carriage_return(&self) -> bool {
-        self.key.iter().chain([&self.value]).any(|bytes| bytes.contains(&b'\r'))
+        self.key.iter().chain(&self.value).any(|bytes| bytes.contains(&b'\r'))
     }
 
     pub fn bytes(&self) -> usize {
-        self.key.as_ref().map_or(0, Vec::len) + self.value.len()
+        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let headers = self.headers.iter().map(|(name, value)| name.len() + length(value));
+        length(&self.key) + length(&self.value) + headers.sum::<usize>()
     }
 }
 
@@ -38,6 +52,8 @@ impl Line {
 #[derive(Debug)]
 pub struct ChunkSettings {
     pub from_line: u64,
+    /// Whether each line is a record in JSON.
+    pub is_json: bool,
     /// Text between key and value; not empty.
     pub separator: Option<String>,
     /// The limit in the stream's contract.
@@ -46,6 +62,16 @@ pub struct ChunkSettings {
     pub overhead_bytes: usize,
     /// Whether a chunk ends when the next line has not arrived yet.
     pub eager: bool,
+}
+
+impl ChunkSettings {
+    /// Length of the longest line, in bytes.
+    pub fn line_bytes_max(&self) -> usize {
+        match self.is_json {
+            true => JSON_BYTES_PER_BYTE * self.batch_bytes_max + JSON_NAMES_BYTES,
+            false => self.batch_bytes_max,
+        }
+    }
 }
 
 /// An iterator of chunks. An error follows the chunk with the lines before it.
@@ -64,7 +90,7 @@ impl<R: Read> Chunks<R> {
 
     /// Reads the next line that is not empty. Without `waits`, only lines in the buffer count.
     fn line(&mut self, waits: bool) -> Result<Option<Line>, String> {
-        let limit = self.splitting.batch_bytes_max;
+        let limit = self.splitting.line_bytes_max();
         while waits || self.input.buffer().contains(&b'\n') {
             let (number, mut raw) = (self.lines_read + 1, Vec::new());
             let read = match number < self.splitting.from_line {
@@ -76,6 +102,7 @@ impl<R: Read> Chunks<R> {
             }
             self.lines_read = number;
             if raw.len() > limit {
+                let limit = self.splitting.batch_bytes_max;
                 return Err(format!("line {number} is longer than the stream's batch_bytes_max of {limit}"));
             }
             let text = raw.strip_suffix(b"\r\n").or(raw.strip_suffix(b"\n")).unwrap_or(&raw);
@@ -87,12 +114,17 @@ impl<R: Read> Chunks<R> {
     }
 
     fn split(&self, number: u64, text: &[u8]) -> Result<Line, String> {
+        if self.splitting.is_json {
+            return json_lines::parse(number, text)
+                .map_err(|error| format!("line {number} is not a record: {error}"));
+        }
         let Some(separator) = &self.splitting.separator else {
-            return Ok(Line { number, key: None, value: text.to_vec() });
+            return Ok(Line { number, value: Some(text.to_vec()), ..Line::default() });
         };
         let at = text.windows(separator.len()).position(|window| window == separator.as_bytes());
         let at = at.ok_or_else(|| format!("line {number} lacks the key separator {separator:?}"))?;
-        Ok(Line { number, key: Some(text[..at].to_vec()), value: text[at + separator.len()..].to_vec() })
+        let (key, value) = (text[..at].to_vec(), text[at + separator.len()..].to_vec());
+        Ok(Line { number, key: Some(key), value: Some(value), ..Line::default() })
     }
 }
 
@@ -105,7 +137,8 @@ impl<R: Read> Iterator for Chunks<R> {
         while chunk.len() < APPEND_RECORDS_MAX {
             let waits = chunk.is_empty() || !self.splitting.eager;
             let Some(next) = self.held.take().or_else(|| self.line(waits).transpose()) else { break };
-            bytes += next.as_ref().map_or(0, Line::bytes) + self.splitting.overhead_bytes;
+            let framed = |line: &Line| line.bytes() + line.headers.len() * FRAMING_BYTES_MAX;
+            bytes += next.as_ref().map_or(0, framed) + self.splitting.overhead_bytes;
             match next {
                 Ok(line) if chunk.is_empty() || bytes <= bytes_max => chunk.push(line),
                 Err(error) if chunk.is_empty() => return Some(Err(error)),
@@ -126,6 +159,7 @@ mod tests {
     fn splitting() -> ChunkSettings {
         ChunkSettings {
             from_line: 1,
+            is_json: false,
             separator: None,
             batch_bytes_max: 100,
             overhead_bytes: 10,

@@ -2,6 +2,7 @@
 
 mod contracts;
 mod groups;
+mod json_lines;
 mod lines;
 mod omitted;
 mod print;

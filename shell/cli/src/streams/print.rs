@@ -58,7 +58,8 @@ impl Format {
     }
 }
 
-fn document(record: &Record) -> Value {
+/// A record as `--json` prints it.
+pub fn document(record: &Record) -> Value {
     let headers = record.headers.iter().map(|header| {
         with_bytes(json!({}), [("name", Some(&*header.name)), ("value", header.value.as_deref())])
     });

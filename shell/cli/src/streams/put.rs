@@ -12,8 +12,10 @@ use std::{
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate::{
     Applied,
+    api::streams::{self as api, NewHeader},
     streams::{NewRecord, Stream},
 };
 use serde_json::json;
@@ -26,11 +28,11 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     CommandKeyspace,
-    lines::{ChunkSettings, Chunks, Line},
+    lines::{ChunkSettings, Chunks, FRAMING_BYTES_MAX, Line},
     print,
 };
 use crate::{
-    args::stream::Put,
+    args::stream::{LineFormat, Put},
     failure::{Failure, note},
     input,
     output::{full_receipt, readable_bytes},
@@ -38,10 +40,11 @@ use crate::{
     tree::progress::Progress,
 };
 
-/// Maximum number of bytes that the encoding adds to a record, or to a header.
-const FRAMING_BYTES_MAX: usize = 32;
-
 pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
+    if args.format == Some(LineFormat::Json) && args.key_separator.is_some() {
+        return Err(Failure::usage("--key-separator cannot split lines of JSON; nothing was sent")
+            .next("omit it: each record has its own key"));
+    }
     let mut remote = CommandKeyspace::of(&args.named.connection)?;
     if let Some(fence) = &args.fence {
         remote.keyspace = remote.keyspace.fenced(fence).map_err(|error| Failure::usage(error.detail()))?;
@@ -79,20 +82,23 @@ struct Tally {
 }
 
 impl Producer<'_> {
-    /// A record with the command's options.
-    fn record(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> NewRecord {
-        let key = key.or(self.args.key.as_deref().map(OsStrExt::as_bytes));
-        let mut record = match (key, value) {
-            (Some(key), Some(value)) => NewRecord::new(value).key(key),
-            (Some(key), None) => NewRecord::tombstone(key),
-            (None, value) => NewRecord::new(value.unwrap_or_default()),
-        };
-        if let Some(partition) = self.args.partition {
-            record = record.partition(partition);
-        }
-        if let Some(at_ms) = self.deliver_at_ms {
-            record = record.deliver_at_ms(at_ms);
-        }
+    /// A line's record with the command's options.
+    fn record(&self, line: &Line) -> NewRecord {
+        let encoded = |bytes: Option<&[u8]>| bytes.map(|bytes| BASE64_STANDARD.encode(bytes));
+        let headers = line.headers.iter().map(|(name, value)| NewHeader {
+            name: Some(name.clone()),
+            value_base64: encoded(value.as_deref()),
+            ..NewHeader::default()
+        });
+        let record = NewRecord::from(api::NewRecord {
+            key_base64: encoded(line.key.as_deref().or(self.args.key.as_deref().map(OsStrExt::as_bytes))),
+            value_base64: Some(encoded(line.value.as_deref())),
+            headers: headers.collect(),
+            partition: self.args.partition.or(line.partition.filter(|_| !self.args.repartition)),
+            timestamp_ms: line.timestamp_ms,
+            deliver_at_ms: self.deliver_at_ms,
+            ..api::NewRecord::default()
+        });
         self.args.header.iter().fold(record, |record, (name, value)| record.header(name, value))
     }
 
@@ -101,8 +107,10 @@ impl Producer<'_> {
             Some(value) if value == "-" => Some(standard_input()?),
             value => value.as_ref().map(|value| value.as_bytes().to_vec()),
         };
-        let append =
-            self.stream.append(self.record(None, value.as_deref())).idempotency_key(&self.idempotency_key);
+        let append = self
+            .stream
+            .append(self.record(&Line { value, ..Line::default() }))
+            .idempotency_key(&self.idempotency_key);
         let appended =
             self.remote.change(append).await.map_err(|failure| match self.repetition(&failure) {
                 Some(options) => {
@@ -178,6 +186,7 @@ impl Producer<'_> {
         let headers = header.iter().map(|(name, value)| FRAMING_BYTES_MAX + name.len() + value.len());
         let splitting = ChunkSettings {
             from_line: self.args.from_line,
+            is_json: self.args.format == Some(LineFormat::Json),
             separator: self.args.key_separator.clone(),
             batch_bytes_max: contract
                 .get("batch_bytes_max")
@@ -201,10 +210,11 @@ impl Producer<'_> {
     ) -> Result<(), Failure> {
         let (mut interrupt, mut terminate) =
             (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let is_text = !splitting.is_json;
         let (sender, mut receiver) = mpsc::channel(1);
         // A plain thread is used, since the runtime waits for blocking tasks at shutdown, and the input may never end.
         thread::Builder::new().spawn(move || {
-            match input::record_lines(file, splitting.batch_bytes_max as u64 + 1) {
+            match input::record_lines(file, splitting.line_bytes_max() as u64 + 1) {
                 Ok(lines) => Chunks::new(lines, splitting).try_for_each(|chunk| sender.blocking_send(chunk)),
                 Err(error) => sender.blocking_send(Err(format!("line 1 cannot be read: {error}"))),
             }
@@ -221,7 +231,7 @@ impl Producer<'_> {
             let lines =
                 chunk.map_err(|error| Failure::error(error).next("correct the input"))?.unwrap_or_default();
             let (Some(first), Some(last)) = (lines.first(), lines.last()) else { return Ok(()) };
-            let records = lines.iter().map(|line| self.record(line.key.as_deref(), Some(&line.value)));
+            let records = lines.iter().map(|line| self.record(line));
             let append =
                 self.stream.append_all(records).idempotency_key(format!("{prefix:032x}-{}", first.number));
             let appended = self.remote.change(append).await.map_err(|failure| {
@@ -233,7 +243,8 @@ impl Producer<'_> {
             tally.bytes += bytes;
             tally.deduplicated += if appended.receipt.deduplicated { count } else { 0 };
             tally.next_line = last.number + 1;
-            let with_cr = || lines.iter().find(|line| line.has_carriage_return()).map(|line| line.number);
+            let with_cr =
+                || lines.iter().find(|line| is_text && line.has_carriage_return()).map(|line| line.number);
             tally.line_with_cr = tally.line_with_cr.or_else(with_cr);
             progress.add_paths(count);
             progress.add_bytes(bytes);

@@ -58,6 +58,13 @@ impl NewRecord {
     }
 }
 
+/// A record as the HTTP API takes it, which may have a header without a value, or neither a key nor a value.
+impl From<streams::NewRecord> for NewRecord {
+    fn from(record: streams::NewRecord) -> NewRecord {
+        NewRecord(record)
+    }
+}
+
 /// The beginning of a read. Its text is `earliest`, `latest`, an offset, or `time:MS`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
