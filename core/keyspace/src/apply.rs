@@ -21,6 +21,7 @@ use crate::operate;
 use crate::provisional;
 use crate::remembered::IdempotencyTable;
 use crate::restore;
+use crate::rewind;
 use crate::streams;
 use crate::term_table;
 use crate::txn;
@@ -113,6 +114,9 @@ pub fn apply(
             clock_ms: terms.clock_ms,
             stream_rules: terms.stream_rules,
         };
+        if let Some(mark_ms) = terms.mark_ms {
+            history::record_mark(rows, group, &mut state, mark_ms)?;
+        }
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
         // A provisional write uses its idempotency key only if reconciliation lets it run.
@@ -263,6 +267,7 @@ pub(crate) fn run(
         Command::Compact { revision, .. } => history::compact(rows, group, state, revision),
         Command::CompactBefore { revision, .. } => history::compact_before(rows, group, state, revision),
         Command::Reclaim { events_max } => history::reclaim(rows, group, state, events_max),
+        Command::Rewind(rewind) => rewind::run(rows, group, state, &rewind, bounds),
         Command::Lease(command) => lease::run(rows, group, state, command, bounds),
         Command::Provisional(command) => provisional::run(rows, group, state, command, bounds),
         Command::Restore { restore, .. } => restore::run(rows, group, state, restore, bounds.position.index),

@@ -24,6 +24,7 @@ use crate::messages::{
 use crate::operate;
 use crate::provisional;
 use crate::restore;
+use crate::rewind;
 use crate::streams;
 use crate::txn;
 
@@ -72,12 +73,18 @@ pub mod kind {
     pub const STREAM_TXN: u8 = 59;
     /// [`crate::Command::Operate`].
     pub const OPERATE: u8 = 60;
+    /// [`crate::Command::Rewind`]. From cluster version 7 on.
+    pub const REWIND: u8 = 62;
     /// [`crate::Query::Get`].
     pub const GET: u8 = 64;
     /// [`crate::Query::Range`].
     pub const RANGE: u8 = 65;
     /// [`crate::Query::Count`].
     pub const COUNT: u8 = 66;
+    /// [`crate::rewind::RewindQuery::Time`]. From cluster version 7 on.
+    pub const REWIND_TIME: u8 = 68;
+    /// [`crate::rewind::RewindQuery::Differences`]. From cluster version 7 on.
+    pub const REWIND_DIFFERENCES: u8 = 69;
     /// [`crate::Query::At`].
     pub const AT: u8 = 70;
     /// [`crate::LeaseQuery::KeepAlive`].
@@ -140,6 +147,10 @@ pub mod kind {
     pub const ANSWER_RANGE: u8 = 193;
     /// [`crate::QueryAnswer::Count`].
     pub const ANSWER_COUNT: u8 = 194;
+    /// [`crate::rewind::RewindAnswer::Time`].
+    pub const ANSWER_REWIND_TIME: u8 = 196;
+    /// [`crate::rewind::RewindAnswer::Differences`].
+    pub const ANSWER_REWIND_DIFFERENCES: u8 = 197;
     /// [`crate::QueryAnswer::NotReadable`].
     pub const ANSWER_NOT_READABLE: u8 = 198;
     /// [`crate::LeaseAnswer::Lease`].
@@ -227,6 +238,7 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
         Command::Stream(command) => streams::encode(kind::STREAM, command),
         Command::StreamTxn { txn, streams } => streams::encode_txn(txn, streams),
         Command::Lease(command) => lease::encode_command(command),
+        Command::Rewind(rewind) => encode(kind::REWIND, rewind),
         Command::Provisional(command) => provisional::encode_command(command),
         Command::Restore { shard, restore } => {
             encode_parts(kind::RESTORE, |data| restore::codec::encode(*shard, restore, data))
@@ -265,6 +277,7 @@ pub fn decode_command(data: &[u8]) -> Result<Command, DecodeError> {
         }
         kind::STREAM => streams::decode(COMMAND, body).map(Command::Stream),
         kind::STREAM_TXN => streams::decode_txn(body),
+        kind::REWIND => strict(COMMAND, body).map(Command::Rewind),
         kind::PROVISIONAL => provisional::decode_command(body).map(Command::Provisional),
         kind::RESTORE => {
             let (shard, restore) = restore::codec::decode(COMMAND, body)?;
@@ -297,6 +310,7 @@ pub fn encode_query(query: &Query) -> Vec<u8> {
         }
         Query::Stream(query) => streams::encode(kind::QUERY_STREAM, query),
         Query::Lease(query) => lease::encode_query(query),
+        Query::Rewind(query) => rewind::codec::encode_query(query),
     }
 }
 
@@ -319,6 +333,9 @@ pub fn decode_query(data: &[u8]) -> Result<Query, DecodeError> {
         }
         kind::QUERY_STREAM => streams::decode(QUERY, body).map(Query::Stream),
         kind::VALUE => operate::decode_query(QUERY, body),
+        kind::REWIND_TIME | kind::REWIND_DIFFERENCES => {
+            rewind::codec::decode_query(kind, body).map(Query::Rewind)
+        }
         kind::QUERY_TXN => Ok(Query::Txn(txn::codec::decode_txn(QUERY, body)?)),
         kind::AT => {
             let AtBody { revision, query } = strict(QUERY, body)?;
@@ -459,6 +476,7 @@ pub fn encode_answer(answer: &QueryAnswer) -> Vec<u8> {
         }
         QueryAnswer::Stream { revision, result } => streams::encode(kind::ANSWER_STREAM, &(revision, result)),
         QueryAnswer::Lease(answer) => lease::encode_answer(answer),
+        QueryAnswer::Rewind(answer) => rewind::codec::encode_answer(answer),
     }
 }
 
@@ -479,6 +497,9 @@ pub fn decode_answer(data: &[u8]) -> Result<QueryAnswer, DecodeError> {
             streams::decode(ANSWER, body).map(|(revision, result)| QueryAnswer::Stream { revision, result })
         }
         kind::ANSWER_VALUE => operate::decode_answer(ANSWER, body),
+        kind::ANSWER_REWIND_TIME | kind::ANSWER_REWIND_DIFFERENCES => {
+            rewind::codec::decode_answer(kind, body).map(QueryAnswer::Rewind)
+        }
         kind::ANSWER_TXN => Ok(QueryAnswer::Txn(txn::codec::decode_outcome(ANSWER, body)?)),
         kind::ANSWER_NOT_READABLE => {
             let NotReadableBody { revision, floor, asked } = lenient(ANSWER, body)?;

@@ -9,6 +9,7 @@ use crate::lease::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery};
 use crate::operate::ValueRow;
 use crate::provisional::{ProvisionalCommand, ProvisionalOutcome};
 use crate::restore::Restore;
+use crate::rewind::{Rewind, RewindAnswer, RewindQuery};
 use crate::txn::{Txn, TxnOutcome};
 
 /// Condition of a write on the key's current state (compare-and-set).
@@ -85,6 +86,8 @@ pub enum Command {
         /// The step of the restore.
         restore: Restore,
     },
+    /// Gives keys their values of an earlier revision.
+    Rewind(Rewind),
     /// Reconciles a provisional write, or changes differences or reservations.
     Provisional(ProvisionalCommand),
     /// Changes streams. It takes no revision.
@@ -151,7 +154,7 @@ pub enum Outcome {
         /// The reason.
         refusal: Refusal,
     },
-    /// Outcome of [`Command::Txn`].
+    /// Outcome of [`Command::Txn`] and [`Command::Rewind`].
     Txn(TxnOutcome),
     /// Outcome of [`Command::Compact`] and [`Command::CompactBefore`].
     Compacted {
@@ -291,6 +294,8 @@ pub enum Query {
     Lease(LeaseQuery),
     /// Queries streams or consumer groups.
     Stream(stream::Query),
+    /// Prepares a [`Command::Rewind`].
+    Rewind(RewindQuery),
 }
 
 /// A key with its row.
@@ -341,8 +346,10 @@ pub enum QueryAnswer {
     },
     /// Response to [`Query::Txn`].
     Txn(TxnOutcome),
-    /// Response to [`Query::At`] if the revision is compacted, or does not exist yet.
+    /// Response to [`Query::At`] or [`Query::Rewind`] if the revision is compacted, or does not exist yet.
     NotReadable(NotReadable),
+    /// Response to [`Query::Rewind`].
+    Rewind(RewindAnswer),
     /// Response to [`Query::Lease`].
     Lease(LeaseAnswer),
     /// Response to [`Query::Stream`].
@@ -368,6 +375,7 @@ impl QueryAnswer {
                 *revision
             }
             QueryAnswer::Lease(answer) => answer.revision(),
+            QueryAnswer::Rewind(answer) => answer.revision(),
         }
     }
 }

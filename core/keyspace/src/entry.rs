@@ -103,6 +103,9 @@ pub struct Terms {
     pub clock_ms: Option<u64>,
     /// The rules for a command on streams. The second set is written from cluster version 7 on.
     pub stream_rules: RuleSet,
+    /// A [time mark](crate::history::MARK_SPAN_MS): the leader's wall clock at the proposal, in milliseconds since the
+    /// Unix epoch. Written from cluster version 7 on.
+    pub mark_ms: Option<u64>,
 }
 
 impl From<IdempotencyTerms> for Terms {
@@ -139,6 +142,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
         ids_from,
         clock_ms,
         stream_rules,
+        mark_ms,
     } = terms;
     let now = now.map(|Now { mono_ms, wall_ms }| NowBody { mono_ms, wall_ms });
     let once = once.as_ref().map(|once| OnceBody {
@@ -173,6 +177,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
             ids_from: *ids_from,
             clock_ms: *clock_ms,
             stream_rules: (*stream_rules == RuleSet::Second).then_some(2),
+            mark_ms: *mark_ms,
         },
     )
 }
@@ -213,6 +218,7 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
         ids_from: body.ids_from,
         clock_ms: body.clock_ms,
         stream_rules: decode_rules(body.stream_rules)?,
+        mark_ms: body.mark_ms,
     };
     // The terms may be empty: releases of cluster versions 1 and 2 wrote such an entry for a session that had seen
     // only leaderless groups.

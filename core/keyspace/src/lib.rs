@@ -24,6 +24,7 @@ mod records;
 pub mod recovery;
 mod remembered;
 pub mod restore;
+pub mod rewind;
 mod streams;
 mod term_table;
 pub mod txn;

@@ -71,6 +71,8 @@ pub struct EntryBody {
     pub clock_ms: Option<u64>,
     #[prost(uint32, optional, tag = "17")]
     pub stream_rules: Option<u32>,
+    #[prost(uint64, optional, tag = "18")]
+    pub mark_ms: Option<u64>,
 }
 
 /// The leader's clocks.

@@ -43,6 +43,7 @@ impl Command {
             Command::Provisional(command) => command.shard(shards),
             Command::Stream(_) | Command::StreamTxn { .. } => shard_of_streams(shards),
             Command::Reclaim { .. } => Ok(0),
+            Command::Rewind(rewind) => rewind.checked_shard(shards),
             &Command::Restore { shard, .. } => checked_shard(Some(shard), shards),
         }
     }
@@ -62,6 +63,7 @@ impl Query {
             Query::Count { range, .. } => Err(not_of_one(range, shards, "a count")),
             Query::Stream(_) => shard_of_streams(shards).map(Placement::One),
             Query::Lease(query) => query.placement(shards),
+            Query::Rewind(query) => query.checked_shard(shards).map(Placement::One),
             Query::Txn(txn) => Ok(txn.shard(shards)?.map_or(Placement::Any, Placement::One)),
             Query::At { query, .. } => match query.placement(shards)? {
                 Placement::All => Err(invalid(

@@ -9,6 +9,7 @@ use crate::command::{Item, KeyRange, Query, QueryAnswer};
 use crate::history;
 use crate::lease;
 use crate::operate;
+use crate::rewind;
 use crate::txn;
 
 /// Answers `query` from the rows of `group`.
@@ -52,6 +53,7 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
             Ok(QueryAnswer::Stream { revision, result: stream::answer(rows, group, query)? })
         }
         Query::At { revision, query } => history::at(rows, group, *revision, query),
+        Query::Rewind(query) => rewind::answer(rows, group, query),
         Query::Lease(query) => Ok(QueryAnswer::Lease(lease::answer(rows, group, query)?)),
     }
 }

@@ -52,6 +52,7 @@ impl Command {
                 ));
             }
             Command::Lease(command) => return command.validate(),
+            Command::Rewind(rewind) => return rewind.validate(),
             Command::Provisional(command) => return command.validate(),
             Command::Stream(command) => return Ok(command.validate()?),
             Command::StreamTxn { txn, streams } => {
@@ -75,9 +76,14 @@ impl Command {
     pub fn cluster_version(&self) -> u32 {
         let is_new = match self {
             Command::Txn(txn) => return txn.cluster_version(),
+            Command::Operate { operations, .. } if operations.iter().any(Operation::is_of_restore) => {
+                return versions::SEVENTH;
+            }
             Command::Operate { operations, .. } => Operation::are_new(operations),
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
-            Command::CompactBefore { .. } => return versions::SEVENTH,
+            Command::CompactBefore { .. } | Command::Rewind(_) => return versions::SEVENTH,
+            Command::Provisional(crate::provisional::ProvisionalCommand::Restore { .. })
+            | Command::Restore { restore: crate::Restore::Superseded(_), .. } => return versions::SEVENTH,
             Command::Provisional(_) => return versions::THIRD,
             Command::Stream(command) => return command.cluster_version(),
             Command::StreamTxn { txn, .. } => return txn.cluster_version().max(versions::FOURTH),
@@ -92,7 +98,7 @@ impl Query {
     pub fn cluster_version(&self) -> u32 {
         match self {
             Query::Txn(txn) if txn.is_deep() => versions::SEVENTH,
-            Query::Count { limit: COUNT_UNLIMITED, .. } => versions::SEVENTH,
+            Query::Count { limit: COUNT_UNLIMITED, .. } | Query::Rewind(_) => versions::SEVENTH,
             Query::At { query, .. } => query.cluster_version(),
             Query::Stream(query) => query.cluster_version(),
             _ => versions::FIRST,
@@ -139,6 +145,7 @@ impl Query {
             },
             Query::Stream(query) => Ok(query.validate()?),
             Query::Lease(query) => query.validate(),
+            Query::Rewind(query) => query.validate(),
         }
     }
 }

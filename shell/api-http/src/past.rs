@@ -30,11 +30,14 @@ pub(super) fn op(revision: Option<u64>, query: Query) -> Op {
 
 /// Returns an error if the response says that the revision cannot be read.
 pub(super) fn check(body: &ReplyBody, receipt: &Receipt) -> Result<(), HttpProblem> {
-    let ReplyBody::Answer(QueryAnswer::NotReadable(NotReadable { asked, revision, floor })) = body else {
-        return Ok(());
-    };
-    let problem = if asked > revision {
-        ahead(*asked, *revision)
+    let ReplyBody::Answer(QueryAnswer::NotReadable(refused)) = body else { return Ok(()) };
+    Err(not_readable(*refused).with_receipt(receipt.clone()))
+}
+
+/// The error for a revision that is compacted, or does not exist yet.
+pub(super) fn not_readable(NotReadable { asked, revision, floor }: NotReadable) -> HttpProblem {
+    if asked > revision {
+        ahead(asked, revision)
     } else {
         let mut problem = Problem::not_applied(
             ErrorCode::Compacted,
@@ -43,8 +46,7 @@ pub(super) fn check(body: &ReplyBody, receipt: &Receipt) -> Result<(), HttpProbl
         );
         problem.oldest_revision = Some(floor.saturating_add(1));
         problem.into()
-    };
-    Err(problem.with_receipt(receipt.clone()))
+    }
 }
 
 fn ahead(asked: u64, revision: u64) -> HttpProblem {

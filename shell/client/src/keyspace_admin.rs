@@ -1,4 +1,5 @@
-//! Calls that administer one keyspace: its contract, history, replicas and backups.
+//! Calls that administer one keyspace: its contract, history and replicas. Backups also have calls for the
+//! whole cluster.
 
 use std::time::Duration;
 
@@ -8,14 +9,16 @@ use hyper::body::Incoming;
 use serde::Serialize;
 
 use crate::{
-    Keyspace, ReadCall, WriteCall, answers,
+    Client, Keyspace, ReadCall, WriteCall, answers,
     api::{
         backup::SectionRestored,
         conflicts::Conflicts,
         keys::{Compacted, Compaction},
         keyspaces::{KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails},
         replicas::RebuildStarted,
+        rewind::{KeyDifferences, RevisionAtTime, RewindRequest, Rewound},
     },
+    cluster::change,
     outgoing::{Class, Outgoing},
     wire::{AttemptError, Endpoint, TIMEOUT_HEADER},
 };
@@ -24,6 +27,53 @@ use crate::{
 const CHECKPOINT_MS: u64 = 60_000;
 /// Time for the node's response after that.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
+
+/// Options for the backup of a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupOptions {
+    /// The format of the sections. Format 2 adds streams and other state; 0 means format 1.
+    pub format: u32,
+    /// Whether the node sends its own copy, without asking a majority.
+    pub is_eventual: bool,
+    /// Digests of closed segments whose batches the node leaves out, 16 bytes each. The limit is
+    /// [`KNOWN_SEGMENTS_MAX`](crate::api::backup::KNOWN_SEGMENTS_MAX) digests.
+    pub known_segments: Bytes,
+}
+
+impl Client {
+    /// Begins to read the state of the whole cluster from one node, as sections of a backup file. With `is_eventual`, the
+    /// node sends its own copy.
+    ///
+    /// # Errors
+    /// The failure of the single attempt.
+    pub async fn back_up_cluster(
+        &self,
+        endpoint: &Endpoint,
+        is_eventual: bool,
+    ) -> Result<Incoming, AttemptError> {
+        let path = if is_eventual { "/v1/backup?read=eventual" } else { "/v1/backup" };
+        self.open_sections(endpoint, path, Bytes::new()).await
+    }
+
+    /// Restores one section with state of the whole cluster. With `replace`, the section replaces existing users.
+    pub fn restore_cluster(&self, replace: bool, section: Bytes) -> WriteCall<SectionRestored> {
+        self.administer(Outgoing { body: section, ..change(Method::POST, "/v1/restore") })
+            .header(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))
+            .parameter("replace", replace.to_string())
+            .repeatable()
+    }
+
+    async fn open_sections(
+        &self,
+        endpoint: &Endpoint,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Incoming, AttemptError> {
+        let headers = [(TIMEOUT_HEADER, CHECKPOINT_MS.into())];
+        let wait = Duration::from_millis(CHECKPOINT_MS) + RESPONSE_MAX;
+        self.transport().open_with_body(endpoint, path, &headers, body, wait).await
+    }
+}
 
 impl Keyspace {
     /// Reads the keyspace's contract, with an explanation of the faults that it survives.
@@ -53,6 +103,34 @@ impl Keyspace {
         self.post("compact", &Compaction { revision, shard }, answers::json).repeatable()
     }
 
+    /// Finds a shard's revision at a time, in milliseconds since the Unix epoch.
+    pub fn revision_at(&self, at_ms: u64, shard: u32) -> ReadCall<RevisionAtTime> {
+        self.query("revision", None)
+            .parameter("at_ms", at_ms.to_string())
+            .parameter("shard", shard.to_string())
+    }
+
+    /// Reads a page of a shard's keys that differ between the revision `to` and the later revision `from`, which is the
+    /// newest by default. `after` is the previous page's `next`.
+    pub fn compare_revisions(
+        &self,
+        prefix: &[u8],
+        shard: u32,
+        to: u64,
+        from: Option<u64>,
+        after: Option<&str>,
+    ) -> ReadCall<KeyDifferences> {
+        let call = self.query("rewind", None).parameter("prefix", prefix);
+        let call = call.parameter("shard", shard.to_string()).parameter("to", to.to_string());
+        let call = from.into_iter().fold(call, |call, from| call.parameter("from", from.to_string()));
+        after.into_iter().fold(call, |call, after| call.parameter("cursor", after))
+    }
+
+    /// Gives keys their values of an earlier revision, unless they have changed since another revision.
+    pub fn rewind(&self, request: &RewindRequest) -> WriteCall<Rewound> {
+        self.client.administer(self.unkeyed(Class::Write, Method::POST, "rewind").json(request)).repeatable()
+    }
+
     /// Reads a page of the superseded writes of a leaderless keyspace. `after` is the previous page's `next`.
     pub fn conflicts(&self, after: Option<&str>) -> ReadCall<Conflicts> {
         after.into_iter().fold(self.query("conflicts", None), |call, after| call.parameter("cursor", after))
@@ -69,9 +147,36 @@ impl Keyspace {
     /// # Errors
     /// The failure of the single attempt.
     pub async fn back_up(&self, endpoint: &Endpoint, shard: u32) -> Result<Incoming, AttemptError> {
-        let path = format!("{}/backup?shard={shard}", self.path());
-        let wait = Duration::from_millis(CHECKPOINT_MS) + RESPONSE_MAX;
-        self.client.transport().open(endpoint, &path, &[(TIMEOUT_HEADER, CHECKPOINT_MS.into())], wait).await
+        self.back_up_with(endpoint, shard, &BackupOptions::default()).await
+    }
+
+    /// Like [`Keyspace::back_up`], with options. Nodes of release 0.2.0 accept only the default options.
+    ///
+    /// # Errors
+    /// The failure of the single attempt.
+    pub async fn back_up_with(
+        &self,
+        endpoint: &Endpoint,
+        shard: u32,
+        options: &BackupOptions,
+    ) -> Result<Incoming, AttemptError> {
+        let mut path = format!("{}/backup?shard={shard}", self.path());
+        if options.format > 1 {
+            path += &format!("&format={}", options.format);
+        }
+        if options.is_eventual {
+            path += "&read=eventual";
+        }
+        self.client.open_sections(endpoint, &path, options.known_segments.clone()).await
+    }
+
+    /// Begins to read one node's provisional writes of a shard that are not reconciled yet, as sections of a backup file.
+    ///
+    /// # Errors
+    /// The failure of the single attempt.
+    pub async fn back_up_pending(&self, endpoint: &Endpoint, shard: u32) -> Result<Incoming, AttemptError> {
+        let path = format!("{}/backup/pending?shard={shard}", self.path());
+        self.client.open_sections(endpoint, &path, Bytes::new()).await
     }
 
     /// Restores one section of a backup file into a shard. `backup` is the backup's ID in hexadecimal digits. With

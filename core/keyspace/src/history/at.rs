@@ -72,25 +72,42 @@ pub fn at(
         Query::Range { range, limit, keys_only } => {
             let mut page = Page::new(*limit);
             let items_max = page.items_max();
-            // The walk examines the versions of its whole range, so the range ends where the page surely does.
-            let page_end = key_after(rows, group, revision, range, items_max)?;
-            let range = KeyRange { start: range.start.clone(), end: page_end.clone().or(range.end.clone()) };
-            let next = walk_page(rows, group, revision, &range, items_max, &mut |key, meta, record| {
+            let next = visit_page(rows, group, revision, range, items_max, &mut |key, meta, record| {
                 let row =
                     if *keys_only { meta.with_value(Vec::new()) } else { load(rows, group, meta, record)? };
                 Ok(page.visit(key, row, meta.value_bytes))
             })?;
             let (items, _) = page.into_parts();
-            Ok(QueryAnswer::Range { revision, items, next: next.or(page_end) })
+            Ok(QueryAnswer::Range { revision, items, next })
         }
         Query::Count { range, limit } => {
             let (count, next) = count_at(rows, group, revision, range, *limit)?;
             Ok(QueryAnswer::Count { revision, count, next })
         }
-        Query::At { .. } | Query::Txn(_) | Query::Lease(_) | Query::Stream(_) | Query::Value { .. } => {
+        Query::At { .. }
+        | Query::Txn(_)
+        | Query::Lease(_)
+        | Query::Stream(_)
+        | Query::Value { .. }
+        | Query::Rewind(_) => {
             unreachable!("validated: only a key or a range is read at a revision")
         }
     }
+}
+
+/// Visits about `keys_max` keys of a range at a readable revision. Returns the start of the next page.
+pub(crate) fn visit_page(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revision: u64,
+    range: &KeyRange,
+    keys_max: usize,
+    visit: &mut RowVisitor<'_>,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    // The walk examines the versions of its whole range, so the range ends where the page surely does.
+    let page_end = key_after(rows, group, revision, range, keys_max)?;
+    let range = KeyRange { start: range.start.clone(), end: page_end.clone().or(range.end.clone()) };
+    Ok(walk_page(rows, group, revision, &range, keys_max, visit)?.or(page_end))
 }
 
 /// A page of a count at a readable revision: the number of keys, and the start of the next page.
@@ -159,14 +176,14 @@ fn key_at(rows: &dyn ReadRows, group: GroupId, revision: u64, key: &[u8]) -> Res
 }
 
 /// A key's row at a revision, and the [`Record`] with its value.
-struct FoundRow {
-    meta: RowMeta,
-    record: Vec<u8>,
-    written: u64,
+pub(crate) struct FoundRow {
+    pub meta: RowMeta,
+    pub record: Vec<u8>,
+    pub written: u64,
 }
 
 /// Finds a key at a readable revision. If the key has many versions, the search bisects their revisions.
-fn find(
+pub(crate) fn find(
     rows: &dyn ReadRows,
     group: GroupId,
     revision: u64,

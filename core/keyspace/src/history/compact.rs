@@ -4,6 +4,7 @@
 use storage::{GroupState, ReadRows, RowMeta, StoreError, WriteRows};
 use types::GroupId;
 
+use super::marks::remove_compacted_marks;
 use super::{
     EVENT, EVENT_HEAD_BYTES, FLOOR, RECLAIM_EVENTS_MAX, VERSION, corrupt, events_after, split_event,
     version_key,
@@ -124,7 +125,7 @@ fn raise(
 }
 
 /// Removes events up to the floor, the oldest first and at most `events_max`, with the versions that they
-/// superseded.
+/// superseded, and as many time marks.
 pub(crate) fn reclaim(
     rows: &mut dyn WriteRows,
     group: GroupId,
@@ -167,6 +168,7 @@ pub(crate) fn reclaim(
         found.reclaimed = reclaimed;
         set_floor(rows, group, state, found)?;
     }
+    remove_compacted_marks(rows, group, state, events_max)?;
     let (revision, events) = (state.revision, events.len() as u64);
     Ok(Outcome::Reclaimed { revision, events, done: !found.has_garbage() })
 }

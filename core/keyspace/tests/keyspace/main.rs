@@ -9,6 +9,7 @@ mod memory;
 mod once;
 mod properties;
 mod provisional;
+mod rewind;
 mod scripts;
 mod streams;
 mod txn_properties;

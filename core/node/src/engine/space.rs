@@ -54,6 +54,7 @@ fn frees(group: GroupId, command: &Command) -> bool {
         Command::Put { .. }
         | Command::Operate { .. }
         | Command::StreamTxn { .. }
+        | Command::Rewind(_)
         | Command::Restore { .. } => false,
     }
 }

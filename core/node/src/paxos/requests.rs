@@ -66,7 +66,9 @@ fn refuse(op: &Op) -> Problem {
         Op::Query(Query::Range { .. } | Query::Count { .. }) => {
             "list or count keys: each key is replicated separately"
         }
-        Op::Query(Query::At { .. }) => "read the past: it keeps no history",
+        Op::Query(Query::At { .. } | Query::Rewind(_)) | Op::Command(Command::Rewind(_)) => {
+            "read the past: it keeps no history"
+        }
         Op::Query(Query::Value { .. })
         | Op::Command(Command::Operate { .. })
         | Op::Once(_, Command::Operate { .. }) => "store typed values: its values are plain bytes",

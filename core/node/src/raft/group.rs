@@ -74,6 +74,8 @@ pub(crate) struct Group {
     pub(super) recovered_next: Option<u64>,
     /// Term in which this node leads, and when it last stamped the time on an entry with an idempotency key.
     pub(super) once_stamped: Option<(u64, u64)>,
+    /// Term in which this node leads, and its clocks when it last proposed a [time mark](super::time_marks).
+    pub(super) marked: Option<(u64, Now)>,
     /// Time from which this node, as leader, may transfer leadership because its log is slow.
     pub(super) settled_at_ms: u64,
     pub(super) wants_checkpoint: bool,
@@ -222,6 +224,7 @@ impl Group {
             #[cfg(feature = "planted")]
             recovered_next: (0 < applied && applied < last).then_some(applied + 1),
             once_stamped: None,
+            marked: None,
             settled_at_ms: 0,
             wants_checkpoint: false,
             retention: HistoryRetention::default(),

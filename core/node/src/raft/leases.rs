@@ -31,7 +31,6 @@ use std::{
 use keyspace::{
     Command, LeaseCommand, LeaseOutcome, LeaseRecord,
     clock::LeaseEnd,
-    codec::encode_command,
     lease::{leases, record},
     restore::LeaseTime,
 };
@@ -429,10 +428,10 @@ fn end_leases(host: &Host<'_>, now: Now, group: &mut Group, term: u64) -> Result
     due.truncate(ended);
     let expire = |(id, granted): &(LeaseId, u64)| {
         let (id, granted) = (*id, *granted);
-        encode_command(&Command::Lease(LeaseCommand::Expire { id, granted, term })).into()
+        Command::Lease(LeaseCommand::Expire { id, granted, term })
     };
     // If the proposal is rejected, the next poll tries again, and the leases live a little longer.
-    if group.raft.propose(due.iter().map(expire).collect()).is_ok() {
+    if group.propose_marked(host, due.iter().map(expire)) {
         due.iter().for_each(|(id, _)| group.leases.expiring(*id));
     }
     Ok(())

@@ -37,6 +37,7 @@ pub mod slow_log;
 mod snapshots;
 mod staleness;
 pub mod streams;
+mod time_marks;
 mod transfer;
 mod turn;
 

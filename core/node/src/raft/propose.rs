@@ -29,6 +29,8 @@ impl RaftGroups {
         let mut passed = Vec::new();
         // Whether a command of this proposal is stamped with the time.
         let mut stamped = false;
+        // Whether a command of this proposal has a time mark.
+        let mut is_marked = false;
         let memtable_full = host.is_memory_full();
         let mut awaits_clock = false;
         while let Some(&id) = group.proposing.front() {
@@ -99,6 +101,9 @@ impl RaftGroups {
                 } else {
                     RuleSet::First
                 },
+                mark_ms: group
+                    .due_mark_ms(host)
+                    .filter(|_| !is_marked && !matches!(command, Command::Stream(_))),
             };
             let early = terms.early.is_some();
             stamped |= key.is_some();
@@ -106,6 +111,7 @@ impl RaftGroups {
             if !is_bulk && bytes > 0 && bytes + command.len() > PROPOSE_BYTES_MAX {
                 break;
             }
+            is_marked |= terms.mark_ms.is_some();
             bytes += command.len();
             bulk_bytes += if is_bulk { command.len() } else { 0 };
             // The log cache counts only the length of an entry, and a clone has no spare capacity.
@@ -125,6 +131,9 @@ impl RaftGroups {
                 }
                 if stamped {
                     group.once_stamped = Some((proposed.term, host.now.mono_ms));
+                }
+                if is_marked {
+                    group.marked = Some((proposed.term, host.now));
                 }
                 for (index, (id, early)) in (proposed.first_index..).zip(ids) {
                     if early {

@@ -89,6 +89,11 @@ impl Progress {
         self.bar.suspend(|| tell!("{text}"));
     }
 
+    /// Runs a function that prints, while the bar is hidden.
+    pub fn suspend(&self, print: impl FnOnce()) {
+        self.bar.suspend(print);
+    }
+
     /// Removes the bar.
     pub fn finish(&self) {
         self.bar.finish_and_clear();

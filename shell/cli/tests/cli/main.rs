@@ -12,6 +12,7 @@ mod options;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
 mod process;
+mod rewind;
 mod server_files;
 mod spellings;
 mod streams;

@@ -223,6 +223,7 @@ impl Machine {
             }
             QueryAnswer::Lease(answer) => leases::show_answer(&answer),
             QueryAnswer::Stream { result, .. } => format!("{result:?}"),
+            QueryAnswer::Rewind(answer) => format!("{answer:?}"),
         }
     }
 

@@ -1,0 +1,95 @@
+//! Answers a [`RewindQuery`].
+
+use std::collections::BTreeMap;
+
+use storage::{ReadRows, StoreError};
+use types::{
+    GroupId,
+    limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
+};
+
+use super::{
+    DifferencePage, KeyDifference, Reversal, RewindAnswer, RewindQuery, SUMMARY_VALUE_BYTES_MAX, ValueSummary,
+};
+use crate::command::{KeyRange, QueryAnswer};
+use crate::history::{self, FoundRow};
+
+/// Most bytes of a difference besides its key.
+const ITEM_BYTES_MAX: usize = 2 * SUMMARY_VALUE_BYTES_MAX as usize + 32;
+
+/// Answers a query, or says which of its revisions cannot be read.
+pub(crate) fn answer(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    query: &RewindQuery,
+) -> Result<QueryAnswer, StoreError> {
+    match query {
+        RewindQuery::Time { at_ms, .. } => {
+            let found = history::revision_at(rows, group, *at_ms)?;
+            let refused = history::not_readable(rows, group, found.revision)?;
+            Ok(refused.map_or(QueryAnswer::Rewind(RewindAnswer::Time(found)), QueryAnswer::NotReadable))
+        }
+        RewindQuery::Differences { to, from, range, .. } => {
+            let revisions = [*to, from.unwrap_or(rows.state(group).revision)];
+            for revision in revisions {
+                if let Some(refused) = history::not_readable(rows, group, revision)? {
+                    return Ok(QueryAnswer::NotReadable(refused));
+                }
+            }
+            Ok(QueryAnswer::Rewind(RewindAnswer::Differences(page(rows, group, revisions, range)?)))
+        }
+    }
+}
+
+/// Compares the first keys of a range at the earlier and at the later revision.
+fn page(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revisions: [u64; 2],
+    range: &KeyRange,
+) -> Result<DifferencePage, StoreError> {
+    let mut keys: BTreeMap<Vec<u8>, [Option<FoundRow>; 2]> = BTreeMap::new();
+    let mut next: Option<Vec<u8>> = None;
+    for (side, revision) in revisions.into_iter().enumerate() {
+        // The page ends at the first key that either revision has not read.
+        let rest = KeyRange { start: range.start.clone(), end: next.clone().or(range.end.clone()) };
+        let mut room = RANGE_ITEMS_MAX as usize;
+        let end =
+            history::visit_page(rows, group, revision, &rest, room, &mut |key, meta, (record, written)| {
+                if room == 0 {
+                    return Ok(false);
+                }
+                room -= 1;
+                keys.entry(key.to_vec()).or_default()[side] =
+                    Some(FoundRow { meta, record: record.to_vec(), written });
+                Ok(true)
+            })?;
+        next = end.or(next);
+    }
+    let summary = |found: Option<FoundRow>| -> Result<Option<ValueSummary>, StoreError> {
+        let Some(FoundRow { meta, record, written }) = found else { return Ok(None) };
+        let is_short = meta.value_bytes <= SUMMARY_VALUE_BYTES_MAX;
+        let row = is_short.then(|| history::load(rows, group, meta, (&record, written))).transpose()?;
+        Ok(Some(ValueSummary { value_bytes: meta.value_bytes, value: row.map(|row| row.value) }))
+    };
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    for (key, versions) in keys {
+        if next.as_ref().is_some_and(|next| key >= *next) {
+            break;
+        }
+        let metas = versions.each_ref().map(|found| found.as_ref().map(|found| found.meta));
+        let Some(Reversal { is_lease_ended, is_reserved, .. }) = Reversal::between(rows, group, &key, metas)?
+        else {
+            continue;
+        };
+        bytes += key.len() + ITEM_BYTES_MAX;
+        if bytes > RANGE_BYTES_MAX {
+            next = Some(key);
+            break;
+        }
+        let [earlier, later] = versions;
+        let (earlier, later) = (summary(earlier)?, summary(later)?);
+        items.push(KeyDifference { key, earlier, later, is_lease_ended, is_reserved });
+    }
+    Ok(DifferencePage { from: revisions[1], items, next })
+}

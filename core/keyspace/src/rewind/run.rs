@@ -1,0 +1,87 @@
+//! Applies a [`Rewind`] of the log, as a transaction that is derived from the history.
+
+use storage::{GroupState, ReadRows, RowMeta, StoreError, WriteRows};
+use types::GroupId;
+
+use super::{Reversal, Rewind};
+use crate::apply::Bounds;
+use crate::command::Outcome;
+use crate::history::{self, FoundRow};
+use crate::txn::{self, Keys, PutLease, PutValue, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult};
+
+/// Bytes of written and replaced values after which an entry takes no further key. It is part of the entry's effect.
+const VALUE_BYTES_MAX: u64 = 2 * 1024 * 1024;
+
+/// Applies a rewind. `state` gets a new revision if any key changed.
+pub(crate) fn run(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    rewind: &Rewind,
+    bounds: Bounds<'_>,
+) -> Result<Outcome, StoreError> {
+    for revision in [rewind.to, rewind.from] {
+        if let Some(refused) = history::not_readable(rows, group, revision)? {
+            let refusal = TxnRefusal::NotReadable(refused);
+            return Ok(Outcome::Txn(TxnOutcome::Refused { revision: state.revision, refusal }));
+        }
+    }
+    let (then, results) = plan(rows, group, rewind)?;
+    Ok(match txn::apply(rows, group, state, &Txn { then, ..Txn::default() }, bounds)? {
+        Outcome::Txn(TxnOutcome::Done { revision, succeeded, .. }) => {
+            Outcome::Txn(TxnOutcome::Done { revision, succeeded, results })
+        }
+        refused => refused,
+    })
+}
+
+/// The writes for the first keys of a rewind, and the result of each of these keys.
+fn plan(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    rewind: &Rewind,
+) -> Result<(Vec<TxnOp>, Vec<TxnResult>), StoreError> {
+    let (mut writes, mut results, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for key in &rewind.keys {
+        if bytes >= VALUE_BYTES_MAX {
+            break;
+        }
+        let (earlier, current) = (history::find(rows, group, rewind.to, key)?, rows.meta(group, key)?);
+        let versions = [earlier.as_ref().map(|found| found.meta), current];
+        let succeeded = match Reversal::between(rows, group, key, versions)? {
+            None => true,
+            Some(Reversal { is_reserved: true, .. }) => false,
+            Some(Reversal { is_lease_ended: true, .. }) if !rewind.drops_leases => false,
+            Some(_) if has_changed(rows, group, key, current, rewind.from)? => false,
+            Some(Reversal { lease, .. }) => {
+                bytes += versions.iter().flatten().map(|meta| meta.value_bytes).sum::<u64>();
+                writes.push(match earlier {
+                    Some(FoundRow { meta, record, written }) => {
+                        let value =
+                            PutValue::Given(history::load(rows, group, meta, (&record, written))?.value);
+                        TxnOp::Put { key: key.clone(), value, lease: PutLease::Given(lease), prev: false }
+                    }
+                    None => TxnOp::delete(Keys::One(key.clone())),
+                });
+                true
+            }
+        };
+        results.push(TxnResult::Txn { succeeded, results: Vec::new() });
+    }
+    Ok((writes, results))
+}
+
+/// Whether a key was written or deleted after a readable revision.
+fn has_changed(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &[u8],
+    current: Option<RowMeta>,
+    since: u64,
+) -> Result<bool, StoreError> {
+    match current {
+        Some(meta) => Ok(meta.mod_revision > since),
+        None => Ok(history::find(rows, group, since, key)?.is_some()
+            || !history::has_no_version_after(rows, group, key, since)?),
+    }
+}

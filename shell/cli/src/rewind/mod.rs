@@ -1,0 +1,221 @@
+//! `quorate rewind`: gives keys their earlier values from the history, as new writes.
+//!
+//! Guarantee: the command writes only keys whose differences it has counted, and that have not changed since. It reads
+//! the differences between two fixed revisions twice, to show them and to write them, so it holds one page at a time.
+
+mod report;
+mod revisions;
+
+use std::io::{self, IsTerminal, Write};
+
+use quorate::{
+    Keyspace,
+    api::rewind::{KeyDifference, REWIND_KEYS_MAX, RewindRequest},
+};
+use serde_json::json;
+
+use crate::{
+    args::Rewind,
+    client::{Call, CallError},
+    failure::{Exit, Failure},
+    output::{say, tell},
+    provisional::words::counted,
+    tree::progress::Progress,
+};
+use report::{Action, Plan, Printer, SkipReason};
+use revisions::ShardSpan;
+
+/// Number of differences that are printed before the question. `--dry-run` and `--json` print all.
+const SHOWN_MAX: u64 = 40;
+
+/// Runs `quorate rewind`.
+///
+/// # Errors
+/// If the history lacks the revision or the time, the user does not confirm, or a key has changed meanwhile.
+pub async fn run(args: Rewind, json: bool) -> Result<(), Failure> {
+    let keyspace = args.connection.keyspace()?;
+    let contract = keyspace.describe().send().await?.into_result().keyspace.contract;
+    if let Some(replication) = contract.replication.as_deref().filter(|replication| *replication != "raft") {
+        let message =
+            format!("a keyspace with replication = {replication} keeps no history; nothing was changed");
+        return Err(Failure::error(message).next("restore a backup: docs/operating/backup.md"));
+    }
+    let shows_values = contract.values.as_deref().is_none_or(|values| values == "register");
+    let mut rewinder = Rewinder {
+        args: &args,
+        prefix: args.prefix_bytes(),
+        spans: revisions::resolve(&args, &keyspace, contract.shards.unwrap_or(1), json).await?,
+        keyspace,
+        printer: Printer { json, shows_values },
+    };
+    let plan = rewinder.show().await?;
+    let (resume, undo) =
+        (report::resume_command(&args, &rewinder.spans), report::undo_command(&args, &rewinder.spans));
+    rewinder.printer.plan(&plan, &rewinder.spans, &resume, &undo);
+    if args.dry_run || plan.writes() == 0 {
+        if !json && plan.writes() > 0 {
+            say!("nothing was changed; to write exactly these differences: {resume}");
+        }
+        return Ok(());
+    }
+    if !args.yes {
+        confirm(&plan)?;
+    }
+    if !json {
+        tell!("if the command is interrupted, continue with: {resume}");
+    }
+    let (progress, mut tally) =
+        (Progress::counting("rewind", "keys", Some(plan.keys()), json), Tally::default());
+    let written = rewinder.write(&mut tally, &progress).await;
+    progress.finish();
+    let Tally { rewound, skipped, changed } = tally;
+    if json {
+        let complete = written.is_ok();
+        let summary = json!({
+            "event": "rewound", "complete": complete, "rewound": rewound, "skipped": skipped, "changed": changed,
+            "undo": undo,
+        });
+        say!("{summary}");
+    } else {
+        say!("rewound {}, skipped {skipped}\nto undo this: {undo}", counted(rewound, "key"));
+    }
+    written.map_err(|error| stopped(error, &resume))?;
+    if changed > 0 {
+        let message =
+            format!("skipped {} that changed after the differences were shown", counted(changed, "key"));
+        return Err(Failure::new(Exit::Conflict, message)
+            .next("to rewind these keys too, run the command again without --from-revision"));
+    }
+    Ok(())
+}
+
+/// One run of the command.
+struct Rewinder<'a> {
+    args: &'a Rewind,
+    prefix: Vec<u8>,
+    /// The revisions of each shard, in the order of the shards.
+    spans: Vec<ShardSpan>,
+    keyspace: Keyspace,
+    printer: Printer,
+}
+
+/// The keys that are done.
+#[derive(Clone, Copy, Default)]
+struct Tally {
+    rewound: u64,
+    skipped: u64,
+    /// The skipped keys that have changed after the shown revision.
+    changed: u64,
+}
+
+/// Position of a walk through the differences of all shards.
+#[derive(Default)]
+struct Cursor {
+    shard: usize,
+    next: Option<String>,
+}
+
+impl Rewinder<'_> {
+    /// Reads the next page of differences, with its shard. The first page of a shard fixes the later revision.
+    async fn page(&mut self, cursor: &mut Cursor) -> Result<Option<(usize, Vec<KeyDifference>)>, CallError> {
+        let shard = cursor.shard;
+        let Some(span) = self.spans.get_mut(shard) else { return Ok(None) };
+        let call = self.keyspace.compare_revisions(
+            &self.prefix,
+            shard as u32,
+            span.to,
+            span.from,
+            cursor.next.as_deref(),
+        );
+        let page = call.send().await?.into_result();
+        span.from = Some(page.from);
+        *cursor = Cursor { shard: shard + usize::from(page.next.is_none()), next: page.next };
+        Ok(Some((shard, page.items)))
+    }
+
+    /// Counts the differences, and prints the first ones.
+    async fn show(&mut self) -> Result<Plan, Failure> {
+        let shows_all = self.args.dry_run || self.printer.json;
+        let progress = Progress::counting("compare", "differences", None, shows_all);
+        let (mut plan, mut cursor) = (Plan::default(), Cursor::default());
+        while let Some((shard, items)) = self.page(&mut cursor).await.map_err(revisions::unreadable)? {
+            for item in &items {
+                let action = Action::of(item, self.args.drop_leases);
+                if shows_all || plan.keys() < SHOWN_MAX {
+                    progress.suspend(|| self.printer.difference(shard, item, action));
+                }
+                plan.count(action);
+            }
+            progress.add_paths(items.len() as u64);
+        }
+        progress.finish();
+        if !shows_all && plan.keys() > SHOWN_MAX {
+            say!("and {} more; --dry-run lists all", plan.keys() - SHOWN_MAX);
+        }
+        Ok(plan)
+    }
+
+    /// Writes the differences, and lists the keys that it skips.
+    async fn write(&mut self, tally: &mut Tally, progress: &Progress) -> Result<(), CallError> {
+        let (mut cursor, printer, drop_leases) = (Cursor::default(), self.printer, self.args.drop_leases);
+        while let Some((shard, items)) = self.page(&mut cursor).await? {
+            let mut keys = Vec::new();
+            for item in items {
+                let Action::Skip(reason) = Action::of(&item, drop_leases) else {
+                    keys.push(item.key);
+                    continue;
+                };
+                tally.skipped += 1;
+                progress.suspend(|| printer.skipped(&item.key, reason));
+                progress.add_path();
+            }
+            let (to, from) = (self.spans[shard].to, self.spans[shard].shown());
+            while !keys.is_empty() {
+                let batch = keys.iter().take(REWIND_KEYS_MAX).cloned().collect();
+                let request = RewindRequest { shard: shard as u32, to, from, drop_leases, keys: batch };
+                let results = self.keyspace.rewind(&request).send().await?.into_result().rewound;
+                let done = results.len().min(keys.len());
+                for (key, is_rewound) in keys.drain(..done).zip(results) {
+                    if is_rewound {
+                        tally.rewound += 1;
+                    } else {
+                        tally.skipped += 1;
+                        tally.changed += 1;
+                        progress.suspend(|| printer.skipped(&key, SkipReason::Changed));
+                    }
+                }
+                progress.add_paths(done as u64);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn confirm(plan: &Plan) -> Result<(), Failure> {
+    let keys = counted(plan.writes(), "key");
+    if !io::stdin().is_terminal() {
+        let message = format!("rewinding {keys} must be confirmed; nothing was changed");
+        return Err(Failure::usage(message).next("add --yes to confirm it"));
+    }
+    write!(io::stderr(), "Rewind {keys}? [y/N] ")?;
+    let mut typed = String::new();
+    io::stdin().read_line(&mut typed)?;
+    match typed.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::usage("the rewind was not confirmed; nothing was changed")),
+    }
+}
+
+/// The failure of a rewind that has begun to write.
+fn stopped(error: CallError, resume: &str) -> Failure {
+    let failure = Failure::from(CallError { is_change: false, ..error });
+    let step = match (failure.code.as_deref(), &failure.next_step) {
+        (Some("COMPACTED"), _) => {
+            "a compaction has removed the earlier values; restore the remaining keys from a backup".to_owned()
+        }
+        (_, Some(step)) => format!("{step}; then continue with: {resume}"),
+        (_, None) => format!("continue with: {resume}"),
+    };
+    let message = format!("the rewind stopped, and only some keys may be rewound: {}", failure.message);
+    Failure { message, ..failure }.next(step)
+}
