@@ -20,6 +20,8 @@ pub const HINTS_BYTES_MAX: usize = 8_192;
 pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Largest encoded command, in bytes. A command is one log entry.
 pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX + 256 * 1024;
+/// Largest encoded step of a restore, in bytes. A block may end with a batch that filled a whole command.
+pub const RESTORE_BYTES_MAX: usize = COMMAND_BYTES_MAX + 256 * 1024;
 /// Most records of one append. Their offsets must fit into the outcome that an idempotency key keeps.
 pub const APPEND_RECORDS_MAX: usize = 256;
 /// Most bytes of one fetch, unless its first batch is larger.

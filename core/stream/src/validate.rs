@@ -106,7 +106,8 @@ impl Contract {
 impl Command {
     /// Checks the limits.
     pub fn validate(&self) -> Validation {
-        size(encoded_bytes(self), COMMAND_BYTES_MAX)?;
+        let is_restore = matches!(self.change, Change::Restore { .. });
+        size(encoded_bytes(self), if is_restore { RESTORE_BYTES_MAX } else { COMMAND_BYTES_MAX })?;
         match &self.change {
             Change::Create { stream, contract } | Change::Alter { stream, contract, .. } => {
                 validate_name(stream).and(contract.validate())
@@ -148,7 +149,8 @@ impl Command {
             | Change::NewProducer
             | Change::End { .. }
             | Change::BeginRewrite { .. }
-            | Change::Rewrite { .. } => Ok(()),
+            | Change::Rewrite { .. }
+            | Change::Restore { .. } => Ok(()),
         }
     }
 }

@@ -55,7 +55,7 @@ impl Command {
             {
                 SEVENTH
             }
-            Change::CommitAhead { .. } | Change::StageAhead { .. } => SEVENTH,
+            Change::CommitAhead { .. } | Change::StageAhead { .. } | Change::Restore { .. } => SEVENTH,
             _ => FOURTH,
         }
     }
@@ -68,7 +68,8 @@ impl Query {
             Query::SegmentAge { .. }
             | Query::Transactions { .. }
             | Query::Transaction { .. }
-            | Query::Producers { .. } => SEVENTH,
+            | Query::Producers { .. }
+            | Query::Restored { .. } => SEVENTH,
             _ => FOURTH,
         }
     }

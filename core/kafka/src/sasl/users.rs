@@ -52,6 +52,11 @@ impl Users {
         Users { secret, verifiers: BTreeMap::new() }
     }
 
+    /// The same users with another secret.
+    pub fn with_secret(self, secret: [u8; 32]) -> Users {
+        Users { secret, ..self }
+    }
+
     /// Reads the stored form.
     pub fn decode(bytes: &[u8]) -> Option<Users> {
         postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Contract, Refusal, Stream};
+use super::{Contract, Refusal, RestoreStep, Stream};
 
 /// A change of a keyspace's streams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,6 +165,11 @@ pub enum Change {
         offsets: Vec<Commit>,
         joins: bool,
     },
+    /// `Done` or `Unfinished`. A step of the restore of the backup with this ID.
+    Restore {
+        backup: String,
+        step: RestoreStep,
+    },
 }
 
 /// The result of a change.
@@ -186,6 +191,8 @@ pub enum ChangeResult {
     Rewriting {
         file: u64,
     },
+    /// The change has done a part of its work, and must be repeated.
+    Unfinished,
 }
 
 /// A partition of a stream.

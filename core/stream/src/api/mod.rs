@@ -11,6 +11,7 @@ mod fetch;
 mod hints;
 mod query;
 mod refusal;
+mod restore;
 
 pub use command::*;
 pub use contract::*;
@@ -18,3 +19,4 @@ pub use fetch::*;
 pub use hints::*;
 pub use query::*;
 pub use refusal::*;
+pub use restore::*;

@@ -76,6 +76,11 @@ pub enum Query {
         partitions: Vec<(u64, u32)>,
         after: Option<(i64, (u64, u32))>,
     },
+    /// The progress of a restore in the segment that ends at an offset.
+    Restored {
+        at: Partition,
+        segment_end: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,6 +133,8 @@ pub enum Answer {
         producers: Vec<ProducerInfo>,
         next: Option<(i64, (u64, u32))>,
     },
+    /// The segment's bytes so far: `None` before the segment is created, and `u64::MAX` once all streams are complete.
+    Restored(Option<u64>),
 }
 
 /// A stream with its contract.

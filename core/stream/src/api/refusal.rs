@@ -52,6 +52,18 @@ pub enum Refusal {
     NeedsTransaction,
     #[error("{0} cannot be read on this node, which requests the block from another replica")]
     Damaged(String),
+    #[error("stream {0:?} is being restored from a backup")]
+    Restoring(String),
+    #[error("no restore of this backup's streams has begun")]
+    NoRestore,
+    #[error("the backup's streams are inconsistent: {0}")]
+    Inconsistent(String),
+}
+
+impl Refusal {
+    pub(crate) fn inconsistent(problem: impl ToString) -> Refusal {
+        Refusal::Inconsistent(problem.to_string())
+    }
 }
 
 impl From<Refusal> for Problem {
@@ -96,6 +108,15 @@ impl From<Refusal> for Problem {
                 "compare committed_offset for equality, and use commit_offset, in the transaction with the effect",
             ),
             Refusal::Damaged(_) => (ErrorCode::Unavailable, "send the request again, or to another node"),
+            Refusal::Restoring(_) => (
+                Conflict,
+                "wait for quorate restore, run it again if it was interrupted, or delete the stream",
+            ),
+            Refusal::NoRestore => (Conflict, "send the shard's sections in the order of the backup"),
+            Refusal::Inconsistent(_) => (
+                InvalidArgument,
+                "run the restore again; if it fails again, restore another backup with --replace",
+            ),
         };
         Problem::not_applied(code, refusal.to_string(), next_step)
     }

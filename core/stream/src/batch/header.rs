@@ -137,7 +137,7 @@ pub(super) fn timestamp(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
-pub(super) fn is_sealed(batch: &[u8]) -> bool {
+pub(crate) fn is_sealed(batch: &[u8]) -> bool {
     batch[CHECKSUM_AT..ATTRIBUTES_AT] == checksum(batch)
 }
 

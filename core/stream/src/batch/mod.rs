@@ -15,6 +15,7 @@ mod verify;
 
 pub use codec::Codec;
 pub use encode::{emptied, encode, encode_from, marker};
+pub(crate) use header::is_sealed;
 pub use header::{HEADER_BYTES, Header, set_append_time, set_position};
 pub use message_sets::{MessageFormat, from_message_set};
 pub use partitioner::partition_of;

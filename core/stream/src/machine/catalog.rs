@@ -16,12 +16,21 @@ const DISMANTLED_PER_STEP: usize = 256;
 
 impl Rows<'_> {
     pub fn stream(&self, name: &str) -> Step<Stream> {
-        Ok(self.get(&key::stream(name))?.ok_or_else(|| Refusal::NoStream(name.to_owned()))?)
+        if let Some(stream) = self.get(&key::stream(name))? {
+            return Ok(stream);
+        }
+        self.check_not_hidden(name)?;
+        Err(Refusal::NoStream(name.to_owned()).into())
     }
 
-    /// `None` if the stream was deleted.
+    fn check_not_hidden(&self, name: &str) -> Step {
+        require(self.get(&key::hidden(name))?.is_none(), Refusal::Restoring(name.to_owned()))
+    }
+
+    /// `None` if the stream was deleted, or is hidden.
     pub fn stream_by_id(&self, id: u64) -> Step<Option<Stream>> {
-        self.get(&key::stream_name(id))?.map(|name| self.stream(&name)).transpose()
+        let Some(name) = self.get(&key::stream_name(id))? else { return Ok(None) };
+        Ok(self.get(&key::stream(&name))?)
     }
 
     pub fn log(&self, place: Place) -> Step<Log> {
@@ -44,6 +53,7 @@ pub(super) fn place_of(stream: &Stream, partition: u32) -> Step<Place> {
 impl Machine<'_> {
     pub(super) fn create(&mut self, name: String, contract: Contract) -> Step<ChangeResult> {
         require(self.rows.get(&key::stream(&name))?.is_none(), Refusal::Exists(name.clone()))?;
+        self.rows.check_not_hidden(&name)?;
         self.head.streams += 1;
         within(self.head.streams, STREAMS_MAX, "streams of a keyspace")?;
         let id = self.next_id();
@@ -89,6 +99,9 @@ impl Machine<'_> {
     }
 
     pub(super) fn delete(&mut self, name: &str, version: Option<u64>) -> Step {
+        if let Some(hidden) = self.rows.get(&key::hidden(name))? {
+            return self.remove_hidden(&hidden.stream);
+        }
         let stream = self.rows.stream(name)?;
         require(
             version.is_none_or(|version| version == stream.version),
@@ -100,13 +113,17 @@ impl Machine<'_> {
                 format!("the stream takes the dead letters of {other:?}; alter or delete that stream first");
             return Err(Refusal::Invalid(message).into());
         }
-        self.rows.delete(key::stream(name));
+        self.remove_stream(&stream)
+    }
+
+    pub(super) fn remove_stream(&mut self, stream: &Stream) -> Step {
+        self.rows.delete(key::stream(&stream.name));
         self.rows.delete(key::stream_name(stream.id));
         self.head.streams -= 1;
         self.head.partitions -= u64::from(stream.contract.partitions);
         self.head.version += 1;
         let deleted_at = self.next_id();
-        self.rows.put(key::deleted(name), &deleted_at);
+        self.rows.put(key::deleted(&stream.name), &deleted_at);
         self.touched.extend((0..stream.contract.partitions).map(|partition| (stream.id, partition)));
         self.purge(key::aborted((stream.id, 0), 0).onwards(1))?;
         self.purge(key::epoch((stream.id, 0), 0).onwards(1))?;

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Most ranges with different numbers of deliveries in a partition. Beyond it, the furthest records count as new.
-const DELIVERY_RANGES_MAX: usize = 64;
+pub(super) const DELIVERY_RANGES_MAX: usize = 64;
 
 fn offer_of(log: &Log, progress: &Progress) -> Offer {
     let from = progress.next().max(log.start);

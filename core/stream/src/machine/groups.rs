@@ -45,7 +45,7 @@ impl Rows<'_> {
 
 impl Machine<'_> {
     /// The group with this name, or a new group, which the caller must save.
-    fn group_or_new(&mut self, name: &str) -> Step<Group> {
+    pub(super) fn group_or_new(&mut self, name: &str) -> Step<Group> {
         if let Some(group) = self.rows.get(&key::group(name))? {
             return Ok(group);
         }
@@ -62,7 +62,7 @@ impl Machine<'_> {
         })
     }
 
-    fn save_group(&mut self, group: &mut Group) {
+    pub(super) fn save_group(&mut self, group: &mut Group) {
         group.used_ms = self.head.clock_ms;
         self.rows.put(key::group(&group.name), group);
     }

@@ -33,7 +33,7 @@ impl ProducerRow {
 }
 
 /// The producer and the partition in a key of [`key::sequence`].
-fn owner_of(key: &[u8]) -> (i64, Place) {
+pub(super) fn owner_of(key: &[u8]) -> (i64, Place) {
     let mut numbers = &key[key.len() - 3 * size_of::<u64>()..];
     (numbers.get_i64(), (numbers.get_u64(), numbers.get_u64() as u32))
 }

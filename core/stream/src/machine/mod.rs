@@ -9,13 +9,16 @@ mod ahead;
 mod append;
 mod catalog;
 mod claims;
+mod export;
 mod groups;
 mod inspection;
+mod inventory;
 mod locate;
 mod log;
 mod producers;
 mod queries;
 mod recovery;
+mod restore;
 mod retention;
 mod rewrite;
 mod rows;
@@ -28,6 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::{ReadRows, StoreError, segments::SegmentChange};
 use types::{GroupId, Now};
 
+pub use export::export;
+pub use inventory::{ROW_KINDS, RowKind, Treatment};
 pub use locate::{LocatedBlocks, locate};
 pub use queries::answer;
 pub use recovery::{EMPTIED_MEMBERSHIP, Gaps};
@@ -218,6 +223,7 @@ impl<'a> Machine<'a> {
             Change::EndRewrite { at, file, replaces, purged } => {
                 self.end_rewrite(&at, file, &replaces, purged).map(done)
             }
+            Change::Restore { backup, step } => self.restore(backup, step),
         }
     }
 

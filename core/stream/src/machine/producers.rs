@@ -28,7 +28,7 @@ struct Sender {
 }
 
 impl ProducerRow {
-    fn new(id: i64, returned: bool) -> ProducerRow {
+    pub(super) fn new(id: i64, returned: bool) -> ProducerRow {
         ProducerRow {
             producer: Producer { id, epoch: 0 },
             used_ms: 0,
@@ -56,7 +56,7 @@ impl Machine<'_> {
         (self.head.producer_base + self.next_id()) as i64
     }
 
-    fn register(&mut self, row: &mut ProducerRow) -> Step {
+    pub(super) fn register(&mut self, row: &mut ProducerRow) -> Step {
         if self.head.producers >= PRODUCERS_MAX {
             self.evict_producer()?;
         }

@@ -95,6 +95,7 @@ impl Rows<'_> {
             Query::Transactions { after } => self.transactions(after.as_deref())?,
             Query::Transaction { id } => Answer::Transaction(self.transaction(id)?),
             Query::Producers { partitions, after } => self.producers(partitions, *after)?,
+            Query::Restored { at, segment_end } => Answer::Restored(self.restored_bytes(at, *segment_end)?),
         })
     }
 

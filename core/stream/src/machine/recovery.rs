@@ -18,11 +18,15 @@ use super::{
 };
 use crate::{GroupSummary, Producer, batch};
 
-/// First byte of the membership of a Kafka group that a recovery has emptied. The group's generation follows, in 4
-/// bytes, little-endian.
+/// First byte of the membership of a Kafka group that a recovery or a restore has emptied. The group's generation
+/// follows, in 4 bytes, little-endian.
 pub const EMPTIED_MEMBERSHIP: u8 = 3;
 /// Ratio of the jump of offsets to the jump of generations, which have only 31 bits.
 const OFFSETS_PER_GENERATION: u64 = 1_000;
+
+pub(super) fn emptied_membership(generation: i32) -> Bytes {
+    [&[EMPTIED_MEMBERSHIP][..], &generation.to_le_bytes()].concat().into()
+}
 
 /// The offsets that a recovery skips in a keyspace's partitions.
 #[derive(Debug)]
@@ -149,9 +153,8 @@ impl<'a> Machine<'a> {
         for (_, group) in self.rows.take(key::group("").onwards(0), usize::MAX)? {
             if !group.summary.kind.is_empty() {
                 let generation = group.summary.generation.saturating_add(by);
-                let membership = Bytes::from([&[EMPTIED_MEMBERSHIP][..], &generation.to_le_bytes()].concat());
                 let summary = GroupSummary { generation, members: 0, ..group.summary };
-                self.store_group(&group.name, summary, &membership)?;
+                self.store_group(&group.name, summary, &emptied_membership(generation))?;
             }
         }
         Ok(())

@@ -8,7 +8,7 @@ use storage::segments::Block;
 use types::Now;
 
 use super::rows::Value;
-use crate::{Bounds, CommittedOffset, GroupSummary, Producer};
+use crate::{Bounds, CommittedOffset, GroupSummary, Producer, Stream};
 
 /// Size from which a block takes no further batch.
 pub const BLOCK_BYTES: u32 = 128 * 1024;
@@ -28,7 +28,6 @@ pub type Place = (u64, u32);
 
 pub mod key {
     use super::{super::rows::Key, *};
-    use crate::Stream;
 
     pub fn head() -> Key<Head> {
         Key::new(b'h', &[], &[])
@@ -84,6 +83,20 @@ pub mod key {
     }
     pub fn delayed(due_wall_ms: u64, id: u64) -> Key<DelayedBatch> {
         Key::new(b'd', &[due_wall_ms, id], &[])
+    }
+    /// The last restore.
+    pub fn restore() -> Key<RestoreRow> {
+        Key::new(b'u', &[], &[])
+    }
+    pub fn hidden(name: &str) -> Key<HiddenStream> {
+        Key::new(b'i', &[], name.as_bytes())
+    }
+    pub fn hidden_partition((stream, partition): Place) -> Key<HiddenPartition> {
+        Key::new(b'w', &[stream, partition.into()], &[])
+    }
+    /// A delayed record of a hidden stream, under [`RestoreRow::id`].
+    pub fn hidden_delayed(restore: u64, due_wall_ms: u64, number: u64) -> Key<DelayedBatch> {
+        Key::new(b'j', &[restore, due_wall_ms, number], &[])
     }
 }
 
@@ -351,4 +364,47 @@ pub struct DelayedBatch {
     pub due_wall_ms: u64,
     pub place: Place,
     pub batch: Bytes,
+}
+
+/// A restore. The row outlasts it, so that repeated steps are recognized.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreRow {
+    pub backup: String,
+    pub run: u64,
+    pub id: u64,
+    pub phase: RestorePhase,
+    /// The time from which the backup's ages count back.
+    pub clock_ms: u64,
+    /// The lowest and the highest ID that a further stream can keep.
+    pub free_ids: (u64, u64),
+    /// Number of delayed records received.
+    pub delayed: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestorePhase {
+    Receiving,
+    /// All streams are complete, and only `Finish` has an effect.
+    Finishing,
+}
+
+/// A stream that is being restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HiddenStream {
+    pub stream: Stream,
+    /// One for each partition without a record, each segment that lacks batches, and each partition with records whose
+    /// last segment is not created yet.
+    pub missing: u64,
+}
+
+/// A partition of a hidden stream. All its segments have rows of closed segments.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HiddenPartition {
+    pub place: Place,
+    /// Number of segments that are not created yet.
+    pub segments_left: u64,
+    /// If the last segment is active: the time at which its last block was opened.
+    pub active_block_ms: Option<u64>,
+    /// Producer and first offset of each transaction to abort, by offset.
+    pub open: Vec<(Producer, u64)>,
 }

@@ -9,7 +9,7 @@ use super::{
     within,
 };
 use crate::{
-    ChangeResult, Commit, Partition, Producer, Refusal, Transactional, batch,
+    ChangeResult, Commit, Contract, Partition, Producer, Refusal, Transactional, batch,
     limits::{PRODUCER_IDLE_MS, TRANSACTION_PARTS_MAX},
 };
 
@@ -200,9 +200,33 @@ impl Machine<'_> {
         let Some(mut row) = self.rows.get(&key::producer(producer))? else { return Ok(()) };
         types::mark!("transaction_timed_out");
         self.finish_transaction(&mut row, false)?;
-        self.bump(&mut row);
+        self.fence_after_timeout(&mut row);
+        Ok(())
+    }
+
+    /// Saves a producer whose transaction was aborted without its request.
+    pub(super) fn fence_after_timeout(&mut self, row: &mut ProducerRow) {
+        self.bump(row);
         row.timed_out = true;
-        self.save_producer(&mut row);
+        self.save_producer(row);
+    }
+
+    /// Ends a producer's open transaction in a partition, if it has records there.
+    pub(super) fn write_marker(
+        &mut self,
+        contract: &Contract,
+        log: &mut Log,
+        producer: Producer,
+        commit: bool,
+    ) -> Step {
+        let Some((_, first)) = log.open.extract_if(.., |(id, _)| *id == producer.id).next() else {
+            return Ok(());
+        };
+        let marker = self.append_batch(contract, log, batch::marker(producer, commit, self.wall_ms))?.offset;
+        if !commit {
+            let aborted = AbortedTxn { producer: producer.id, first, stable: log.stable() };
+            self.rows.put(key::aborted(log.place, marker), &aborted);
+        }
         Ok(())
     }
 
@@ -214,15 +238,7 @@ impl Machine<'_> {
         for place in open.partitions {
             let Some(stream) = self.rows.stream_by_id(place.0)? else { continue };
             let mut log = self.rows.log(place)?;
-            let Some((_, first)) = log.open.extract_if(.., |(id, _)| *id == producer).next() else {
-                continue;
-            };
-            let marker = batch::marker(row.producer, commit, self.wall_ms);
-            let marker = self.append_batch(&stream.contract, &mut log, marker)?.offset;
-            if !commit {
-                self.rows
-                    .put(key::aborted(place, marker), &AbortedTxn { producer, first, stable: log.stable() });
-            }
+            self.write_marker(&stream.contract, &mut log, row.producer, commit)?;
         }
         types::planted!(let commit = commit || has_bug!(StagedOffsetWins));
         for (group, place) in open.offsets {

@@ -4,3 +4,4 @@ mod compaction;
 mod promises;
 mod reading;
 mod replica;
+mod restore;

@@ -1,10 +1,12 @@
 //! One replica that answers every request at once.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use backup::Section;
 use futures_util::FutureExt;
-use storage::{MemFiles, Row, Store, StoreOptions, WriteRows};
+use storage::{MemFiles, Row, Store, StoreError, StoreOptions, WriteRows};
 use stream::batch::{self, Codec, Record};
 use stream::consume::{self, PageLimits, Streams};
 use stream::*;
@@ -38,11 +40,16 @@ pub fn record(key: &str, value: Option<&str>) -> NewRecord {
 }
 
 impl Replica {
-    /// A replica with the stream of [`at`].
-    pub fn with(contract: Contract) -> (Replica, Stream) {
+    /// A replica without streams, whose clocks show `now_ms`.
+    pub fn empty(now_ms: u64) -> Replica {
         let store = Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 }).unwrap();
         let (commands_left, rules) = (usize::MAX.into(), RuleSet::Second.into());
-        let replica = Replica { store: store.into(), now_ms: 0.into(), commands_left, rules };
+        Replica { store: store.into(), now_ms: now_ms.into(), commands_left, rules }
+    }
+
+    /// A replica with the stream of [`at`].
+    pub fn with(contract: Contract) -> (Replica, Stream) {
+        let replica = Replica::empty(0);
         let ChangeResult::Stream(stream) =
             replica.change(Change::Create { stream: at().stream, contract: contract.into() })
         else {
@@ -53,6 +60,17 @@ impl Replica {
 
     pub fn change(&self, change: Change) -> ChangeResult {
         done(self.command(change.into())).unwrap().unwrap()
+    }
+
+    pub fn export(&self, known: &BTreeSet<[u8; 16]>) -> Vec<Section> {
+        let (store, mut sections) = (self.store.borrow(), Vec::new());
+        let read = |block| Ok(store.block(GROUP, block).load().unwrap());
+        let mut emit = |section| {
+            sections.push(section);
+            Ok(())
+        };
+        export::<StoreError>(&*store, GROUP, known, &read, &mut emit).unwrap();
+        sections
     }
 
     pub fn pass(&self, ms: u64) {

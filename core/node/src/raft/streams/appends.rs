@@ -39,6 +39,7 @@ pub(in crate::raft) fn is_bulk(command: &Command) -> bool {
             Change::Append { .. }
                 | Change::Produce { .. }
                 | Change::Rewrite { .. }
+                | Change::Restore { .. }
                 | Change::Claim { purpose: Purpose::DeadLetter(_), .. }
         ),
         command => matches!(command, Command::StreamTxn { .. }),

@@ -1,0 +1,526 @@
+//! The records of streams, in sections of the kinds 10 to 19, and the check of their order.
+//!
+//! Records name streams and groups, and never refer to their IDs. Ages are those at the backup, by the streams' clock.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::{Kind, Section};
+
+/// Length of a segment's digest.
+pub const DIGEST_BYTES: usize = 16;
+
+/// First record of a shard's streams.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StreamCounters {
+    /// The highest number that was used for an ID or a fencing token.
+    #[prost(uint64, tag = "1")]
+    pub last_id: u64,
+    /// The number that is added to such a number to make a producer's ID.
+    #[prost(uint64, tag = "2")]
+    pub producer_base: u64,
+    /// The streams' clock. No age exceeds it.
+    #[prost(uint64, tag = "3")]
+    pub clock_ms: u64,
+}
+
+/// A stream. The records ascend by ID.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StreamRecord {
+    /// The stream's name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The stream's ID.
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    /// Version of the contract.
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    /// The contract, as JSON.
+    #[prost(string, tag = "4")]
+    pub contract: String,
+}
+
+/// A partition. An empty partition has a record too.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PartitionRecord {
+    /// The stream's name.
+    #[prost(string, tag = "1")]
+    pub stream: String,
+    /// The partition's number.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Log start offset.
+    #[prost(uint64, tag = "3")]
+    pub start: u64,
+    /// Offset of the next record.
+    #[prost(uint64, tag = "4")]
+    pub end: u64,
+    /// End of the last batch that is not a marker.
+    #[prost(uint64, tag = "5")]
+    pub records_end: u64,
+    /// Number of the partition's [`Segment`]s in the backup.
+    #[prost(uint64, tag = "6")]
+    pub segments: u64,
+    /// The open transactions, by first offset.
+    #[prost(message, repeated, tag = "7")]
+    pub open: Vec<OpenTransaction>,
+}
+
+/// The part of an open transaction in one partition.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct OpenTransaction {
+    /// The producer's ID.
+    #[prost(int64, tag = "1")]
+    pub producer: i64,
+    /// The producer's epoch.
+    #[prost(int32, tag = "2")]
+    pub epoch: i32,
+    /// Offset of the transaction's first record.
+    #[prost(uint64, tag = "3")]
+    pub first: u64,
+}
+
+/// A segment. The sections of its [`SegmentBlock`]s follow.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Segment {
+    /// The stream's name.
+    #[prost(string, tag = "1")]
+    pub stream: String,
+    /// The partition's number.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// First offset. Compaction may have removed its record.
+    #[prost(uint64, tag = "3")]
+    pub start: u64,
+    /// End of the last batch.
+    #[prost(uint64, tag = "4")]
+    pub end: u64,
+    /// Size of all batches.
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    /// Segments with the same digest have the same blocks.
+    #[prost(bytes = "vec", tag = "6")]
+    pub digest: Vec<u8>,
+    /// Whether the segment takes no further batches.
+    #[prost(bool, tag = "7")]
+    pub is_closed: bool,
+    /// Whether no blocks follow, because the client has listed the digest.
+    #[prost(bool, tag = "8")]
+    pub is_left_out: bool,
+    /// Time since the segment was begun.
+    #[prost(uint64, tag = "9")]
+    pub opened_age_ms: u64,
+    /// Time since the last append, from which retention counts.
+    #[prost(uint64, tag = "10")]
+    pub appended_age_ms: u64,
+    /// Time since the first compaction of the newest records.
+    #[prost(uint64, optional, tag = "11")]
+    pub compacted_age_ms: Option<u64>,
+    /// Whether compaction has removed all tombstones and abort markers.
+    #[prost(bool, tag = "12")]
+    pub is_purged: bool,
+    /// Time since the last block was begun.
+    #[prost(uint64, tag = "13")]
+    pub last_block_age_ms: u64,
+}
+
+/// Consecutive whole batches of a segment. No field depends on the backup that has the record.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SegmentBlock {
+    /// The stream's name.
+    #[prost(string, tag = "1")]
+    pub stream: String,
+    /// The partition's number.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// End offset of the segment.
+    #[prost(uint64, tag = "3")]
+    pub segment_end: u64,
+    /// Size of the segment's earlier blocks.
+    #[prost(uint64, tag = "4")]
+    pub position: u64,
+    /// Wall time at which the first batch was appended.
+    #[prost(uint64, tag = "5")]
+    pub first_wall_ms: u64,
+    /// Wall time at which the last batch was appended.
+    #[prost(uint64, tag = "6")]
+    pub last_wall_ms: u64,
+    /// The batches, in Kafka's format 2.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub batches: Bytes,
+}
+
+/// The part of an aborted transaction in one partition.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AbortedRecord {
+    /// The stream's name.
+    #[prost(string, tag = "1")]
+    pub stream: String,
+    /// The partition's number.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The producer's ID.
+    #[prost(int64, tag = "3")]
+    pub producer: i64,
+    /// Offset of the first record.
+    #[prost(uint64, tag = "4")]
+    pub first: u64,
+    /// Offset of the marker.
+    #[prost(uint64, tag = "5")]
+    pub marker: u64,
+    /// The last stable offset after the marker.
+    #[prost(uint64, tag = "6")]
+    pub stable: u64,
+}
+
+/// A record that waits for its delivery time.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DelayedRecord {
+    /// The stream's name.
+    #[prost(string, tag = "1")]
+    pub stream: String,
+    /// The partition's number.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Wall time of the delivery.
+    #[prost(uint64, tag = "3")]
+    pub due_wall_ms: u64,
+    /// Orders the records with the same time.
+    #[prost(uint64, tag = "4")]
+    pub number: u64,
+    /// A batch with the record.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub batch: Bytes,
+}
+
+/// A producer. A producer with many partitions has several records, which differ only in `sequences`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ProducerRecord {
+    /// The producer's ID.
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// The producer's epoch.
+    #[prost(int32, tag = "2")]
+    pub epoch: i32,
+    /// Whether the producer returned after it had expired, so that its sequence numbers are unknown.
+    #[prost(bool, tag = "3")]
+    pub has_returned: bool,
+    /// The transactional ID.
+    #[prost(string, optional, tag = "4")]
+    pub transactional_id: Option<String>,
+    /// Timeout of the producer's transactions.
+    #[prost(uint64, tag = "5")]
+    pub timeout_ms: u64,
+    /// Whether a transaction is open.
+    #[prost(bool, tag = "6")]
+    pub is_open: bool,
+    /// The sender of the request that ended the last transaction.
+    #[prost(message, optional, tag = "7")]
+    pub ended_by: Option<ProducerEpoch>,
+    /// Whether that request was a commit.
+    #[prost(bool, tag = "8")]
+    pub has_committed: bool,
+    /// The producer before it got its current epoch.
+    #[prost(message, optional, tag = "9")]
+    pub previous: Option<ProducerEpoch>,
+    /// Whether the last transaction timed out.
+    #[prost(bool, tag = "10")]
+    pub has_timed_out: bool,
+    /// The last batches in each partition.
+    #[prost(message, repeated, tag = "11")]
+    pub sequences: Vec<SequenceRecord>,
+}
+
+/// A producer in one epoch.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ProducerEpoch {
+    /// The producer's ID.
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// The epoch.
+    #[prost(int32, tag = "2")]
+    pub epoch: i32,
+}
+
+/// A producer's last batches in a partition.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SequenceRecord {
+    /// The stream's name.
+    #[prost(string, tag = "1")]
+    pub stream: String,
+    /// The partition's number.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The producer's epoch in these batches.
+    #[prost(int32, tag = "3")]
+    pub epoch: i32,
+    /// The batches, the oldest first.
+    #[prost(message, repeated, tag = "4")]
+    pub recent: Vec<RecentBatch>,
+}
+
+/// A batch that is recognized when its producer repeats it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RecentBatch {
+    /// Sequence number of the first record.
+    #[prost(int32, tag = "1")]
+    pub first: i32,
+    /// Sequence number of the following batch.
+    #[prost(int32, tag = "2")]
+    pub next: i32,
+    /// Offset of the first record.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    /// Wall time of the append, with `timestamps = append`.
+    #[prost(uint64, optional, tag = "4")]
+    pub append_ms: Option<u64>,
+}
+
+/// A consumer group, without its members.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct GroupRecord {
+    /// The group's name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// `classic` or `consumer`; empty if no Kafka client has joined.
+    #[prost(string, tag = "2")]
+    pub kind: String,
+    /// Kafka's protocol type.
+    #[prost(string, tag = "3")]
+    pub protocol_type: String,
+    /// Kafka's generation.
+    #[prost(int32, tag = "4")]
+    pub generation: i32,
+    /// The streams that the group has used.
+    #[prost(message, repeated, tag = "5")]
+    pub streams: Vec<UsedStream>,
+}
+
+/// A stream that a group has used.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct UsedStream {
+    /// The stream's name.
+    #[prost(string, tag = "1")]
+    pub stream: String,
+    /// Number of the stream's partitions at the first use.
+    #[prost(uint32, tag = "2")]
+    pub partitions: u32,
+}
+
+/// The progress of a group in a partition.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct OffsetRecord {
+    /// The group's name.
+    #[prost(string, tag = "1")]
+    pub group: String,
+    /// The stream's name.
+    #[prost(string, tag = "2")]
+    pub stream: String,
+    /// The partition's number.
+    #[prost(uint32, tag = "3")]
+    pub partition: u32,
+    /// The committed offset.
+    #[prost(uint64, optional, tag = "4")]
+    pub next: Option<u64>,
+    /// Metadata of the committed offset.
+    #[prost(string, tag = "5")]
+    pub metadata: String,
+    /// Wall time of the commit.
+    #[prost(uint64, optional, tag = "6")]
+    pub committed_wall_ms: Option<u64>,
+    /// End of the last delivery.
+    #[prost(uint64, optional, tag = "7")]
+    pub claimed_until: Option<u64>,
+    /// Deliveries of uncommitted records, by descending end.
+    #[prost(message, repeated, tag = "8")]
+    pub deliveries: Vec<DeliveryCount>,
+}
+
+/// The number of deliveries of the uncommitted records below an offset.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DeliveryCount {
+    /// The offset.
+    #[prost(uint64, tag = "1")]
+    pub end: u64,
+    /// The number of deliveries.
+    #[prost(uint32, tag = "2")]
+    pub attempts: u32,
+}
+
+/// Totals of a shard's streams.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StreamCounts {
+    /// Number of streams.
+    pub streams: u64,
+    /// Number of partitions.
+    pub partitions: u64,
+    /// Number of segments.
+    pub segments: u64,
+    /// Offsets from the start to the end of all partitions: records, markers and gaps.
+    pub offsets: u64,
+    /// Size of all batches, also of segments that are left out.
+    pub bytes: u64,
+    /// Number of consumer groups.
+    pub groups: u64,
+    /// Number of producers.
+    pub producers: u64,
+    /// Number of delayed records.
+    pub delayed: u64,
+    /// Number of open transactions, which a restore aborts.
+    pub open_transactions: u64,
+}
+
+/// The order of the kinds. Segments and their batches alternate.
+const ORDER: [&[Kind]; 9] = [
+    &[Kind::StreamCounters],
+    &[Kind::Streams],
+    &[Kind::Partitions],
+    &[Kind::Segment, Kind::Batches],
+    &[Kind::Aborted],
+    &[Kind::Delayed],
+    &[Kind::Producers],
+    &[Kind::Groups],
+    &[Kind::Offsets],
+];
+
+/// Checks that the sections of a shard's streams are in order and complete, and adds up their totals.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct StreamCheck {
+    allows_left_out: bool,
+    counts: StreamCounts,
+    names: BTreeSet<String>,
+    /// Index of the last section's kind in [`ORDER`].
+    stage: Option<usize>,
+    /// Number of segments that the partitions have announced.
+    announced_segments: u64,
+    /// The segment whose blocks follow, and the size of its blocks so far.
+    segment: Option<(Segment, u64)>,
+    last_producer: Option<i64>,
+}
+
+impl StreamCheck {
+    /// With `allows_left_out`, a segment that is marked as left out has no blocks. Otherwise every segment needs them.
+    pub fn new(allows_left_out: bool) -> StreamCheck {
+        StreamCheck { allows_left_out, ..StreamCheck::default() }
+    }
+
+    /// Names of the streams so far.
+    pub fn names(&self) -> &BTreeSet<String> {
+        &self.names
+    }
+
+    /// Adds the next section.
+    ///
+    /// # Errors
+    /// If the section is out of order, or its records are invalid.
+    pub fn add(&mut self, section: &Section) -> Result<(), String> {
+        let kind = section.kind();
+        let stage = ORDER.iter().position(|kinds| kinds.contains(&kind));
+        if stage.is_none() || stage < self.stage || self.stage.is_none() != (kind == Kind::StreamCounters) {
+            return Err(format!("a section of the kind {kind:?} is out of order"));
+        }
+        self.stage = stage;
+        if kind != Kind::Batches {
+            self.check_segment()?;
+            self.segment = None;
+        }
+        match kind {
+            Kind::StreamCounters => section.record::<StreamCounters>().map(drop).map_err(said),
+            Kind::Streams => each(section, |StreamRecord { name, .. }| {
+                self.counts.streams += 1;
+                let twice = format!("the stream {name:?} occurs twice");
+                if self.names.insert(name) { Ok(()) } else { Err(twice) }
+            }),
+            Kind::Partitions => each(section, |log: PartitionRecord| {
+                self.counts.partitions += 1;
+                self.counts.offsets = self.counts.offsets.saturating_add(log.end.saturating_sub(log.start));
+                self.announced_segments = self.announced_segments.saturating_add(log.segments);
+                self.check_name(&log.stream)
+            }),
+            Kind::Segment => self.add_segment(section.record().map_err(said)?),
+            Kind::Batches => each(section, |block: SegmentBlock| self.add_block(&block)),
+            Kind::Aborted => each(section, |aborted: AbortedRecord| self.check_name(&aborted.stream)),
+            Kind::Delayed => each(section, |delayed: DelayedRecord| {
+                self.counts.delayed += 1;
+                self.check_name(&delayed.stream)
+            }),
+            Kind::Producers => each(section, |producer: ProducerRecord| {
+                if self.last_producer.replace(producer.id) != Some(producer.id) {
+                    self.counts.producers += 1;
+                    self.counts.open_transactions += u64::from(producer.is_open);
+                }
+                producer.sequences.iter().try_for_each(|sequence| self.check_name(&sequence.stream))
+            }),
+            Kind::Groups => each(section, |group: GroupRecord| {
+                self.counts.groups += 1;
+                group.streams.iter().try_for_each(|used| self.check_name(&used.stream))
+            }),
+            _ => each(section, |offset: OffsetRecord| self.check_name(&offset.stream)),
+        }
+    }
+
+    /// The totals at the end of the shard.
+    ///
+    /// # Errors
+    /// If segments or batches are missing.
+    pub fn finish(&self) -> Result<StreamCounts, String> {
+        self.check_segment()?;
+        let (found, announced) = (self.counts.segments, self.announced_segments);
+        if found != announced {
+            return Err(format!("the shard has {found} segments, and its partitions record {announced}"));
+        }
+        Ok(self.counts)
+    }
+
+    fn check_name(&self, stream: &str) -> Result<(), String> {
+        if self.names.contains(stream) { Ok(()) } else { Err(format!("the stream {stream:?} is missing")) }
+    }
+
+    fn add_segment(&mut self, segment: Segment) -> Result<(), String> {
+        self.check_name(&segment.stream)?;
+        if segment.digest.len() != DIGEST_BYTES {
+            return Err(format!("the digest of a segment has {} bytes", segment.digest.len()));
+        }
+        self.counts.segments += 1;
+        self.counts.bytes = self.counts.bytes.saturating_add(segment.bytes);
+        self.segment = (!(segment.is_left_out && self.allows_left_out)).then_some((segment, 0));
+        Ok(())
+    }
+
+    fn add_block(&mut self, block: &SegmentBlock) -> Result<(), String> {
+        match &mut self.segment {
+            Some((segment, bytes))
+                if (&segment.stream, segment.partition, segment.end, *bytes)
+                    == (&block.stream, block.partition, block.segment_end, block.position) =>
+            {
+                *bytes += block.batches.len() as u64;
+                Ok(())
+            }
+            _ => Err(format!("batches of the stream {:?} do not continue their segment", block.stream)),
+        }
+    }
+
+    fn check_segment(&self) -> Result<(), String> {
+        match &self.segment {
+            Some((Segment { stream, partition, end, bytes, .. }, found)) if found != bytes => Err(format!(
+                "the segment of stream {stream:?}, partition {partition}, that ends at offset {end} has {found} of \
+                 its {bytes} bytes"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn said(error: crate::SectionError) -> String {
+    error.to_string()
+}
+
+fn each<M: Message + Default>(
+    section: &Section,
+    mut check: impl FnMut(M) -> Result<(), String>,
+) -> Result<(), String> {
+    section.records().try_for_each(|record| check(record.map_err(said)?))
+}

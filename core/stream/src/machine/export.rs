@@ -1,0 +1,342 @@
+//! The export of a keyspace's streams as sections of a backup, from one state of the rows.
+//!
+//! Memory holds the streams' names, the index of one segment, and one section. Deleted and hidden streams are left out,
+//! with everything that refers to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use backup::{
+    Kind, RECORDS_MAX, Section, SectionBuilder,
+    stream_records::{
+        self as records, AbortedRecord, DIGEST_BYTES, DelayedRecord, DeliveryCount, GroupRecord,
+        OffsetRecord, OpenTransaction, PartitionRecord, ProducerEpoch, ProducerRecord, RecentBatch,
+        SegmentBlock, SequenceRecord, StreamCounters, StreamRecord, UsedStream,
+    },
+};
+use bytes::Bytes;
+use prost::Message;
+use storage::{ReadRows, StoreError, segments::Block};
+use types::GroupId;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{
+    inspection::owner_of,
+    log::segments_from,
+    rows::{Range, Rows, Value},
+    schema::{BlockRow, Log, Place, ProducedBatch, Segment, key},
+};
+use crate::Producer;
+
+/// Size at which a section of batches is complete.
+const BATCHES_BYTES: usize = 4 * 1024 * 1024;
+/// Rows that are read at a time. A row has up to 1 MiB.
+const PAGE_ROWS: usize = 32;
+/// Most partitions in one record of a producer.
+const SEQUENCES_PER_RECORD: usize = 512;
+
+/// Passes the sections of a group's streams to `emit`. `read` returns the verified bytes of a block. The batches of
+/// closed segments with a `known` digest are neither read nor sent.
+///
+/// # Errors
+/// The first error of the rows, of `read` or of `emit`.
+pub fn export<E: From<StoreError>>(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    known: &BTreeSet<[u8; DIGEST_BYTES]>,
+    read: &dyn Fn(Block) -> Result<Vec<Bytes>, E>,
+    emit: &mut dyn FnMut(Section) -> Result<(), E>,
+) -> Result<(), E> {
+    let rows = Rows::new(rows, group);
+    let Some(head) = rows.get(&key::head())? else { return Ok(()) };
+    let counters =
+        StreamCounters { last_id: head.last_id, producer_base: head.producer_base, clock_ms: head.clock_ms };
+    emit(Section::of(Kind::StreamCounters, &counters))?;
+    let mut source = Source { rows, clock_ms: head.clock_ms, streams: BTreeMap::new() };
+    Output::fill(Kind::Streams, emit, |out| source.streams(out))?;
+    Output::fill(Kind::Partitions, emit, |out| {
+        source.each_log(|name, log| source.partition(name, log, out))
+    })?;
+    source.each_log(|name, log| {
+        let mut send = |segment: &Segment, is_closed: bool| -> Result<(), E> {
+            let (record, blocks) = source.segment(name, log, segment, is_closed, known)?;
+            emit(Section::of(Kind::Segment, &record))?;
+            if record.is_left_out { Ok(()) } else { send_blocks(&record, &blocks, read, emit) }
+        };
+        source.each(segments_from(log, log.start), |_, segment| send(&segment, true))?;
+        log.active.iter().try_for_each(|active| send(active, false))
+    })?;
+    Output::fill(Kind::Aborted, emit, |out| source.each_log(|name, log| source.aborted(name, log, out)))?;
+    Output::fill(Kind::Delayed, emit, |out| source.delayed(out))?;
+    Output::fill(Kind::Producers, emit, |out| source.producers(out))?;
+    Output::fill(Kind::Groups, emit, |out| source.groups(out))?;
+    Output::fill(Kind::Offsets, emit, |out| source.offsets(out))
+}
+
+/// The destination of the records of one kind.
+struct Output<'a, E> {
+    builder: SectionBuilder,
+    emit: &'a mut dyn FnMut(Section) -> Result<(), E>,
+}
+
+impl<E> Output<'_, E> {
+    fn fill(
+        kind: Kind,
+        emit: &mut dyn FnMut(Section) -> Result<(), E>,
+        fill: impl FnOnce(&mut Output<'_, E>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut out = Output { builder: SectionBuilder::new(kind), emit };
+        fill(&mut out)?;
+        out.builder.finish().map_or(Ok(()), out.emit)
+    }
+
+    fn push(&mut self, record: &impl Message) -> Result<(), E> {
+        self.builder.push(record).map_or(Ok(()), &mut *self.emit)
+    }
+}
+
+struct Source<'a> {
+    rows: Rows<'a>,
+    clock_ms: u64,
+    /// Name and number of partitions of each exported stream, by ID.
+    streams: BTreeMap<u64, (String, u32)>,
+}
+
+impl Source<'_> {
+    /// Visits the rows of a range. No scan is open during a visit.
+    fn each<T: Value + Clone, E: From<StoreError>>(
+        &self,
+        Range { mut start, end }: Range<T>,
+        mut visit: impl FnMut(&[u8], T) -> Result<(), E>,
+    ) -> Result<(), E> {
+        loop {
+            let page = self.rows.take(start.until(end.clone()), PAGE_ROWS)?;
+            let next = page.get(PAGE_ROWS - 1).map(|(last, _)| last.clone().next());
+            page.into_iter().try_for_each(|(key, value)| visit(&key.into_bytes(), value))?;
+            match next {
+                Some(next) => start = next,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn each_log<E: From<StoreError>>(
+        &self,
+        mut visit: impl FnMut(&str, &Log) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for (id, (name, partitions)) in &self.streams {
+            for place in (0..*partitions).map(|partition| (*id, partition)) {
+                visit(name, &self.rows.get(&key::log(place))?.unwrap_or(Log { place, ..Log::default() }))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The name of a partition's stream, if the stream is exported.
+    fn name(&self, (id, _): Place) -> Option<String> {
+        self.streams.get(&id).map(|(name, _)| name.clone())
+    }
+
+    fn streams<E: From<StoreError>>(&mut self, out: &mut Output<'_, E>) -> Result<(), E> {
+        for (_, name) in self.rows.take(key::stream_name(0).onwards(0), usize::MAX)? {
+            let Some(stream) = self.rows.get(&key::stream(&name))? else { continue };
+            let contract = serde_json::to_string(&stream.contract).expect("a contract has a JSON form");
+            out.push(&StreamRecord { name, id: stream.id, version: stream.version, contract })?;
+            self.streams.insert(stream.id, (stream.name, stream.contract.partitions));
+        }
+        Ok(())
+    }
+
+    fn partition<E: From<StoreError>>(
+        &self,
+        name: &str,
+        log: &Log,
+        out: &mut Output<'_, E>,
+    ) -> Result<(), E> {
+        let mut segments = u64::from(log.active.is_some());
+        self.rows.scan(segments_from(log, log.start), |_, _| {
+            segments += 1;
+            true
+        })?;
+        let mut open = Vec::new();
+        for &(producer, first) in &log.open {
+            let epoch = self.rows.get(&key::producer(producer))?.map_or(0, |row| row.producer.epoch);
+            open.push(OpenTransaction { producer, epoch: epoch.into(), first });
+        }
+        let Log { place: (_, partition), start, end, records_end, .. } = *log;
+        out.push(&PartitionRecord {
+            stream: name.to_owned(),
+            partition,
+            start,
+            end,
+            records_end,
+            segments,
+            open,
+        })
+    }
+
+    /// The record of a segment, and the segment's index.
+    fn segment(
+        &self,
+        name: &str,
+        log: &Log,
+        segment: &Segment,
+        is_closed: bool,
+        known: &BTreeSet<[u8; DIGEST_BYTES]>,
+    ) -> Result<(records::Segment, Vec<BlockRow>), StoreError> {
+        let blocks = self.rows.take(key::block(segment.file, 0).onwards(1), usize::MAX)?;
+        let blocks: Vec<BlockRow> = blocks.into_iter().map(|(_, row)| row).collect();
+        // The digest covers every field of the blocks' records, and the batches through their checksums.
+        let mut hasher = Xxh3::new();
+        hasher.update(&crate::encode(&(name, log.place.1, segment.end), Vec::new()));
+        for BlockRow { block, span } in &blocks {
+            let fields =
+                (block.bytes, block.checksum, span.start, span.end, span.first_wall_ms, span.last_wall_ms);
+            hasher.update(&crate::encode(&fields, Vec::new()));
+        }
+        let digest = hasher.digest128().to_le_bytes();
+        let age_ms = |at_ms: u64| self.clock_ms.saturating_sub(at_ms);
+        let record = records::Segment {
+            stream: name.to_owned(),
+            partition: log.place.1,
+            start: segment.start,
+            end: segment.end,
+            bytes: segment.bytes,
+            digest: digest.to_vec(),
+            is_closed,
+            is_left_out: is_closed && known.contains(&digest),
+            opened_age_ms: age_ms(segment.opened_ms),
+            appended_age_ms: age_ms(segment.appended_ms),
+            compacted_age_ms: segment.compacted_ms.map(age_ms),
+            is_purged: segment.purged,
+            last_block_age_ms: blocks.last().map_or(0, |last| age_ms(last.span.opened_ms)),
+        };
+        Ok((record, blocks))
+    }
+
+    fn aborted<E: From<StoreError>>(&self, name: &str, log: &Log, out: &mut Output<'_, E>) -> Result<(), E> {
+        self.each(key::aborted(log.place, log.start).onwards(2), |key, aborted| {
+            out.push(&AbortedRecord {
+                stream: name.to_owned(),
+                partition: log.place.1,
+                producer: aborted.producer,
+                first: aborted.first,
+                marker: last_number(key),
+                stable: aborted.stable,
+            })
+        })
+    }
+
+    fn delayed<E: From<StoreError>>(&self, out: &mut Output<'_, E>) -> Result<(), E> {
+        self.each(key::delayed(0, 0).onwards(0), |key, delayed| {
+            let Some(stream) = self.name(delayed.place) else { return Ok(()) };
+            out.push(&DelayedRecord {
+                stream,
+                partition: delayed.place.1,
+                due_wall_ms: delayed.due_wall_ms,
+                number: last_number(key),
+                batch: delayed.batch,
+            })
+        })
+    }
+
+    fn producers<E: From<StoreError>>(&self, out: &mut Output<'_, E>) -> Result<(), E> {
+        let epoch_of = |Producer { id, epoch }| ProducerEpoch { id, epoch: epoch.into() };
+        let recent_of =
+            |ProducedBatch { first, next, offset, append_ms }| RecentBatch { first, next, offset, append_ms };
+        self.each(key::producer(0).onwards(0), |_, row| {
+            let mut record = ProducerRecord {
+                id: row.producer.id,
+                epoch: row.producer.epoch.into(),
+                has_returned: row.returned,
+                transactional_id: row.transactional_id,
+                timeout_ms: row.timeout_ms,
+                is_open: row.open.is_some(),
+                ended_by: row.ended.map(|(by, _)| epoch_of(by)),
+                has_committed: row.ended.is_some_and(|(_, commit)| commit),
+                previous: row.previous.map(epoch_of),
+                has_timed_out: row.timed_out,
+                sequences: Vec::new(),
+            };
+            self.each(key::sequence(record.id, (0, 0)).onwards(1), |key, sequence| -> Result<(), E> {
+                let (_, place) = owner_of(key);
+                let Some(stream) = self.name(place) else { return Ok(()) };
+                if record.sequences.len() == SEQUENCES_PER_RECORD {
+                    out.push(&record)?;
+                    record.sequences.clear();
+                }
+                let recent = sequence.recent.into_iter().map(recent_of).collect();
+                let epoch = sequence.epoch.into();
+                record.sequences.push(SequenceRecord { stream, partition: place.1, epoch, recent });
+                Ok(())
+            })?;
+            out.push(&record)
+        })
+    }
+
+    fn groups<E: From<StoreError>>(&self, out: &mut Output<'_, E>) -> Result<(), E> {
+        let used =
+            |(id, partitions): (u64, u32)| Some(UsedStream { stream: self.name((id, 0))?, partitions });
+        self.each(key::group("").onwards(0), |_, group| {
+            out.push(&GroupRecord {
+                name: group.name,
+                kind: group.summary.kind,
+                protocol_type: group.summary.protocol_type,
+                generation: group.summary.generation,
+                streams: group.streams.into_iter().filter_map(used).collect(),
+            })
+        })
+    }
+
+    /// Staged offsets, leases and tokens are left out. So is the leader epoch, which means nothing in another group.
+    fn offsets<E: From<StoreError>>(&self, out: &mut Output<'_, E>) -> Result<(), E> {
+        self.each(key::group("").onwards(0), |_, group| {
+            self.each(key::progress(group.id, (0, 0)).onwards(1), |_, progress| {
+                let Some(stream) = self.name(progress.place) else { return Ok(()) };
+                let deliveries = progress.deliveries.iter();
+                out.push(&OffsetRecord {
+                    group: group.name.clone(),
+                    stream,
+                    partition: progress.place.1,
+                    next: progress.committed.as_ref().map(|committed| committed.next),
+                    committed_wall_ms: progress.committed_wall_ms,
+                    claimed_until: progress.claim.map(|(_, until)| until),
+                    deliveries: deliveries.map(|&(end, attempts)| DeliveryCount { end, attempts }).collect(),
+                    metadata: progress.committed.map(|committed| committed.metadata).unwrap_or_default(),
+                })
+            })
+        })
+    }
+}
+
+fn send_blocks<E>(
+    segment: &records::Segment,
+    blocks: &[BlockRow],
+    read: &dyn Fn(Block) -> Result<Vec<Bytes>, E>,
+    emit: &mut dyn FnMut(Section) -> Result<(), E>,
+) -> Result<(), E> {
+    let (mut content, mut count) = (Vec::new(), 0);
+    for (number, BlockRow { block, span }) in (1..).zip(blocks) {
+        let pieces = read(*block)?;
+        let record = SegmentBlock {
+            stream: segment.stream.clone(),
+            partition: segment.partition,
+            segment_end: segment.end,
+            position: block.position,
+            first_wall_ms: span.first_wall_ms,
+            last_wall_ms: span.last_wall_ms,
+            batches: if let [whole] = &pieces[..] { whole.clone() } else { pieces.concat().into() },
+        };
+        record.encode_length_delimited(&mut content).expect("a Vec takes all");
+        count += 1;
+        if content.len() >= BATCHES_BYTES || count == RECORDS_MAX || number == blocks.len() {
+            emit(Section::of_content(Kind::Batches, std::mem::take(&mut content)))?;
+            count = 0;
+        }
+    }
+    Ok(())
+}
+
+/// The number with which a key ends.
+fn last_number(key: &[u8]) -> u64 {
+    u64::from_be_bytes(*key.last_chunk().expect("the key ends with a number"))
+}

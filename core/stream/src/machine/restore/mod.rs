@@ -1,0 +1,186 @@
+//! The restore of streams from the records of a backup.
+//!
+//! A stream is *hidden* until the restore ends. It has an ID and partitions, but no row under its name and no timers,
+//! so nothing appends to it, reads it or removes its records. The records may be forged: each step checks everything
+//! that later entries rely on.
+
+mod clients;
+mod partitions;
+
+use super::{
+    Machine, Step, require,
+    rows::Rows,
+    schema::{HiddenStream, RestorePhase, RestoreRow, key},
+    within,
+};
+use crate::{
+    ChangeResult, Refusal, RestoreStep, Stream,
+    limits::{NAME_BYTES_MAX, PARTITIONS_MAX, STREAMS_MAX},
+    validate_name,
+};
+
+/// Distance by which IDs and fencing tokens jump, since clients may have some from after the backup.
+const IDS_SKIPPED: u64 = 1_000_000_000;
+/// Highest ID, version, offset or clock reading in a backup. Sums of such numbers fit into an `i64`.
+const NUMBER_MAX: u64 = 1 << 60;
+/// Number of changed rows after which a `Finish` stops.
+const FINISH_ROWS: usize = 2_048;
+/// Most bytes of delayed records that one `Finish` moves.
+const FINISH_BYTES: usize = 2 * 1024 * 1024;
+
+/// Refuses a record that no export writes.
+fn check(holds: bool, problem: &str) -> Step {
+    if holds { Ok(()) } else { Err(Refusal::inconsistent(problem).into()) }
+}
+
+impl Rows<'_> {
+    fn hidden(&self, name: &str) -> Step<HiddenStream> {
+        let missing = || Refusal::Inconsistent(format!("the restore has not created the stream {name:?}"));
+        validate_name(name).map_err(Refusal::inconsistent)?;
+        Ok(self.get(&key::hidden(name))?.ok_or_else(missing)?)
+    }
+}
+
+impl Machine<'_> {
+    pub(super) fn restore(&mut self, backup: String, step: RestoreStep) -> Step<ChangeResult> {
+        let last = self.rows.get(&key::restore())?;
+        let mut restore = match (last, &step) {
+            (Some(last), RestoreStep::Begin { run, .. }) if (&last.backup, last.run) == (&backup, *run) => {
+                last
+            }
+            (last, &RestoreStep::Begin { run, last_id, producer_base, clock_ms }) => {
+                check(backup.len() <= NAME_BYTES_MAX, "the backup's ID is too long")?;
+                check(last_id.max(producer_base).max(clock_ms) <= NUMBER_MAX, "a counter is too high")?;
+                self.discard_restore(last)?;
+                // Ages cannot exceed the clock. A jump of the clock would also age the records of existing streams.
+                if self.head.streams == 0 {
+                    self.head.clock_ms = self.head.clock_ms.max(clock_ms);
+                }
+                let free_ids = (self.head.last_id + 1, last_id);
+                self.head.last_id = self.head.last_id.max(last_id) + IDS_SKIPPED;
+                self.head.producer_base = self.head.producer_base.max(producer_base);
+                let (id, clock_ms, phase) = (self.next_id(), self.head.clock_ms, RestorePhase::Receiving);
+                RestoreRow { backup, run, id, phase, clock_ms, free_ids, delayed: 0 }
+            }
+            (Some(last), _) if last.backup == backup => last,
+            _ => return Err(Refusal::NoRestore.into()),
+        };
+        let mut result = ChangeResult::Done;
+        match step {
+            RestoreStep::Finish => result = self.finish_restore(&mut restore)?,
+            _ if restore.phase != RestorePhase::Receiving => {}
+            RestoreStep::Begin { .. } => {}
+            RestoreStep::Stream { stream, replaces } => {
+                self.restore_stream(&mut restore, *stream, replaces)?
+            }
+            RestoreStep::Partitions(records) => {
+                records.into_iter().try_for_each(|record| self.restore_partition(record))?;
+            }
+            RestoreStep::Segments(records) => {
+                records.into_iter().try_for_each(|record| self.restore_segment(restore.clock_ms, record))?;
+            }
+            RestoreStep::Blocks(run) => self.restore_blocks(run)?,
+            RestoreStep::Aborted(records) => {
+                records.into_iter().try_for_each(|record| self.restore_aborted(record))?;
+            }
+            RestoreStep::Delayed(records) => {
+                records.into_iter().try_for_each(|record| self.restore_delayed(&mut restore, record))?;
+            }
+            RestoreStep::Producers(records) => {
+                records.into_iter().try_for_each(|record| self.restore_producer(record))?;
+            }
+            RestoreStep::Groups(records) => {
+                records.into_iter().try_for_each(|record| self.restore_group(record))?;
+            }
+            RestoreStep::Offsets(records) => {
+                records.into_iter().try_for_each(|record| self.restore_offset(record))?;
+            }
+        }
+        self.rows.put(key::restore(), &restore);
+        Ok(result)
+    }
+
+    /// Removes the hidden streams and delayed records that the last restore has left.
+    fn discard_restore(&mut self, last: Option<RestoreRow>) -> Step {
+        let Some(last) = last else { return Ok(()) };
+        for (_, hidden) in self.rows.take(key::hidden("").onwards(0), usize::MAX)? {
+            self.remove_hidden(&hidden.stream)?;
+        }
+        self.purge(key::hidden_delayed(last.id, 0, 0).onwards(1))
+    }
+
+    pub(super) fn remove_hidden(&mut self, stream: &Stream) -> Step {
+        self.rows.delete(key::hidden(&stream.name));
+        self.purge(key::hidden_partition((stream.id, 0)).onwards(1))?;
+        self.remove_stream(stream)
+    }
+
+    fn restore_stream(&mut self, restore: &mut RestoreRow, mut stream: Stream, replaces: bool) -> Step {
+        validate_name(&stream.name).and(stream.contract.validate()).map_err(Refusal::inconsistent)?;
+        check((1..=NUMBER_MAX).contains(&stream.version), "the version of a contract is out of range")?;
+        check(
+            stream.contract.dead_letter.as_ref() != Some(&stream.name),
+            "a stream takes its own dead letters",
+        )?;
+        if self.rows.get(&key::hidden(&stream.name))?.is_some() {
+            return Ok(());
+        }
+        if let Some(existing) = self.rows.get(&key::stream(&stream.name))? {
+            require(replaces, Refusal::Exists(stream.name.clone()))?;
+            self.remove_stream(&existing)?;
+        }
+        self.head.streams += 1;
+        within(self.head.streams, STREAMS_MAX, "streams of a keyspace")?;
+        let partitions = u64::from(stream.contract.partitions);
+        self.head.partitions += partitions;
+        within(self.head.partitions, PARTITIONS_MAX, "partitions of a keyspace")?;
+        let (lowest, highest) = restore.free_ids;
+        if (lowest..=highest).contains(&stream.id) {
+            restore.free_ids = (stream.id + 1, highest);
+        } else {
+            stream.id = self.next_id();
+        }
+        self.rows.put(key::stream_name(stream.id), &stream.name);
+        self.save_hidden(&HiddenStream { stream, missing: partitions });
+        Ok(())
+    }
+
+    fn save_hidden(&mut self, hidden: &HiddenStream) {
+        self.rows.put(key::hidden(&hidden.stream.name), hidden);
+    }
+
+    fn finish_restore(&mut self, restore: &mut RestoreRow) -> Step<ChangeResult> {
+        if restore.phase == RestorePhase::Receiving {
+            if let Some(hidden) = self.rows.find(key::hidden("").onwards(0), |hidden| hidden.missing > 0)? {
+                let problem =
+                    format!("partitions or batches of the stream {:?} are missing", hidden.stream.name);
+                return Err(Refusal::Inconsistent(problem).into());
+            }
+            restore.phase = RestorePhase::Finishing;
+        }
+        while let Some(HiddenStream { stream, .. }) = self.rows.first(key::hidden("").onwards(0))? {
+            if self.rows.changes() >= FINISH_ROWS {
+                return Ok(ChangeResult::Unfinished);
+            }
+            self.rows.delete(key::hidden(&stream.name));
+            self.rows.put(key::stream(&stream.name), &stream);
+            self.head.version += 1;
+            self.open_partitions(&stream)?;
+        }
+        // Delayed records come last, because a tick drops those whose stream is not visible.
+        let (mut from, mut bytes) = (key::hidden_delayed(restore.id, 0, 0), 0);
+        while let Some((key, delayed)) = self.rows.take(from.onwards(1), 1)?.pop() {
+            if self.rows.changes() >= FINISH_ROWS || bytes >= FINISH_BYTES {
+                return Ok(ChangeResult::Unfinished);
+            }
+            bytes += delayed.batch.len();
+            self.rows.delete(key.clone());
+            from = key;
+            self.head.delayed += 1;
+            self.head.due_wall_ms = self.head.due_wall_ms.min(delayed.due_wall_ms);
+            let number = self.next_id();
+            self.rows.put(key::delayed(delayed.due_wall_ms, number), &delayed);
+        }
+        Ok(ChangeResult::Done)
+    }
+}

@@ -1,0 +1,171 @@
+//! The streams of a shard in a backup: their export, and the restore of their sections.
+//!
+//! Sections of batches may arrive at the same time, and at different nodes. Each waits until the cluster has the bytes
+//! before it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use backup::{Kind, Section};
+use futures_util::future::join_all;
+use keyspace::{Command, Outcome, Query, QueryAnswer};
+use node::{CatalogAnswer, CatalogOp, FactOp, Op, Options, ReplyBody, Request, backup::ShardView};
+use stream::{Answer, BlockRun, Change, ChangeResult, Refusal, RestoreStep};
+use tokio::time::{Instant, sleep};
+use types::{
+    ErrorCode, Problem,
+    contract::{Ack, Read},
+};
+
+use super::{
+    export::{Emit, ExportError},
+    target::Target,
+};
+
+/// Interval at which a section of batches checks whether the earlier sections are restored.
+const TURN_PAUSE: Duration = Duration::from_millis(3);
+
+/// Sends the streams of a Raft shard. Closed segments with a `known` digest come without their batches.
+pub(super) fn export(
+    view: &ShardView,
+    known: &BTreeSet<[u8; 16]>,
+    emit: Emit<'_>,
+) -> Result<(), ExportError> {
+    let read = |block| view.block(block).load().map_err(ExportError::damaged);
+    stream::export::<ExportError>(&view.rows, view.group, known, &read, emit)
+}
+
+/// Restores a section of streams, and returns the number of its records.
+pub(super) async fn take(target: &Target<'_>, section: &Section) -> Result<u64, Problem> {
+    let run = if section.kind() == Kind::StreamCounters { run_of(target).await? } else { 0 };
+    let (steps, records) = RestoreStep::of_section(section, run)?;
+    let mut runs = Vec::new();
+    for step in steps {
+        match step {
+            RestoreStep::Blocks(run) => runs.push(run),
+            RestoreStep::Stream { stream, .. } => {
+                let step = |replaces| RestoreStep::Stream { stream: stream.clone(), replaces };
+                // Only the second command is checked against protections, and audited.
+                match apply(target, step(false)).await? {
+                    Err(Refusal::Exists(_)) if target.replace => apply(target, step(true)).await??,
+                    Err(Refusal::Exists(name)) => return Err(exists(target, &name)),
+                    result => result?,
+                };
+            }
+            step => drop(apply(target, step).await??),
+        }
+    }
+    restore_blocks(target, &runs).await?;
+    Ok(records)
+}
+
+/// Makes the restored streams of a Raft keyspace visible, if the backup has any.
+pub(super) async fn finish(target: &Target<'_>) -> Result<(), Problem> {
+    match ask(target, &target.keyspace, Op::Catalog(CatalogOp::Show), Options::default()).await? {
+        ReplyBody::Catalog(CatalogAnswer::Shown(info)) if info.contract.shards > 1 => return Ok(()),
+        ReplyBody::Catalog(CatalogAnswer::Shown(_)) => {}
+        _ => return Err(unexpected()),
+    }
+    loop {
+        match apply(target, RestoreStep::Finish).await {
+            Ok(Ok(ChangeResult::Unfinished)) if Instant::now() < target.deadline => {}
+            Ok(Ok(ChangeResult::Unfinished)) => {
+                let message = "the deadline passed while the restored streams were made visible";
+                return Err(Problem::unknown(ErrorCode::DeadlineExceeded, message, "send the section again"));
+            }
+            Ok(Ok(_) | Err(Refusal::NoRestore)) => return Ok(()),
+            Ok(Err(refusal)) => return Err(refusal.into()),
+            // Such a cluster has refused all sections of streams too.
+            Err(problem) if problem.retry_safe() && problem.code == ErrorCode::UnsupportedVersion => {
+                return Ok(());
+            }
+            Err(problem) => return Err(problem),
+        }
+    }
+}
+
+/// Restores consecutive runs of one segment. They are in flight together, and those that overtake another are sent
+/// again.
+async fn restore_blocks(target: &Target<'_>, runs: &[BlockRun]) -> Result<(), Problem> {
+    let Some(first) = runs.first() else { return Ok(()) };
+    while Instant::now() < target.deadline {
+        let Some(restored) = restored_bytes(target, first).await?.filter(|bytes| *bytes >= first.position)
+        else {
+            sleep(TURN_PAUSE).await;
+            continue;
+        };
+        let mut sending = Vec::new();
+        for run in runs.iter().filter(|run| run.end_position() > restored) {
+            sending.push(apply(target, RestoreStep::Blocks(run.clone())));
+        }
+        let mut is_complete = true;
+        for result in join_all(sending).await {
+            match result? {
+                Ok(_) => {}
+                Err(Refusal::Taken) => is_complete = false,
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+        if is_complete {
+            return Ok(());
+        }
+    }
+    Err(Problem::unknown(
+        ErrorCode::DeadlineExceeded,
+        format!("the deadline passed before the earlier batches of the stream {:?} arrived", first.at.stream),
+        "send the earlier sections, and then this section again",
+    ))
+}
+
+async fn restored_bytes(target: &Target<'_>, run: &BlockRun) -> Result<Option<u64>, Problem> {
+    let query = stream::Query::Restored { at: run.at.clone(), segment_end: run.segment_end };
+    let options = Options { read: Some(Read::Strong), ..Options::default() };
+    match ask(target, &target.keyspace, Op::Query(Query::Stream(query)), options).await? {
+        ReplyBody::Answer(QueryAnswer::Stream { result: Ok(Answer::Restored(bytes)), .. }) => Ok(bytes),
+        ReplyBody::Answer(QueryAnswer::Stream { result: Err(refusal), .. }) => Err(refusal.into()),
+        _ => Err(unexpected()),
+    }
+}
+
+/// The number of this restore: the revision of the record that marks it as running.
+async fn run_of(target: &Target<'_>) -> Result<u64, Problem> {
+    let name = format!("restore/{}", target.keyspace);
+    match ask(target, &name, Op::Catalog(CatalogOp::Fact(FactOp::Get)), Options::default()).await? {
+        ReplyBody::Catalog(CatalogAnswer::Fact(fact)) if fact.value.starts_with(target.backup.as_bytes()) => {
+            Ok(fact.revision)
+        }
+        // The restore has ended meanwhile. A late copy of its first section must not begin another.
+        ReplyBody::Catalog(CatalogAnswer::Fact(_)) => Err(Refusal::NoRestore.into()),
+        _ => Err(unexpected()),
+    }
+}
+
+async fn apply(target: &Target<'_>, step: RestoreStep) -> Result<Result<ChangeResult, Refusal>, Problem> {
+    let command = Command::Stream(Change::Restore { backup: target.backup.clone(), step }.into());
+    let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
+    match ask(target, &target.keyspace, Op::Command(command), options).await? {
+        ReplyBody::Outcome(Outcome::Stream { result, .. }) => Ok(result),
+        _ => Err(unexpected()),
+    }
+}
+
+async fn ask(target: &Target<'_>, name: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
+    let time_left = target.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+    Ok(target.node.request(Request { keyspace: name.to_owned(), op, options }, time_left).await?.body)
+}
+
+fn exists(target: &Target<'_>, stream: &str) -> Problem {
+    Problem::not_applied(
+        ErrorCode::Conflict,
+        format!("the keyspace {:?} has a stream {stream:?} that is not from this restore", target.keyspace),
+        "restore under another name with --as, or replace the stream with --replace",
+    )
+}
+
+fn unexpected() -> Problem {
+    let message = "the node's response does not match the restore: the nodes may run incompatible releases";
+    Problem::unknown(
+        ErrorCode::UnsupportedVersion,
+        message,
+        "compare the nodes' releases with GET /v1/status",
+    )
+}
