@@ -8,6 +8,7 @@ use crate::{
     record::read_vector,
     rows::{OWN, ReplicaFailure, Rows, key_of_row, values_end, values_prefix},
     state::corrupt,
+    superseded::{self, SupersededRecord},
 };
 
 /// Changes on which values may depend although the replica has not seen them: none, unless it was taking values from
@@ -25,6 +26,19 @@ pub fn missing<R: Rows>(rows: &R) -> Result<VersionVector, ReplicaFailure<R::Err
     };
     let own = rows.get(OWN).map_err(ReplicaFailure::Rows)?;
     own.map_or(Ok(VersionVector::default()), |own| after(&own).map_err(corrupt("the replica's own row")))
+}
+
+/// The list of superseded writes, the earliest first.
+///
+/// # Errors
+/// When rows cannot be read or understood.
+pub fn superseded<R: Rows>(rows: &R) -> Result<Vec<SupersededRecord>, ReplicaFailure<R::Error>> {
+    let mut writes = Vec::new();
+    superseded::visit(rows, &mut |_, _, write| {
+        writes.push(write);
+        true
+    })?;
+    Ok(writes)
 }
 
 /// Visits the existing keys with their whole encoded values in row order, starting at `from` (`None`: the first row),

@@ -13,6 +13,7 @@ use crate::{
     listing::Span,
     record::{Change, read_key, read_value, read_vector, write_vector},
     requests::{Reply, Request, RequestError},
+    superseded::SupersededRecord,
 };
 
 fn small(from: &mut Reader<'_>) -> Result<u32, CodecError> {
@@ -82,6 +83,11 @@ impl Request {
                 write_vector(&mut to, after);
                 to.number((*copies).into());
             }
+            Request::Relist { writes, after } => {
+                to.byte(6);
+                to.list(writes.iter(), |to, write| to.bytes(&write.encode()));
+                write_vector(&mut to, after);
+            }
         }
         to.0
     }
@@ -117,6 +123,10 @@ impl Request {
                 after: read_vector(&mut from)?,
             },
             5 => Request::Spread { after: read_vector(&mut from)?, copies: small(&mut from)? },
+            6 => Request::Relist {
+                writes: from.list(|from| SupersededRecord::decode(from.bytes()?))?,
+                after: read_vector(&mut from)?,
+            },
             _ => return Err(malformed("the kind of request")),
         };
         from.end()?;

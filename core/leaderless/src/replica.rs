@@ -360,6 +360,10 @@ impl Replica {
                 self.requests.counting.push(CopiesWait { pending, after });
                 self.count(None);
             }
+            Request::Relist { writes, .. } => {
+                self.requests.logging += 1;
+                self.log(Record::Listed { writes }, Some(PendingChange { id, copies: 1, deadline_ms }));
+            }
         }
         Ok(())
     }

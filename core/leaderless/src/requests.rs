@@ -7,6 +7,7 @@ use values::{Answer, Value};
 
 use crate::{
     listing::Span, outbox::Outbox, placement::CopyCounts, record::Change, replica::reading::PendingRead,
+    superseded::SupersededRecord,
 };
 
 /// Request of a client to a replica. The caller has checked its keys and operations against the limits.
@@ -72,6 +73,14 @@ pub enum Request {
         /// Number of copies to wait for, this replica's included.
         copies: u32,
     },
+    /// Add items from a backup to the list of superseded writes. Answered once they are on this replica's disk. The
+    /// other replicas fetch them.
+    Relist {
+        /// The items.
+        writes: Vec<SupersededRecord>,
+        /// As for [`Request::Read`].
+        after: VersionVector,
+    },
 }
 
 impl Request {
@@ -90,6 +99,7 @@ impl Request {
             | Request::ReadPart { after, .. }
             | Request::List { after, .. }
             | Request::Count { after, .. }
+            | Request::Relist { after, .. }
             | Request::Spread { after, .. } => after,
         }
     }
@@ -101,6 +111,7 @@ impl Request {
         | Request::ReadPart { after, .. }
         | Request::List { after, .. }
         | Request::Count { after, .. }
+        | Request::Relist { after, .. }
         | Request::Spread { after, .. }) = self;
         for dot in std::mem::take(after).dots().filter(|dot| known.contains(*dot)) {
             after.add(dot).expect("it has no more actors than before");
@@ -123,7 +134,7 @@ impl Request {
     /// Whether the request may have to wait for the log or for other replicas, even if this replica has all its causes.
     pub(crate) fn waits_for_others(&self) -> bool {
         match self {
-            Request::Change { .. } | Request::Spread { .. } => true,
+            Request::Change { .. } | Request::Spread { .. } | Request::Relist { .. } => true,
             Request::Read { copies, age_ms_max, .. } => *copies > 1 || age_ms_max.is_some(),
             Request::ReadPart { .. } | Request::List { .. } | Request::Count { .. } => false,
         }

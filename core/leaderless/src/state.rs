@@ -354,7 +354,7 @@ impl State {
                 for write in writes {
                     self.list.add(rows, write, false)?;
                 }
-                Effect::Silent
+                Effect::Unchanged
             }
         };
         self.after = beyond(&self.after, &self.seen);

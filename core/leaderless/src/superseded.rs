@@ -63,7 +63,8 @@ impl SupersededRecord {
         [PREFIX, numbers.as_flattened()].concat()
     }
 
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// The bytes in rows, messages and backups.
+    pub fn encode(&self) -> Vec<u8> {
         let mut to = Writer::default();
         to.bytes(&self.key);
         to.option(self.part.as_deref(), Writer::bytes);
@@ -79,7 +80,11 @@ impl SupersededRecord {
         to.0
     }
 
-    pub(crate) fn decode(data: &[u8]) -> Result<SupersededRecord, CodecError> {
+    /// Decodes what [`SupersededRecord::encode`] wrote.
+    ///
+    /// # Errors
+    /// If the bytes are anything else.
+    pub fn decode(data: &[u8]) -> Result<SupersededRecord, CodecError> {
         let mut from = Reader(data);
         let stamp = |from: &mut Reader<'_>| Ok(Stamp { at: Hlc(from.fixed()?), dot: read_dot(from)? });
         let superseded = SupersededRecord {
@@ -261,9 +266,9 @@ pub(crate) fn others<R: Rows>(
     Ok(writes)
 }
 
-type WriteVisitor<'a> = dyn FnMut(&[u8], &[u8], SupersededRecord) -> bool + 'a;
+pub(crate) type WriteVisitor<'a> = dyn FnMut(&[u8], &[u8], SupersededRecord) -> bool + 'a;
 
-fn visit<R: Rows>(rows: &R, each: &mut WriteVisitor<'_>) -> Result<(), ReplicaFailure<R::Error>> {
+pub(crate) fn visit<R: Rows>(rows: &R, each: &mut WriteVisitor<'_>) -> Result<(), ReplicaFailure<R::Error>> {
     let mut damaged = None;
     let mut decoded = |row: &[u8], entry: &[u8]| match SupersededRecord::decode(entry) {
         Ok(write) => each(row, entry, write),

@@ -27,7 +27,7 @@ impl Counter {
     }
 
     /// Whether the counter has no increments.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.totals.is_empty() && self.runs.live.is_empty()
     }
 

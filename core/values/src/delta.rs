@@ -95,6 +95,7 @@ impl Operation {
             | Operation::Replace { .. }
             | Operation::Expire { .. }
             | Operation::ExpireAt { .. }
+            | Operation::AddUntil { .. }
             | Operation::Persist => None,
             Operation::Insert { members } | Operation::Remove { members } => Some(members.clone()),
             Operation::Put { field: name, .. }

@@ -13,7 +13,7 @@
 //!
 //! Nothing here reads a clock: the caller compares the times, and removes expired content with a regular change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use types::{
     Hlc,
@@ -126,6 +126,28 @@ impl Value {
     /// all members or fields, so operations need the whole value.
     pub fn has_orphans(&self) -> bool {
         self.expiry.orphans().next().is_some()
+    }
+
+    /// The contents that the value has from `now_ms` on, each with the time at which it ends. Each content is a part of
+    /// the one before. The last one ends with the key, and may be empty. There are none if the key has expired.
+    pub fn stages(&self, now_ms: u64) -> impl Iterator<Item = (Option<u64>, Value)> + '_ {
+        let key_ms = self.assigned_expiry().map(|(_, expiry)| expiry.ends_ms);
+        let is_between = |ends_ms: &u64| *ends_ms > now_ms && key_ms.is_none_or(|key_ms| *ends_ms < key_ms);
+        let own: BTreeSet<u64> =
+            self.expiry.orphans().map(|(_, orphan)| orphan.ends_ms).filter(is_between).collect();
+        let ends = own.into_iter().map(Some).chain([key_ms]);
+        ends.filter(move |ends_ms| ends_ms.is_none_or(|ends_ms| ends_ms > now_ms)).scan(
+            now_ms,
+            move |from_ms, ends_ms| {
+                let since_ms = std::mem::replace(from_ms, ends_ms.unwrap_or(u64::MAX));
+                let is_over =
+                    |content| self.expiry.orphan_of(content).is_some_and(|(_, own)| own.ends_ms <= since_ms);
+                let mut stage =
+                    Value { seen: self.seen.clone(), body: self.body.clone(), expiry: Expiry::default() };
+                stage.body.remove(Dot { actor: 0, counter: 1 }, &is_over);
+                Some((ends_ms, stage))
+            },
+        )
     }
 
     /// Removes everything whose time is over, as one operation.
@@ -242,6 +264,7 @@ impl Value {
                 Some(self.ends_at(edit.stamp.at.wall_ms().saturating_add(*ttl_ms), edit))
             }
             Operation::ExpireAt { at_ms } => Some(self.ends_at(*at_ms, edit)),
+            Operation::AddUntil { .. } => Some(Answer::Assigned { existed: !self.is_empty() }),
             Operation::Persist => {
                 let existed = !self.is_empty() && self.expires().is_some();
                 self.assign_expiry(None, edit);

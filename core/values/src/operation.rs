@@ -111,6 +111,13 @@ pub enum Operation {
         /// The time in milliseconds since the Unix epoch.
         at_ms: u64,
     },
+    /// Gives the content that the same command adds its own expiry, instead of the key's. Other content keeps its
+    /// time. It is the first operation of its command. Only restores of leaderless keyspaces use it, from cluster
+    /// version 7 on.
+    AddUntil {
+        /// The time in milliseconds since the Unix epoch; `None`: the content has no time of its own.
+        at_ms: Option<u64>,
+    },
 }
 
 impl Operation {
@@ -134,6 +141,7 @@ impl Operation {
             Operation::SetField { .. } => "set_field",
             Operation::AddToField { .. } => "increment_field",
             Operation::ExpireAt { .. } => "expire_at",
+            Operation::AddUntil { .. } => "add_until",
         }
     }
 
@@ -155,6 +163,7 @@ impl Operation {
             Operation::Assign { .. } => matches!(kind, Kind::Register | Kind::Siblings),
             Operation::Replace { .. } => kind == Kind::Siblings,
             Operation::Expire { .. } | Operation::ExpireAt { .. } | Operation::Persist => true,
+            Operation::AddUntil { .. } => !matches!(kind, Kind::Register | Kind::Siblings),
             Operation::Add { .. } => matches!(kind, Kind::Register | Kind::Counter),
             Operation::Reset => kind == Kind::Counter,
             Operation::Insert { .. } => kind == Kind::Set,
@@ -177,10 +186,16 @@ impl Operation {
             | Operation::Replace { value: None, .. }
             | Operation::Expire { .. }
             | Operation::ExpireAt { .. }
+            | Operation::AddUntil { .. }
             | Operation::Persist => false,
             Operation::Within { operation, .. } => operation.adds_content(),
             _ => true,
         }
+    }
+
+    /// Whether only restores use the operation. It needs cluster version 7.
+    pub fn is_of_restore(&self) -> bool {
+        matches!(self, Operation::AddUntil { .. })
     }
 
     /// Whether it may be inside [`Operation::Within`].
@@ -201,6 +216,7 @@ impl Operation {
             | Operation::Replace { value: None, .. }
             | Operation::Expire { .. }
             | Operation::ExpireAt { .. }
+            | Operation::AddUntil { .. }
             | Operation::Persist => (0, 0),
             Operation::Insert { members } | Operation::Remove { members } => all(members),
             Operation::Put { field, value } | Operation::SetField { field, value } => {
@@ -223,6 +239,7 @@ impl Operation {
             | Operation::Replace { .. }
             | Operation::Expire { .. }
             | Operation::ExpireAt { .. }
+            | Operation::AddUntil { .. }
             | Operation::Persist => 0,
             Operation::Insert { members } | Operation::Remove { members } => {
                 members.iter().map(Vec::len).max().unwrap_or(0)

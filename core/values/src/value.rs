@@ -13,7 +13,7 @@ use crate::{
     codec::{encode_value, limited_bytes},
     counter::Counter,
     dots::{ALL, Selection},
-    expiry::Expiry,
+    expiry::{Expiry, InheritedExpiry},
     map::Map,
     operation::{Answer, Operation, Refusal},
     parts::UnloadedSize,
@@ -158,13 +158,21 @@ impl Value {
         // A write of a register or a sibling has its own expiry, and no increments to merge.
         let rules = if matches!(self.kind(), Kind::Register | Kind::Siblings) { Rules::Plain } else { rules };
         let inherits = rules == Rules::Concurrent && operations.iter().any(Operation::adds_content);
-        let edit = Edit { stamp, rules, closed: if inherits { after.inherit_expiry(stamp.dot) } else { 0 } };
+        let (closed, own_end_ms) = match operations.first() {
+            _ if !inherits => (0, None),
+            Some(Operation::AddUntil { at_ms }) => (stamp.dot.counter.saturating_sub(1), *at_ms),
+            _ => (after.inherit_expiry(stamp.dot), None),
+        };
+        let edit = Edit { stamp, rules, closed };
         let apply = |operation: &Operation| match after.keep_time(rest, operation, edit) {
             Some(answer) => Ok(answer),
             None => after.body.apply(operation, edit),
         };
         let answers: Result<Vec<Answer>, Refusal> = operations.iter().map(apply).collect();
         let answers = answers?;
+        if let Some(ends_ms) = own_end_ms {
+            after.expiry.inherited.insert(stamp.dot, InheritedExpiry { at: stamp.at, ends_ms });
+        }
         let members_before = self.body.members();
         if after.body.members() + rest.members > MEMBERS_MAX.max(members_before + rest.members) {
             return Err(Refusal::TooManyMembers);

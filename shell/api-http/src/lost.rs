@@ -20,7 +20,7 @@ use crate::route::{
 };
 
 /// Pattern of an item's ID.
-const ID: &str = "^(bound-[0-9]{1,9}-[0-9]{1,9}|(write|more)-[0-9]{1,9}-[0-9]{1,9}-[0-9]{1,9})$";
+const ID: &str = "^(bound-[0-9]{1,16}-[0-9]{1,9}|(write|more)-[0-9]{1,16}-[0-9]{1,9}-[0-9]{1,9})$";
 
 const AFTER_ID: Parameter = Parameter { schema: || json!({"type": "string", "pattern": ID}), ..AFTER };
 const IDS: Parameter =

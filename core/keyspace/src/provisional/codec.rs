@@ -10,7 +10,7 @@ use values::codec::{decode_answers, encode_answers};
 
 use super::{
     Base, Decision, Holder, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, ReservationSpend, Verdict,
-    Write, key_of,
+    Write, key_of, saved::StepBody,
 };
 use crate::{
     Command, IdempotencyKey, Outcome,
@@ -77,7 +77,7 @@ struct WriteBody {
 
 #[derive(Clone, PartialEq, Message)]
 struct CommandBody {
-    #[prost(oneof = "Action", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Action", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     action: Option<Action>,
 }
 
@@ -101,6 +101,8 @@ enum Action {
     Spend(AmountBody),
     #[prost(bytes, tag = "9")]
     Release(Vec<u8>),
+    #[prost(message, tag = "10")]
+    Restore(StepBody),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -214,7 +216,9 @@ impl Write {
         let command = match open(WRITE, &body.command)? {
             (kind::PROVISIONAL, inner) => match strict::<CommandBody>(WRITE, inner)?.action {
                 // Checked before decoding, so that deep nesting cannot exhaust the stack.
-                Some(Action::Reconcile(_)) => return Err(malformed("it contains another write")),
+                Some(Action::Reconcile(_) | Action::Restore(_)) => {
+                    return Err(malformed("it contains another write"));
+                }
                 action => Command::Provisional(command_of(action)?),
             },
             _ => codec::decode_command(&body.command)?,
@@ -311,6 +315,7 @@ pub(crate) fn encode_command(command: &ProvisionalCommand) -> Vec<u8> {
             Action::Spend(AmountBody { key: key.clone(), amount: *amount, holder: None })
         }
         ProvisionalCommand::Release { key } => Action::Release(key.clone()),
+        ProvisionalCommand::Restore { shard, step } => Action::Restore(StepBody::of(*shard, step)),
     };
     encode(kind::PROVISIONAL, &CommandBody { action: Some(action) })
 }
@@ -338,6 +343,7 @@ fn command_of(action: Option<Action>) -> Result<ProvisionalCommand, DecodeError>
         Action::Spend(AmountBody { key, amount, holder: None }) => ProvisionalCommand::Spend { key, amount },
         Action::Spend(_) => return Err(malformed("a spend names a holder")),
         Action::Release(key) => ProvisionalCommand::Release { key },
+        Action::Restore(step) => step.into_command()?,
     })
 }
 
@@ -376,14 +382,14 @@ pub(crate) fn decode_outcome(body: &[u8]) -> Result<Outcome, DecodeError> {
     Ok(Outcome::Provisional { revision, outcome })
 }
 
-fn rule_number(rule: Reconcile) -> u32 {
+pub(super) fn rule_number(rule: Reconcile) -> u32 {
     RULES.iter().position(|known| *known == rule).expect("every rule has a number") as u32
 }
 
-fn rule_of(number: u32) -> Result<Reconcile, DecodeError> {
+pub(super) fn rule_of(number: u32) -> Result<Reconcile, DecodeError> {
     RULES.get(number as usize).copied().ok_or_else(|| malformed(format!("no rule has number {number}")))
 }
 
-fn malformed(reason: impl ToString) -> DecodeError {
+pub(super) fn malformed(reason: impl ToString) -> DecodeError {
     DecodeError::Malformed { what: WRITE, reason: reason.to_string() }
 }

@@ -2,7 +2,7 @@
 
 use types::{Problem, contract::Reconcile, limits::PROVISIONAL_KEY_BYTES_MAX, shard_of};
 
-use super::{Decision, Holder, ProvisionalId, Write};
+use super::{Decision, Holder, ProvisionalId, RestoreStep, Write};
 use crate::{
     IdempotencyKey, checked_shard,
     validate::{invalid, validate_key},
@@ -66,6 +66,13 @@ pub enum ProvisionalCommand {
         /// The counter.
         key: Vec<u8>,
     },
+    /// A step of the shard's restore from a backup. Available from cluster version 7 on.
+    Restore {
+        /// The shard.
+        shard: u32,
+        /// The step.
+        step: RestoreStep,
+    },
 }
 
 /// Result of a [`ProvisionalCommand`].
@@ -107,7 +114,10 @@ impl ProvisionalCommand {
     /// therefore needs the leader's time and limits. The command's own outcome is not remembered under this key.
     pub fn idempotency_key(&self) -> Option<IdempotencyKey> {
         match self {
-            ProvisionalCommand::Reconcile { write, .. } => write.idempotency_key.clone(),
+            ProvisionalCommand::Reconcile { write, .. }
+            | ProvisionalCommand::Restore { step: RestoreStep::Pending { write, .. }, .. } => {
+                write.idempotency_key.clone()
+            }
             ProvisionalCommand::Decide { id, .. } | ProvisionalCommand::Undo { id } => {
                 IdempotencyKey::new(id.to_string().into_bytes()).ok()
             }
@@ -133,6 +143,9 @@ impl ProvisionalCommand {
             ProvisionalCommand::Reserve { key, .. }
             | ProvisionalCommand::Spend { key, .. }
             | ProvisionalCommand::Release { key } => shard_of(key, shards),
+            ProvisionalCommand::Restore { shard, step } => {
+                step.check_shard(*shard, shards).map(|()| *shard)?
+            }
         };
         checked_shard(Some(shard), shards)
     }
@@ -140,6 +153,7 @@ impl ProvisionalCommand {
     pub(crate) fn validate(&self) -> Result<(), Problem> {
         match self {
             ProvisionalCommand::Reconcile { write, .. } => return write.command.validate(),
+            ProvisionalCommand::Restore { step, .. } => return step.validate(),
             ProvisionalCommand::Reserve { amount, .. } | ProvisionalCommand::Spend { amount, .. }
                 if !(1..=i64::MAX as u64).contains(amount) =>
             {

@@ -156,6 +156,32 @@ impl Shard<'_> {
             found_at,
             lease: row.lease.map(|lease| lease.0),
         });
+        self.store_difference(decision, write, found)
+    }
+
+    /// Lists a write from a backup. The found value is stored whatever its length, since the history lacks it.
+    pub fn list_restored(
+        &mut self,
+        decision: &Decision,
+        write: &Write,
+        found: Option<PriorVersion>,
+    ) -> Result<(), StoreError> {
+        let found = found.map(|PriorVersion { revision, value_bytes, value, lease }| FoundBody {
+            revision,
+            value_bytes,
+            value,
+            found_at: self.revision(),
+            lease: lease.map(|lease| lease.0),
+        });
+        self.store_difference(decision, write, found)
+    }
+
+    fn store_difference(
+        &mut self,
+        decision: &Decision,
+        write: &Write,
+        found: Option<FoundBody>,
+    ) -> Result<(), StoreError> {
         let bytes = DifferenceBody { write: write.encode(), found }.encode_to_vec();
         for (place, piece) in (0..).zip(bytes.chunks(PIECE_BYTES)) {
             self.put(&[&Table::Pieces.key([decision.number, place]), piece].concat(), Vec::new())?;

@@ -11,6 +11,8 @@ mod differences;
 mod reconcile;
 mod records;
 mod reservations;
+mod restore;
+mod saved;
 mod write;
 
 use storage::{GroupState, StoreError, WriteRows};
@@ -21,10 +23,12 @@ pub use decision::{Decision, Reason, Verdict};
 pub use differences::{Difference, PriorVersion};
 pub use records::{OUTCOMES_MAX, Records, Totals};
 pub use reservations::{Holder, RESERVATIONS_MAX, Reservation, ReservationPage, ReservationSpend};
+pub use saved::{RestoreStep, SavedDecision, SavedReservation};
 pub use write::{Base, Preview, ProvisionalId, Write, key_of, preview};
 
 pub(crate) use codec::{decode_command, decode_outcome, encode_command, encode_outcome};
 pub(crate) use records::note_forgotten;
+pub(crate) use restore::end_restore;
 
 use crate::{Outcome, apply::Bounds};
 use records::Shard;
@@ -46,6 +50,7 @@ pub(crate) fn run(
         ProvisionalCommand::Reserve { key, amount, holder: Some(holder) } => {
             shard.reserve(key, amount, holder)?
         }
+        ProvisionalCommand::Restore { step, .. } => shard.restore(step)?,
         ProvisionalCommand::Open { .. }
         | ProvisionalCommand::Reserve { holder: None, .. }
         | ProvisionalCommand::Spend { .. }

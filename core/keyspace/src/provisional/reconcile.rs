@@ -33,6 +33,17 @@ impl Shard<'_> {
             return Ok(self.outcome(ProvisionalOutcome::Unchanged));
         }
         self.put(&Table::Writers.key([write.id.dot.actor]), encode_numbers([write.id.dot.counter]))?;
+        self.settle(write, rule)
+    }
+
+    /// Holds a write, whatever its rule is.
+    pub fn hold(&mut self, write: &Write) -> Result<Outcome, StoreError> {
+        let found = self.records().row(write.key())?;
+        self.carry_out(write, found, Plan::Skip(Verdict::Held), (true, false))
+    }
+
+    /// Decides a write whose causes are decided.
+    pub fn settle(&mut self, write: &Write, rule: Reconcile) -> Result<Outcome, StoreError> {
         let found = self.records().row(write.key())?;
         let (conflict, has_unseen) = self.compare(write, found.as_ref())?;
         let is_undisturbed = self.is_undisturbed(write)?;
@@ -56,6 +67,10 @@ impl Shard<'_> {
             Some(decision) => return Ok(self.outcome(ProvisionalOutcome::Stays(decision))),
             None => return Ok(self.outcome(ProvisionalOutcome::Unchanged)),
         };
+        // A restore may have the decision to hold a write, and not yet its final verdict.
+        if self.records().numbered(Table::Differences, held.number)?.is_none() {
+            return Ok(self.outcome(ProvisionalOutcome::Stays(held)));
+        }
         let write = self.records().load(held)?.write;
         self.unlist(&held)?;
         let is_unchanged = self.is_unchanged(write.key(), held.revision, held.key_revision)?;
@@ -228,7 +243,7 @@ impl Shard<'_> {
     }
 }
 
-fn only_adds(command: &Command) -> bool {
+pub(super) fn only_adds(command: &Command) -> bool {
     matches!(command, Command::Operate { operations, .. } if operations.iter().all(Operation::only_adds))
 }
 

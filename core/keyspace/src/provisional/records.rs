@@ -37,8 +37,12 @@ pub(super) enum Table {
     Forgotten = b'i',
     /// Revision: writer and number of the write that made it.
     Revisions = b'r',
+    /// One row: the progress of a running restore.
+    Restore = b's',
     /// One row: the [`Totals`].
     Totals = b't',
+    /// Writer: the entry that started a restore, and the number of the writer's last write that is decided in it.
+    RestoredWriters = b'v',
     /// Writer: the number of its last reconciled write.
     Writers = b'w',
 }
@@ -119,7 +123,9 @@ impl<'a> Records<'a> {
         effect.map_err(|error| self.failed(error))
     }
 
-    pub(super) fn forgotten_index(self) -> Result<Option<u64>, StoreError> {
+    /// An upper bound for the indexes of entries whose idempotency keys were forgotten; `None` unless the shard
+    /// [is open](Records::is_open).
+    pub fn forgotten_index(self) -> Result<Option<u64>, StoreError> {
         Ok(self.numbers(&Table::Forgotten.key([]))?.map(|[index]| index))
     }
 

@@ -46,7 +46,7 @@ pub struct Reservation {
     pub remaining: u64,
 }
 
-/// Some reservations of one node.
+/// Some reservations of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReservationPage {
     /// Each reservation, after its counter's key. The list may be empty although a page follows.
@@ -59,7 +59,7 @@ fn counter_key(key: &[u8]) -> Vec<u8> {
     [&Table::Reservations.key([key.len() as u64]), key].concat()
 }
 
-fn holder_key(key: &[u8], holder: Holder) -> Vec<u8> {
+pub(super) fn holder_key(key: &[u8], holder: Holder) -> Vec<u8> {
     [counter_key(key), encode_numbers([holder.node.0, holder.disk])].concat()
 }
 
@@ -91,6 +91,13 @@ impl Records<'_> {
         from: &[u8],
         limit: usize,
     ) -> Result<ReservationPage, StoreError> {
+        let mut page = self.all_reservations(from, limit)?;
+        page.reservations.retain(|(_, reservation)| reservation.holder.node == node);
+        Ok(page)
+    }
+
+    /// The shard's next `limit` reservations from a position. The empty position is the beginning.
+    pub fn all_reservations(self, from: &[u8], limit: usize) -> Result<ReservationPage, StoreError> {
         let table = Table::Reservations.key([]);
         let (range, mut found, mut next) = (prefix_range(&table), Vec::new(), None);
         self.rows.scan(self.group, &[&table[..], from].concat(), range.end.as_deref(), &mut |key, row| {
@@ -99,9 +106,7 @@ impl Records<'_> {
             next = (found.len() >= limit).then(|| [position, &[0]].concat());
             next.is_none()
         })?;
-        let mut reservations: Vec<(Vec<u8>, Reservation)> =
-            found.into_iter().collect::<Option<_>>().ok_or_else(|| self.damaged())?;
-        reservations.retain(|(_, reservation)| reservation.holder.node == node);
+        let reservations = found.into_iter().collect::<Option<_>>().ok_or_else(|| self.damaged())?;
         Ok(ReservationPage { reservations, next })
     }
 }
@@ -156,13 +161,13 @@ impl Shard<'_> {
         Ok(self.outcome(ProvisionalOutcome::Drawn { id: write.id, amount }))
     }
 
-    fn set_reserved(&mut self, row_key: &[u8], before: u64, remaining: u64) -> Result<(), StoreError> {
+    pub fn set_reserved(&mut self, row_key: &[u8], before: u64, remaining: u64) -> Result<(), StoreError> {
         self.totals.reservations =
             self.totals.reservations + u64::from(remaining > 0) - u64::from(before > 0);
         if remaining == 0 { self.delete(row_key) } else { self.put(row_key, encode_numbers([remaining])) }
     }
 }
 
-fn add(key: &[u8], by: i64) -> Command {
+pub(super) fn add(key: &[u8], by: i64) -> Command {
     Command::Operate { key: key.to_vec(), operations: vec![Operation::Add { by }], expect: Expect::Anything }
 }

@@ -15,6 +15,7 @@ const ROWS: u32 = 2;
 const ONCE: u32 = 3;
 const TIMES: u32 = 4;
 const END: u32 = 5;
+const SUPERSEDED: u32 = 6;
 
 #[derive(Clone, PartialEq, Message)]
 struct Head {
@@ -87,10 +88,12 @@ pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
         Restore::Once(_) => (ONCE, 0),
         Restore::Times(_) => (TIMES, 0),
         Restore::End => (END, 0),
+        Restore::Superseded(_) => (SUPERSEDED, 0),
     };
     append(data, &Head { shard, step, revision, records: restore.records() as u32 });
     match restore {
         Restore::Begin { .. } | Restore::End => {}
+        Restore::Superseded(writes) => writes.iter().for_each(|write| append(data, write)),
         Restore::Leases(leases) => {
             leases.iter().for_each(|lease| {
                 append(data, &LeaseBody { id: lease.id.0, ms: lease.ttl_ms, until_ms: lease.until_ms })
@@ -130,7 +133,7 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
     if records as usize > RECORDS_MAX {
         return Err(malformed("it claims too many records"));
     }
-    let has_records = matches!(step, LEASES | ROWS | ONCE | TIMES);
+    let has_records = matches!(step, LEASES | ROWS | ONCE | TIMES | SUPERSEDED);
     if (step != BEGIN && revision != 0) || (!has_records && records != 0) {
         return Err(DecodeError::NotCanonical { what });
     }
@@ -138,6 +141,7 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
     let restore = match step {
         BEGIN => Restore::Begin { revision },
         END => Restore::End,
+        SUPERSEDED => Restore::Superseded(all(what, body, records, |write: Vec<u8>| write)?),
         LEASES => Restore::Leases(all(what, body, records, |LeaseBody { id, ms: ttl_ms, until_ms }| {
             RestoredLease { id: LeaseId(id), ttl_ms, until_ms }
         })?),

@@ -31,6 +31,7 @@ use crate::codec::decode_outcome;
 use crate::command::Outcome;
 use crate::history;
 use crate::lease::{self, LeaseOutcome, LeaseRecord, Records};
+use crate::provisional;
 use crate::records::{self, record_key};
 use crate::remembered::{self, IdempotencyTable};
 use crate::validate::{invalid, validate_key};
@@ -59,6 +60,8 @@ pub enum Restore {
     Times(Vec<LeaseTime>),
     /// Ends the restore.
     End,
+    /// Encoded items of a leaderless shard's list of superseded writes. A Raft shard ignores them.
+    Superseded(Vec<Vec<u8>>),
 }
 
 /// A lease in a backup.
@@ -113,6 +116,7 @@ impl Restore {
             Restore::Rows(rows) => rows.len(),
             Restore::Once(records) => records.len(),
             Restore::Times(times) => times.len(),
+            Restore::Superseded(writes) => writes.len(),
         }
     }
 
@@ -122,6 +126,10 @@ impl Restore {
         match self {
             Restore::Begin { revision } => check("a restored shard's revision", *revision, 1..=u64::MAX / 2),
             Restore::Times(_) | Restore::End => Ok(()),
+            Restore::Superseded(writes) => {
+                let bytes: usize = writes.iter().map(Vec::len).sum();
+                check("the size of superseded writes in bytes", bytes, 0..=VALUE_BYTES_MAX)
+            }
             Restore::Leases(leases) => leases.iter().try_for_each(RestoredLease::validate),
             Restore::Rows(rows) => rows.iter().try_for_each(RestoredRow::validate),
             Restore::Once(records) => records.iter().try_for_each(RestoredOnce::validate),
@@ -163,7 +171,7 @@ impl RestoredOnce {
     }
 }
 
-fn check<T>(what: impl Display, value: T, limits: RangeInclusive<T>) -> Result<(), Problem>
+pub(crate) fn check<T>(what: impl Display, value: T, limits: RangeInclusive<T>) -> Result<(), Problem>
 where
     T: Display + PartialOrd,
 {
@@ -173,7 +181,7 @@ where
     Err(rejected(format!("{what} is {value}, but must be from {} to {}", limits.start(), limits.end())))
 }
 
-fn rejected(message: String) -> Problem {
+pub(crate) fn rejected(message: String) -> Problem {
     invalid(message, "the backup is inconsistent; restore another backup with --replace")
 }
 
@@ -204,8 +212,11 @@ pub(crate) fn run(
             }
             records::put(rows, group, state, &begun_key(), revision.to_le_bytes().to_vec())?;
         }
-        Restore::Begin { .. } | Restore::Times(_) => {}
-        Restore::End => drop(records::delete(rows, group, state, &begun_key())?),
+        Restore::Begin { .. } | Restore::Times(_) | Restore::Superseded(_) => {}
+        Restore::End => {
+            provisional::end_restore(rows, group, state)?;
+            records::delete(rows, group, state, &begun_key())?;
+        }
         Restore::Leases(leases) => {
             for RestoredLease { id, ttl_ms, until_ms } in leases {
                 let record = LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms, ends_ms: None };
@@ -236,6 +247,11 @@ pub(crate) fn run(
         }
     }
     Ok(Outcome::Restored { revision: state.revision })
+}
+
+/// Whether a restore has begun and not ended.
+pub(crate) fn is_running(rows: &dyn ReadRows, group: GroupId) -> Result<bool, StoreError> {
+    Ok(rows.meta(group, &begun_key())?.is_some())
 }
 
 fn begun_key() -> Vec<u8> {

@@ -2,12 +2,14 @@
 //! documented. The rules of reconciliation have their scripts in the crate `node`.
 
 use keyspace::{
-    Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, Terms, apply,
+    Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, Restore, Terms, apply,
     codec::{decode_outcome, encode_outcome},
     entry::{decode_entry, encode_entry},
     provisional::{
-        Base, Holder, OUTCOMES_MAX, ProvisionalCommand, ProvisionalId, Records, ReservationSpend, Write,
+        Base, Holder, OUTCOMES_MAX, ProvisionalCommand, ProvisionalId, Records, ReservationSpend,
+        RestoreStep, SavedReservation, Write,
     },
+    restore::RestoredRow,
 };
 use storage::ReadRows;
 use types::{
@@ -199,5 +201,63 @@ fn pages_of_any_size_list_the_reservations_of_a_node_on_all_its_disks() {
             next = page.next;
         }
         assert_eq!(listed, [(b"stock".to_vec(), 8, 2), (b"stock".to_vec(), 9, 3)]);
+    }
+}
+
+fn stock(rows: &MemoryRows) -> i128 {
+    let value = values::codec::decode_value(&rows.get(GROUP, b"stock").unwrap().unwrap().value).unwrap();
+    let values::Body::Counter(counter) = value.body() else { panic!("it is a counter") };
+    counter.get()
+}
+
+/// The log of a restore of this shard with one pending write, without its end.
+fn restore_of(old: &MemoryRows, pending: Write) -> Vec<Vec<u8>> {
+    let records = Records::of(old, GROUP);
+    let row = RestoredRow {
+        key: b"stock".to_vec(),
+        row: old.get(GROUP, b"stock").unwrap().unwrap(),
+        queued: false,
+    };
+    let first = records.saved_after(0).unwrap();
+    let decisions = std::iter::successors(first, |last| records.saved_after(last.decision.number).unwrap());
+    let reservations = (1..).zip(records.all_reservations(&[], 10).unwrap().reservations);
+    let reservations =
+        reservations.map(|(number, (key, reservation))| SavedReservation { number, key, reservation });
+    let steps = [
+        RestoreStep::Start { forgotten_index: 0, is_afresh: false },
+        RestoreStep::Writers(records.writers().unwrap()),
+        RestoreStep::Decisions(decisions.collect()),
+        RestoreStep::Reservations(reservations.collect()),
+        RestoreStep::Pending { write: Box::new(pending), rule: Reconcile::Refuse },
+        RestoreStep::Return,
+        RestoreStep::Return,
+    ];
+    let keys = [Restore::Begin { revision: 1_000 }, Restore::Rows(vec![row])];
+    let keys = keys.map(|restore| encode_entry(&Terms::default(), &Command::Restore { shard: 0, restore }));
+    keys.into_iter().chain(steps.map(|step| entry(ProvisionalCommand::Restore { shard: 0, step }))).collect()
+}
+
+#[test]
+fn a_restore_returns_the_unspent_reservation_once_and_keeps_a_held_write_wherever_it_is_interrupted() {
+    let (mut old, key) = (MemoryRows::default(), b"stock".to_vec());
+    let holder = Some(Holder { node: NodeId(2), disk: 9 });
+    run(&mut old, &entry(reconcile(write(1, add(100)), Reconcile::Hold)));
+    run(&mut old, &entry(reconcile(write(2, add(1_000)), Reconcile::Hold)));
+    run(&mut old, &entry(ProvisionalCommand::Reserve { key: key.clone(), amount: 30, holder }));
+    let spend = write(3, Command::Provisional(ProvisionalCommand::Spend { key, amount: 4 }));
+    let log = restore_of(&old, Write { draw: Some(ReservationSpend { disk: 9, amount: 4 }), ..spend });
+    for interrupted in 0..=log.len() {
+        let mut new = MemoryRows::default();
+        for entry in log[..interrupted].iter().chain(&log) {
+            assert_eq!(decode_entry(entry).unwrap().command.validate(), Ok(()));
+            run(&mut new, entry);
+        }
+        let totals = Records::of(&new, GROUP).totals().unwrap();
+        assert_eq!((stock(&new), totals.reservations, totals.held, totals.decisions), (96, 0, 1, 3));
+        run(&mut new, &entry(ProvisionalCommand::Decide { id: id(2), apply: true }));
+        assert_eq!(stock(&new), 1_096);
+        run(&mut new, &entry(ProvisionalCommand::Undo { id: id(2) }));
+        assert_eq!(stock(&new), 96);
+        assert_eq!(new.recount(GROUP).0, new.state(GROUP).state_hash);
     }
 }

@@ -15,6 +15,11 @@ pub enum LostOp {
         /// Names of items.
         ids: Vec<String>,
     },
+    /// Add items from a backup, each as [`LostItem::restored`]. The answer is that of an acknowledgement of no items.
+    Restore {
+        /// The items.
+        items: Vec<LostItem>,
+    },
 }
 
 /// The answer to a [`LostOp`]. The receipt is the meta group's.

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer, prefix_range};
-use storage::{ReadRows, Store};
+use storage::{ReadRows, StoreError};
 use types::{ErrorCode, GroupId, Problem};
 
 use crate::api::{
-    Fatal, Op, ReplyBody,
+    Op, ReplyBody,
     catalog::{CatalogAnswer, CatalogOp},
 };
 
@@ -19,8 +19,11 @@ pub use crate::api::catalog::{Fact, FactOp};
 
 const FACTS: &[u8] = b"doors/";
 
-/// Reads every fact from this node's replica of the meta group.
-pub(crate) fn all(store: &Store) -> Result<BTreeMap<String, Fact>, Fatal> {
+/// Reads every fact from a replica of the meta group.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn all(store: &dyn ReadRows) -> Result<BTreeMap<String, Fact>, StoreError> {
     let KeyRange { start, end } = prefix_range(FACTS);
     let mut facts = BTreeMap::new();
     store.scan(GroupId::META, &start, end.as_deref(), &mut |key, row| {

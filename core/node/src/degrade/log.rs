@@ -321,6 +321,22 @@ impl PendingLog {
     }
 }
 
+/// The writes that a node stores for a shard, by writer and number. Some of them may be reconciled.
+///
+/// # Errors
+/// If the store cannot be read, or a write is damaged.
+pub fn stored_writes(rows: &dyn ReadRows, group: GroupId) -> Result<Vec<Write>, StoreError> {
+    let mut writes = Vec::new();
+    rows.scan(group.provisional_log(), &[WRITE_PREFIX], Some(&[WRITE_PREFIX + 1]), &mut |_, row| {
+        writes.push(Write::decode(&row.value));
+        true
+    })?;
+    writes.into_iter().collect::<Result<_, _>>().map_err(|error| StoreError::Corrupt {
+        file: format!("the provisional log of group {group}"),
+        reason: error.to_string(),
+    })
+}
+
 /// The vector of these writes. Writers beyond its capacity are left out, so it never claims too much.
 pub(super) fn vector_of(dots: impl Iterator<Item = Dot>) -> VersionVector {
     let mut vector = VersionVector::default();

@@ -1,15 +1,15 @@
 //! Requests of clients, translated for a replica. A request that a leaderless keyspace does not support is refused with
 //! the reason, and with an alternative.
 
-use keyspace::{Command, Expect, KeyRange, Query};
-use leaderless::{Change, Request as Ask, Span};
+use keyspace::{Command, Expect, KeyRange, Query, Restore};
+use leaderless::{Change, Request as Ask, Span, SupersededRecord};
 use types::{
     ErrorCode, GroupId, NodeId, Problem,
     clock::VersionVector,
     contract::{Read, Values},
     limits::{COUNT_KEYS_MAX, KEY_BYTES_MAX, RANGE_ITEMS_MAX},
 };
-use values::{Context, Operation, Part};
+use values::{Context, MEMBER_BYTES_MAX, Operation, Part};
 
 use super::{
     LeaderlessGroups,
@@ -103,6 +103,10 @@ impl LeaderlessGroups {
             Op::Command(Command::Operate { key, operations, expect: Expect::Anything }) => {
                 change(key, Change::Operate(operations.clone()))
             }
+            Op::Command(Command::Restore { restore: Restore::Superseded(writes), .. }) => {
+                let writes = writes.iter().map(|write| restored(write)).collect::<Result<_, _>>()?;
+                Ask::Relist { writes, after: after.clone() }
+            }
             other => return Err(refuse(other)),
         };
         if let Some(problem) = refuse_side(host, group, request, op) {
@@ -133,7 +137,9 @@ pub(super) fn refuse_for_space(host: &Host<'_>, ask: &Ask) -> Option<Problem> {
         Ask::Change { change: Change::Delete | Change::End, .. } => {
             (host.room() < SpaceLevel::Freeing).then(|| problems::no_space_left(node))
         }
-        Ask::Change { .. } => (host.room() < SpaceLevel::Everything).then(|| problems::no_space(&[node])),
+        Ask::Change { .. } | Ask::Relist { .. } => {
+            (host.room() < SpaceLevel::Everything).then(|| problems::no_space(&[node]))
+        }
         _ => None,
     }
 }
@@ -161,6 +167,15 @@ fn with_what_was_read(mut after: VersionVector, op: &Op) -> Result<VersionVector
     Ok(after)
 }
 
+/// An item of the list of superseded writes in a backup.
+fn restored(bytes: &[u8]) -> Result<SupersededRecord, Problem> {
+    let fits =
+        |write: &SupersededRecord| write.part.as_ref().is_none_or(|part| part.len() <= MEMBER_BYTES_MAX);
+    SupersededRecord::decode(bytes).ok().filter(fits).ok_or_else(|| {
+        cannot("restore a superseded write that is damaged", "restore another backup with --replace")
+    })
+}
+
 fn span(KeyRange { start, end }: &KeyRange) -> Span {
     Span { start: start.clone(), end: end.clone() }
 }
@@ -172,8 +187,8 @@ fn refuse(op: &Op) -> Problem {
         Op::Command(Command::Put { .. } | Command::Delete { .. } | Command::Operate { .. }) => {
             "check conditions: another side of a partition may write at the same time"
         }
-        Op::Query(Query::At { .. })
-        | Op::Command(Command::Compact { .. } | Command::CompactBefore { .. }) => {
+        Op::Query(Query::At { .. } | Query::Rewind(_))
+        | Op::Command(Command::Compact { .. } | Command::CompactBefore { .. } | Command::Rewind(_)) => {
             "read the past: it keeps no history"
         }
         Op::Query(Query::Txn(_)) | Op::Command(Command::Txn(_)) => "execute transactions",

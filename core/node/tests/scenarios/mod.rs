@@ -16,6 +16,7 @@ mod follower_reads;
 mod foreign_sessions;
 mod forwards;
 mod idempotency;
+mod inventory;
 mod keyspaces;
 mod lanes;
 mod leaderless;

@@ -105,6 +105,10 @@ fn write_operation(to: &mut Writer, operation: &Operation) {
             to.byte(16);
             to.number(*at_ms);
         }
+        Operation::AddUntil { at_ms } => {
+            to.byte(17);
+            to.option(*at_ms, Writer::number);
+        }
     }
 }
 
@@ -138,6 +142,7 @@ fn read_operation(from: &mut Reader<'_>, outermost: bool) -> Result<Operation, C
         14 => Operation::SetField { field: from.bytes()?.to_vec(), value: from.bytes()?.to_vec() },
         15 => Operation::AddToField { field: from.bytes()?.to_vec(), by: from.signed()? },
         16 => Operation::ExpireAt { at_ms: from.number()? },
+        17 => Operation::AddUntil { at_ms: from.option(Reader::number)? },
         _ => return Err(malformed("an operation")),
     };
     if outermost || operation.may_be_within() {

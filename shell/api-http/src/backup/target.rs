@@ -23,7 +23,7 @@ use types::{
 };
 use values::{Refusal, Value, codec::decode_value};
 
-use super::rebuilt;
+use super::{rebuilt, state, streams};
 
 /// Keys of one section that are written concurrently in a Paxos or leaderless keyspace, where each is a request.
 const KEYS_AT_ONCE: usize = 32;
@@ -114,9 +114,11 @@ pub(crate) async fn take(
             return target.raise_floor(&info, end.revision).await.map(|()| 1);
         }
         Kind::ShardEnd => return Ok(1),
+        kind if kind.is_shard_state() => return state::take(target, &info.contract, section, skipped).await,
         _ if replication != Replication::Raft => {
             return Err(invalid(format!("a keyspace with replication = {replication} has no such records")));
         }
+        kind if kind.is_stream() => return streams::take(target, section).await,
         _ => {}
     }
     let (count, restore) = match section.kind() {
@@ -149,33 +151,31 @@ pub(crate) async fn take(
             };
             (count, Restore::Once(records.into_iter().map(once).collect::<Result<_, Problem>>()?))
         }
-        Kind::Start | Kind::Shard | Kind::Users | Kind::Rows | Kind::ShardEnd | Kind::End => {
-            return Err(invalid("a file's beginning belongs to no keyspace".to_owned()));
-        }
+        _ => return Err(invalid("a section of this kind belongs to no keyspace".to_owned())),
     };
     target.restore(restore).await?;
     Ok(count as u64)
 }
 
-fn all<M: prost::Message + Default>(section: &Section) -> Result<Vec<M>, Problem> {
+pub(super) fn all<M: prost::Message + Default>(section: &Section) -> Result<Vec<M>, Problem> {
     section.records().collect::<Result<_, _>>().map_err(damaged)
 }
 
-fn damaged(error: SectionError) -> Problem {
+pub(super) fn damaged(error: SectionError) -> Problem {
     invalid(error.to_string())
 }
 
-fn invalid(message: String) -> Problem {
+pub(super) fn invalid(message: String) -> Problem {
     let next_step = "check the file with `quorate restore --dry-run FILE`";
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
-fn inconsistent(message: String) -> Problem {
+pub(super) fn inconsistent(message: String) -> Problem {
     let next_step = "the backup is inconsistent; restore another backup with --replace";
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
-fn unexpected() -> Problem {
+pub(super) fn unexpected() -> Problem {
     let message = "the node's response does not match the restore: the nodes may run incompatible releases";
     let next_step = "compare the nodes' releases with GET /v1/status";
     Problem::unknown(ErrorCode::UnsupportedVersion, message, next_step)
@@ -203,7 +203,7 @@ impl Target<'_> {
         Ok(self.node.request(request, self.time_left()).await?.body)
     }
 
-    async fn command(&self, command: Command) -> Result<Outcome, Problem> {
+    pub(super) async fn command(&self, command: Command) -> Result<Outcome, Problem> {
         let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
         match self.ask(&self.keyspace, Op::Command(command), options).await? {
             ReplyBody::Outcome(outcome) => Ok(outcome),
@@ -285,7 +285,7 @@ impl Target<'_> {
         newest.check_reached(reached).map_err(inconsistent)
     }
 
-    fn not_begun(&self) -> Problem {
+    pub(super) fn not_begun(&self) -> Problem {
         Problem::not_applied(
             ErrorCode::Conflict,
             format!("no restore of this backup into the keyspace {:?} has begun", self.keyspace),
@@ -332,6 +332,7 @@ impl Target<'_> {
             for shard in 0..info.contract.shards {
                 self.command(Command::Restore { shard, restore: Restore::End }).await?;
             }
+            streams::finish(self).await?;
         }
         self.fact(&name, FactOp::Put { value: Vec::new(), revision: known.revision }).await.map(drop)
     }
@@ -400,8 +401,9 @@ impl Target<'_> {
 
     /// Writes a leaderless value by operations that create it again. Returns the reason if it exceeds a limit.
     async fn write_value(&self, key: &[u8], value: &Value) -> Result<Option<String>, Problem> {
-        let Some(commands) = rebuilt::commands(value, self.node.wall_ms()) else {
-            return Ok(Some("a counter exceeds 64 bits".to_owned()));
+        let commands = match rebuilt::commands(value, self.node.wall_ms()) {
+            Ok(commands) => commands,
+            Err(reason) => return Ok(Some(reason.to_owned())),
         };
         for operations in commands {
             let command = Command::Operate { key: key.to_vec(), operations, expect: Expect::Anything };

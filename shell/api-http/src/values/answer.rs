@@ -42,6 +42,7 @@ pub(crate) fn operation(step: &Operation) -> Json {
         Operation::Replace { read, value: None } => json!({"context": read.to_string()}),
         Operation::Expire { ttl_ms } => json!({"ttl_ms": ttl_ms}),
         Operation::ExpireAt { at_ms } => json!({"at_ms": at_ms}),
+        Operation::AddUntil { at_ms } => json!({"at_ms": at_ms}),
     };
     json!({step.name(): fields})
 }

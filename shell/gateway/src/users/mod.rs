@@ -1,5 +1,6 @@
 //! The gateway's interface for users: logins, changes, their enforcement, and the recovery of `root`.
 
+mod backup;
 mod changes;
 mod enable;
 mod realms;
@@ -12,6 +13,7 @@ use etcd::auth::Store;
 use kafka::sasl::Users;
 use types::Problem;
 
+pub use self::backup::SavedUsers;
 pub use recovery::{RootToken, request_root_token};
 
 use crate::{

@@ -24,8 +24,8 @@ mod report;
 use std::collections::BTreeSet;
 
 use keyspace::{Command, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, TxnResult};
-use storage::{ReadRows, Store};
-use types::{ErrorCode, GroupId, Problem, limits::TXN_OPS_MAX};
+use storage::{ReadRows, StoreError};
+use types::{ErrorCode, GroupId, Problem, contract::Read, limits::TXN_OPS_MAX};
 
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
@@ -95,8 +95,14 @@ pub(crate) fn is_about_lost(command: &Command) -> bool {
 }
 
 /// The request to the meta group that carries out a client's operation on the list.
-pub(crate) fn submission(token: u64, op: &LostOp, deadline_ms: u64) -> Result<Submission, Problem> {
-    let request = Request::new(META_NAME, lost_request(op)?);
+pub(crate) fn submission(
+    token: u64,
+    op: &LostOp,
+    read: Option<Read>,
+    deadline_ms: u64,
+) -> Result<Submission, Problem> {
+    let mut request = Request::new(META_NAME, lost_request(op)?);
+    request.options.read = read.filter(|read| *read == Read::Eventual);
     Ok(Submission::new(Origin::LostTask { token }, request, deadline_ms))
 }
 
@@ -119,15 +125,17 @@ pub(crate) fn client_reply(Reply { body, receipt }: Reply) -> Result<Reply, Prob
     Ok(Reply { body: ReplyBody::Lost(answer), receipt })
 }
 
-/// Reads the list from this node's replica of the meta group.
-pub(crate) fn list(store: &Store) -> Result<Vec<LostItem>, String> {
+/// Reads the list from a replica of the meta group.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn list(rows: &dyn ReadRows) -> Result<Vec<LostItem>, StoreError> {
     let range = records::everything();
     let mut found = Vec::new();
-    let scanned = store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
+    rows.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
         found.extend(LostItem::decode(key, &row.value));
         true
-    });
-    scanned.map_err(|error| error.to_string())?;
+    })?;
     Ok(found)
 }
 
@@ -175,6 +183,14 @@ fn lost_request(op: &LostOp) -> Result<Op, Problem> {
                 range.start = [row(after)?, vec![0]].concat();
             }
             Ok(Op::Query(Query::Range { range, limit: LOST_PAGE_MAX, keys_only: false }))
+        }
+        LostOp::Restore { items } => {
+            let put = |item: &LostItem| {
+                let item = item.clone().restored();
+                Ok(TxnOp::put(row(&item.id())?, item.saved()))
+            };
+            let then = items.iter().map(put).collect::<Result<_, Problem>>()?;
+            Ok(Op::Command(Command::Txn(Txn { then, ..Txn::default() })))
         }
         LostOp::Acknowledge { ids } if ids.is_empty() || ids.len() > TXN_OPS_MAX => {
             Err(refused(format!("a request with {} IDs is not within 1 to {TXN_OPS_MAX}", ids.len())))

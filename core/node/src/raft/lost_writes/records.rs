@@ -17,6 +17,12 @@ const BOUND: &[u8] = b"lost-bound/";
 const MORE: &[u8] = b"lost-more/";
 const RECOVERY: &[u8] = b"lost-recovery/";
 
+/// Distance between an item's group in a backup and after the restore. No cluster reaches such a group, so no leader
+/// decides or removes a restored item, and it takes the place of no other item.
+const RESTORED_GROUPS: u64 = 1 << 44;
+/// End of the groups that an item may have in a backup.
+const GROUPS_END: u64 = 1 << 53;
+
 /// Most lost writes that are listed one by one, in the whole cluster. Further writes are counted.
 pub const LOST_WRITES_MAX: usize = 10_000;
 
@@ -248,6 +254,41 @@ impl LostItem {
         }
     }
 
+    /// The item's fields other than those of its [`LostItem::id`], as a backup has them.
+    pub fn saved(&self) -> Vec<u8> {
+        match self {
+            LostItem::Write(write) => write.row_value(),
+            LostItem::Bound(bound) => bound.row_value(&[]),
+            LostItem::More(more) => more.row_value(),
+            LostItem::Recovery(risks) => risks.row_value(),
+        }
+    }
+
+    /// Decodes an item of a backup; `None` if it is damaged.
+    pub fn from_saved(id: &str, saved: &[u8]) -> Option<LostItem> {
+        let mut item = LostItem::decode(&LostItem::row_of(id)?, saved)?;
+        (item.group_mut().0 < GROUPS_END).then_some(item)
+    }
+
+    /// The item as a restore lists it. The log that could decide a write is gone, so the write counts as lost.
+    pub fn restored(mut self) -> LostItem {
+        let group = self.group_mut();
+        *group = GroupId(group.0.saturating_add(RESTORED_GROUPS));
+        if let LostItem::Write(write) = &mut self {
+            write.decided = true;
+        }
+        self
+    }
+
+    fn group_mut(&mut self) -> &mut GroupId {
+        match self {
+            LostItem::Write(LostWrite { group, .. })
+            | LostItem::Bound(LostBound { group, .. })
+            | LostItem::More(UnlistedLosses { group, .. })
+            | LostItem::Recovery(RecoveryRisks { group, .. }) => group,
+        }
+    }
+
     /// The row of an item's name; `None` if the name is invalid.
     pub(crate) fn row_of(id: &str) -> Option<Vec<u8>> {
         let (kind, rest) = id.split_once('-')?;
@@ -326,6 +367,8 @@ mod tests {
             assert_eq!(LostItem::row_of(&item.id()), Some(key.clone()));
             assert!(all.start <= key && Some(&key) < all.end.as_ref(), "{}", item.id());
             assert!(is_about_lost(&key));
+            assert_eq!(LostItem::from_saved(&item.id(), &item.saved()).as_ref(), Some(&item));
+            assert_ne!(item.clone().restored().id(), item.id());
         }
         for bad in ["", "write", "write-1-2", "write-1-2-3-4", "bound-1-2-3", "other-1-2-3", "more-1-2-x"] {
             assert_eq!(LostItem::row_of(bad), None, "{bad}");

@@ -1,0 +1,236 @@
+//! Restores provisional writes, their outcomes and reservations, while the shard's [restore](crate::restore) runs.
+//!
+//! No node of the new cluster holds a reservation of the backup. The pending spends are therefore taken from the
+//! reservations, and the rest returns to the counters. A row records the progress, so that a repeated step has no
+//! second effect. The constants here decide the effect of log entries, and so never change.
+
+use storage::{GroupState, StoreError, WriteRows};
+use types::{GroupId, clock::Dot, contract::Reconcile};
+
+use super::{
+    Decision, ProvisionalOutcome, RESERVATIONS_MAX, RestoreStep, SavedDecision, SavedReservation, Write,
+    codec::encode_numbers,
+    reconcile::{only_adds, refusal_of},
+    records::{Shard, Table},
+    reservations::{add, holder_key},
+};
+use crate::{Outcome, apply::Bounds, records, restore};
+
+/// Most reservations that one entry drops.
+const DROPPED_MAX: usize = 1_000;
+
+/// Progress of the running restore.
+#[derive(Clone, Copy)]
+struct Progress {
+    /// Index of the entry that started it. Rows of [`Table::RestoredWriters`] with another index do not count.
+    started: u64,
+    /// The backup's [`super::Records::forgotten_index`].
+    forgotten_index: u64,
+    /// Number of the last restored decision in the backup.
+    decisions: u64,
+    /// Number of the last restored reservation in the backup.
+    reservations: u64,
+    /// Whether all reservations have returned to their counters.
+    is_complete: bool,
+}
+
+/// Removes the progress of a restore that ends.
+pub(crate) fn end_restore(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+) -> Result<(), StoreError> {
+    let key = Table::Restore.key([]);
+    if rows.meta(group, &key)?.is_some() {
+        records::delete(rows, group, state, &key)?;
+    }
+    Ok(())
+}
+
+impl Shard<'_> {
+    /// Applies a step. The outcome is [`Outcome::Restored`] once the step is complete, and [`Outcome::Conflict`] if no
+    /// restore has started. After any other outcome, the step has more to do.
+    pub fn restore(&mut self, step: RestoreStep) -> Result<Outcome, StoreError> {
+        let not_started = Outcome::Conflict { revision: self.revision(), current: 0 };
+        let known = self.progress()?;
+        if !restore::is_running(self.records().rows, self.records().group)? {
+            return Ok(not_started);
+        }
+        let mut progress = match (known, &step) {
+            (None, &RestoreStep::Start { forgotten_index, .. })
+            | (Some(_), &RestoreStep::Start { forgotten_index, is_afresh: true }) => {
+                return self.start_restore(forgotten_index);
+            }
+            (None, _) => return Ok(not_started),
+            (Some(progress), _) => progress,
+        };
+        match step {
+            _ if progress.is_complete => {}
+            RestoreStep::Start { .. } => {}
+            RestoreStep::Writers(writers) => {
+                for (actor, counter) in writers {
+                    self.note_decided(progress, Dot { actor, counter })?;
+                }
+            }
+            RestoreStep::Decisions(decisions) => {
+                for saved in decisions {
+                    if saved.decision.number > progress.decisions {
+                        progress.decisions = saved.decision.number;
+                        self.restore_decision(progress, saved)?;
+                    }
+                }
+            }
+            RestoreStep::Reservations(reservations) => {
+                for saved in reservations {
+                    if saved.number > progress.reservations && self.totals.reservations < RESERVATIONS_MAX {
+                        progress.reservations = saved.number;
+                        self.restore_reservation(&saved)?;
+                    }
+                }
+            }
+            RestoreStep::Pending { write, rule } => self.restore_pending(progress, *write, rule)?,
+            RestoreStep::Return => match self.return_reservation()? {
+                Some(outcome) => return Ok(outcome),
+                None => progress.is_complete = true,
+            },
+        }
+        self.store_progress(progress)
+    }
+
+    fn progress(&self) -> Result<Option<Progress>, StoreError> {
+        let numbers = self.records().numbers(&Table::Restore.key([]))?;
+        Ok(numbers.map(|[started, forgotten_index, decisions, reservations, is_complete]| Progress {
+            started,
+            forgotten_index,
+            decisions,
+            reservations,
+            is_complete: is_complete > 0,
+        }))
+    }
+
+    fn store_progress(&mut self, progress: Progress) -> Result<Outcome, StoreError> {
+        let Progress { started, forgotten_index, decisions, reservations, is_complete } = progress;
+        let numbers = [started, forgotten_index, decisions, reservations, is_complete.into()];
+        self.put(&Table::Restore.key([]), encode_numbers(numbers))?;
+        Ok(Outcome::Restored { revision: self.revision() })
+    }
+
+    fn start_restore(&mut self, forgotten_index: u64) -> Result<Outcome, StoreError> {
+        let own = self.records().all_reservations(&[], DROPPED_MAX)?;
+        for (key, reservation) in &own.reservations {
+            self.set_reserved(&holder_key(key, reservation.holder), reservation.remaining, 0)?;
+        }
+        if own.next.is_some() {
+            return Ok(self.outcome(ProvisionalOutcome::Unchanged));
+        }
+        // The base index 0 marks a write whose idempotency key the backup may have forgotten.
+        if self.records().forgotten_index()? == Some(0) {
+            self.put(&Table::Forgotten.key([]), encode_numbers([1]))?;
+        }
+        let started = self.bounds.position.index;
+        self.store_progress(Progress {
+            started,
+            forgotten_index,
+            decisions: 0,
+            reservations: 0,
+            is_complete: false,
+        })
+    }
+
+    /// Number of a writer's writes that the backup or this restore has decided. The shard's own count may be higher,
+    /// if the backup is from this shard.
+    fn decided(&self, progress: Progress, writer: u64) -> Result<u64, StoreError> {
+        let row = self.records().numbers::<2>(&Table::RestoredWriters.key([writer]))?;
+        Ok(row.filter(|[started, _]| *started == progress.started).map_or(0, |[_, writes]| writes))
+    }
+
+    fn note_decided(&mut self, progress: Progress, Dot { actor, counter }: Dot) -> Result<(), StoreError> {
+        if self.decided(progress, actor)? < counter {
+            self.put(&Table::RestoredWriters.key([actor]), encode_numbers([progress.started, counter]))?;
+        }
+        if self.records().reconciled(actor)? < counter {
+            self.put(&Table::Writers.key([actor]), encode_numbers([counter]))?;
+        }
+        Ok(())
+    }
+
+    /// Prepares a write for a new decision. Its base gets an index of this shard's log. A difference that the shard has
+    /// for the write leaves the list, since a write has at most one.
+    fn adopt(&mut self, progress: Progress, write: &mut Write) -> Result<(), StoreError> {
+        let is_forgotten = progress.forgotten_index > write.base.index;
+        write.base.index = if is_forgotten { 0 } else { self.records().forgotten_index()?.unwrap_or(0) };
+        self.unlist_write(write.id.dot)
+    }
+
+    fn unlist_write(&mut self, dot: Dot) -> Result<(), StoreError> {
+        let Some(own) = self.records().decision(dot)? else { return Ok(()) };
+        if self.records().numbered(Table::Differences, own.number)?.is_some() {
+            self.unlist(&own)?;
+        }
+        Ok(())
+    }
+
+    /// A decision keeps its number unless the shard has used that number.
+    fn restore_decision(&mut self, progress: Progress, saved: SavedDecision) -> Result<(), StoreError> {
+        let SavedDecision { decision, is_recent, mut difference } = saved;
+        let decision = Decision { number: decision.number.max(self.totals.decisions + 1), ..decision };
+        let dot = decision.id.dot;
+        match &mut difference {
+            Some((write, _)) => self.adopt(progress, write)?,
+            None => self.unlist_write(dot)?,
+        }
+        if is_recent {
+            self.record(&decision)?;
+        } else {
+            self.totals.decisions = decision.number;
+            self.put(&Table::Writes.key([dot.actor, dot.counter]), encode_numbers([decision.number]))?;
+        }
+        difference.map_or(Ok(()), |(write, found)| self.list_restored(&decision, &write, found))
+    }
+
+    fn restore_reservation(&mut self, saved: &SavedReservation) -> Result<(), StoreError> {
+        let (key, holder) = (&saved.key, saved.reservation.holder);
+        let before = self.records().reserved(key, holder)?;
+        self.set_reserved(&holder_key(key, holder), before, saved.reservation.remaining)
+    }
+
+    /// Decides a write by its rule. The write is held if the backup lacks one of its causes. A merge that could remove
+    /// something is held too: the backup does not say which elements the writer had seen.
+    fn restore_pending(
+        &mut self,
+        progress: Progress,
+        mut write: Write,
+        rule: Reconcile,
+    ) -> Result<(), StoreError> {
+        let dot = write.id.dot;
+        let decided = self.decided(progress, dot.actor)?;
+        if decided >= dot.counter {
+            return Ok(());
+        }
+        let mut has_causes = decided + 1 == dot.counter;
+        for cause in write.base.pending.dots() {
+            has_causes &= self.decided(progress, cause.actor)? >= cause.counter;
+        }
+        self.note_decided(progress, dot)?;
+        self.adopt(progress, &mut write)?;
+        if !has_causes && write.draw.is_none() {
+            return self.hold(&write).map(drop);
+        }
+        let rule =
+            if rule == Reconcile::Merge && !only_adds(&write.command) { Reconcile::Hold } else { rule };
+        self.settle(&write, rule).map(drop)
+    }
+
+    /// Returns the first reservation to its counter, whatever the quota is. `None` if no reservation is left. A
+    /// reservation that its counter refuses is dropped, and the outcome is the refusal.
+    fn return_reservation(&mut self) -> Result<Option<Outcome>, StoreError> {
+        let Some((key, reservation)) = self.records().all_reservations(&[], 1)?.reservations.pop() else {
+            return Ok(None);
+        };
+        self.set_reserved(&holder_key(&key, reservation.holder), reservation.remaining, 0)?;
+        let amount = i64::try_from(reservation.remaining).unwrap_or(i64::MAX);
+        let outcome = self.run(add(&key, amount), Bounds { quota_bytes: None, ..self.bounds })?;
+        let returned = self.outcome(ProvisionalOutcome::Reserved { remaining: 0 });
+        Ok(Some(if refusal_of(&outcome).is_some() { outcome } else { returned }))
+    }
+}

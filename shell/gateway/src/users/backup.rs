@@ -1,0 +1,205 @@
+//! The cluster's users and the Kafka API's own users in backups. A backup has the hashes of their credentials, and none
+//! of the cluster's secrets.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use access::{Action, Need, Record, Secret};
+use kafka::sasl::Users;
+use node::{Fact, FactOp};
+use types::{ErrorCode, Problem};
+
+use crate::{
+    access::{KAFKA_FACT, Policies, RECORD_FACT, entropy, kafka_users},
+    handle::NodeHandle,
+};
+
+/// The action of a restore in the audit log.
+const RESTORE_ACTION: &str = "restore users";
+
+/// The users of a cluster, without secrets.
+pub struct SavedUsers {
+    /// The users of the Kafka API's own scheme, if there are any and they are in use.
+    pub kafka: Option<Users>,
+    /// The stored users, roles and protections, if the cluster has the record.
+    pub record: Option<Record>,
+}
+
+impl SavedUsers {
+    /// The users among these facts of the meta group.
+    ///
+    /// # Errors
+    /// If this release cannot read them.
+    pub fn of(facts: &BTreeMap<String, Fact>) -> Result<SavedUsers, Problem> {
+        let stored = |name: &str| facts.get(name).filter(|fact| fact.revision > 0);
+        let record = stored(RECORD_FACT).map(|fact| Record::decode(&fact.value)).transpose()?;
+        let is_enforced = record.as_ref().is_some_and(|record| record.is_enforced);
+        let kafka = stored(KAFKA_FACT).filter(|_| !is_enforced).map(kafka_users).transpose()?;
+        Ok(SavedUsers {
+            kafka: kafka
+                .filter(|users| users.names().next().is_some())
+                .map(|users| users.with_secret([0; 32])),
+            record: record.map(|record| Record { secret: Secret::default(), ..record }),
+        })
+    }
+}
+
+impl NodeHandle {
+    /// The users for a backup. With `is_local` they are this node's copy, which needs no majority.
+    pub async fn users_for_backup(&self, is_local: bool) -> Result<SavedUsers, Problem> {
+        let (needs, what) = ([Need::Cluster(Action::Backup)], "back up users");
+        if is_local {
+            self.check_local_copy(&needs, what).await?;
+        } else {
+            self.check_admin(&needs, what).await?;
+        }
+        let mut facts = BTreeMap::new();
+        for name in [RECORD_FACT, KAFKA_FACT] {
+            let own = self.facts().borrow().get(name).cloned().unwrap_or_default();
+            let fact = if is_local { own } else { self.running().keeper.ask(name, FactOp::Get).await? };
+            facts.insert(name.to_owned(), fact);
+        }
+        SavedUsers::of(&facts)
+    }
+
+    /// Restores the users of the Kafka API's own scheme. Returns the reason if the cluster keeps its own users.
+    pub async fn restore_kafka_users(
+        &self,
+        value: &[u8],
+        replace: bool,
+    ) -> Result<Option<&'static str>, Problem> {
+        let saved =
+            || Users::decode(value).ok_or_else(|| rejected("the backup's Kafka users cannot be read"));
+        let plain = saved()?.with_secret([0; 32]).encode();
+        self.pass().check(RESTORE_ACTION, &[Need::Root]).await?;
+        if self.running().keeper.is_enforced() {
+            return Ok(Some(
+                "the Kafka API's users: this cluster enforces its own users; add them with `quorate user add`",
+            ));
+        }
+        let edit = |fact: &Fact| -> Result<_, Problem> {
+            let own = kafka_users(fact)?.with_secret([0; 32]);
+            if own.encode() == plain {
+                return Ok((None, None));
+            }
+            if own.names().next().is_some() && !replace {
+                return Ok((
+                    Some("the Kafka API's users: the cluster keeps its own, unless you pass --replace"),
+                    None,
+                ));
+            }
+            Ok((None, Some((saved()?.with_secret(entropy()?).encode(), true))))
+        };
+        self.change_realm(KAFKA_FACT, Need::Root, "restore Kafka users", edit).await
+    }
+
+    /// Restores users, roles, tokens, protections and the mode. Returns the reason if the cluster keeps its own users;
+    /// it then gets only the protections. The caller's own credential ends if the backup lacks it.
+    pub async fn restore_users(
+        &self,
+        saved: &Record,
+        replace: bool,
+    ) -> Result<Option<&'static str>, Problem> {
+        self.pass().check(RESTORE_ACTION, &[Need::Root]).await?;
+        let keeps_own = AtomicBool::new(false);
+        let edit = |policies: &Policies| {
+            // The record may have changed since the check.
+            if !policies.actor(self.caller(), self.running().keeper.now_ms())?.rights.is_root() {
+                return Err(access::denial(self.caller().user(), &Need::Root));
+            }
+            let (record, is_own) = restored(policies.record(), saved, replace)?;
+            keeps_own.store(is_own, Ordering::Relaxed);
+            let text = format!("{} users, {} protections", record.users.len(), record.protected.len());
+            Ok((record, text))
+        };
+        self.commit(RESTORE_ACTION, edit).await?;
+        let reason = "the users, roles and tokens: the cluster keeps its own, unless you pass --replace";
+        Ok(keeps_own.load(Ordering::Relaxed).then_some(reason))
+    }
+}
+
+/// The record after a restore, and whether it keeps the cluster's own users. A restore lifts no protection, and never
+/// ends the enforcement.
+fn restored(own: &Record, saved: &Record, replace: bool) -> Result<(Record, bool), Problem> {
+    let protected = own.protected.union(&saved.protected).cloned().collect();
+    let is_equal =
+        (&own.users, &own.roles, own.is_enforced) == (&saved.users, &saved.roles, saved.is_enforced);
+    if is_equal || !replace && !own.users.is_empty() {
+        return Ok((Record { protected, ..own.clone() }, !is_equal && !saved.users.is_empty()));
+    }
+    let mut record = Record { secret: Secret::default(), ..saved.clone() };
+    if own.last_serial > 0 {
+        // New serial numbers, so that no open connection of a replaced user becomes one of a restored user.
+        record = Record { last_serial: own.last_serial, stale_s: saved.stale_s, ..Record::default() };
+        record.import(saved.clone(), false)?;
+    }
+    (record.is_enforced, record.protected) = (own.is_enforced || saved.is_enforced, protected);
+    if record.is_enforced && !record.has_permanent_root() {
+        return Err(rejected(
+            "access control is enforced, and the backup has no permanent credential with the role root",
+        ));
+    }
+    Ok((record, false))
+}
+
+fn rejected(message: &str) -> Problem {
+    Problem::not_applied(
+        ErrorCode::InvalidArgument,
+        message,
+        "keep the cluster's own users, or use another backup",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use access::{Protected, ROOT, Token, User};
+
+    use super::*;
+
+    /// An enforced record whose only user is root, with one token.
+    fn record_of(user: &str) -> Record {
+        let token = Token {
+            digest: Secret(user.into()),
+            label: String::new(),
+            created_ms: 0,
+            expires_ms: None,
+            roles: None,
+        };
+        let root = User {
+            serial: 1,
+            roles: [ROOT.to_owned()].into(),
+            tokens: [(2, token)].into(),
+            ..User::default()
+        };
+        Record {
+            is_enforced: true,
+            last_serial: 2,
+            secret: Secret(vec![7; 32]),
+            users: [(user.to_owned(), root)].into(),
+            protected: [Protected { keyspace: user.to_owned(), stream: None }].into(),
+            ..Record::default()
+        }
+    }
+
+    #[test]
+    fn a_new_cluster_gets_everything_but_the_secret() {
+        let fact = Fact { revision: 3, value: record_of("ann").encode().unwrap() };
+        let saved = SavedUsers::of(&[(RECORD_FACT.to_owned(), fact)].into()).unwrap().record.unwrap();
+        assert_eq!(saved, Record { secret: Secret::default(), ..record_of("ann") });
+        assert_eq!(restored(&Record::default(), &saved, false).unwrap(), (saved.clone(), false));
+        assert_eq!(restored(&record_of("ann"), &saved, false).unwrap(), (record_of("ann"), false));
+    }
+
+    #[test]
+    fn own_users_stay_unless_they_are_replaced_and_all_protections_stay() {
+        let (own, saved) = (record_of("bob"), record_of("ann"));
+        let (kept, is_own) = restored(&own, &saved, false).unwrap();
+        assert_eq!((&kept.users, kept.protected.len(), is_own), (&own.users, 2, true));
+        let (replaced, is_own) = restored(&own, &saved, true).unwrap();
+        assert_eq!((replaced.users.len(), replaced.protected.len(), is_own), (1, 2, false));
+        assert!(replaced.users["ann"].tokens.keys().all(|id| *id > own.last_serial));
+        assert!(restored(&own, &Record::default(), true).is_err(), "nobody could administer the cluster");
+    }
+}
