@@ -16,7 +16,7 @@ fn read(mut sections: Sections, bytes: &[u8], piece: usize) -> Result<Contents, 
 }
 
 // The first byte chooses how the target uses the other bytes: as they are, after a valid beginning, or as records
-// of one kind with valid checksums.
+// with valid checksums, of the kind that the second byte chooses.
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let Some((how, bytes)) = input.split_first() else { return };
     let piece = 1 + usize::from(how >> 4) * 7;
@@ -24,22 +24,25 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         0 => read(Sections::of_file(), bytes, piece),
         1 => read(Sections::of_file(), &[&preamble()[..], bytes].concat(), piece),
         2 => read(Sections::of_part(), bytes, piece),
-        kind => {
-            let kinds =
-                [Kind::Shard, Kind::Users, Kind::Leases, Kind::Rows, Kind::Once, Kind::Times, Kind::ShardEnd];
-            let kind = kinds[usize::from(kind) % kinds.len()];
-            let shard = backup::Shard { keyspace: "a".into(), contract: "{}".into(), ..Default::default() };
+        _ => {
+            let Some((kind, bytes)) = bytes.split_first() else { return };
+            let kind = Kind::ALL[usize::from(*kind) % Kind::ALL.len()];
+            let shard = backup::Shard {
+                keyspace: "a".into(),
+                contract: "{}".into(),
+                format: 2,
+                ..Default::default()
+            };
             let (mut filling, mut sum) = (SectionBuilder::new(Kind::Rows), ShardEnd::default());
             for key in bytes.chunks(9) {
                 let row = Row { key: key.to_vec(), ..Row::default() };
                 sum.count(&row);
                 filling.push(&row);
             }
-            let sections = [
-                Section::of(Kind::Shard, &shard),
-                Section::of_content(kind, bytes.to_vec()),
-                filling.finish().unwrap_or_else(|| Section::of(Kind::ShardEnd, &sum)),
-            ];
+            let (head, records) =
+                (Section::of(Kind::Shard, &shard), Section::of_content(kind, bytes.to_vec()));
+            let last = filling.finish().unwrap_or_else(|| Section::of(Kind::ShardEnd, &sum));
+            let sections = if kind.is_cluster() { [records, head, last] } else { [head, records, last] };
             read(Sections::of_part(), &sections.map(|section| section.encode()).concat(), piece)
         }
     };

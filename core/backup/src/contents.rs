@@ -8,8 +8,10 @@ use types::{
 };
 
 use crate::{
-    Damage, IdempotencyRecord, Kind, Lease, LeaseTime, LocatedSection, Row, Section, SectionError, Shard,
-    ShardEnd, Start, Users,
+    Abort, Damage, IdempotencyRecord, Kind, Lease, LeaseTime, LocalCopy, LocatedSection, Row, Section,
+    SectionError, Shard, ShardEnd, Start, Users,
+    state_records::{ClusterCounts, StateCounts},
+    stream_records::{StreamCheck, StreamCounts},
 };
 
 /// Totals of a backup, for the part that was read.
@@ -19,10 +21,39 @@ pub struct Contents {
     pub start: Option<Start>,
     /// Keyspaces, in the order of the file.
     pub keyspaces: Vec<KeyspaceContent>,
-    /// The shard that is being read, with its totals so far.
-    open: Option<ShardEnd>,
-    /// The revision from which that shard continues after a restore; `None` unless it is a Raft shard.
+    /// State of the whole cluster.
+    pub cluster: ClusterCounts,
+    open: Option<OpenShard>,
+    /// The kind of the last section of the whole cluster. No shard may follow such a section.
+    cluster_kind: Option<Kind>,
+    /// Whether a segment that is marked as left out has no batches.
+    allows_left_out: bool,
+}
+
+/// The shard that is being read.
+#[derive(Clone, Debug, PartialEq)]
+struct OpenShard {
+    /// Totals of its keys so far.
+    sum: ShardEnd,
+    /// The revision from which it continues after a restore; `None` unless it is a Raft shard.
     restored_revision: Option<u64>,
+    /// The [`phase`] of its last section.
+    phase: u8,
+    streams: StreamCheck,
+}
+
+/// The place of a kind among the sections of a shard. A restore relies on this order, for example to find the lease of
+/// a key.
+fn phase(kind: Kind) -> u8 {
+    match kind {
+        Kind::Users => 0,
+        Kind::Leases => 1,
+        Kind::Rows => 2,
+        Kind::Once => 3,
+        kind if kind.is_stream() => 4,
+        kind if kind.is_shard_state() => 5,
+        _ => 6,
+    }
 }
 
 /// Content of a keyspace.
@@ -55,9 +86,25 @@ pub struct ShardContent {
     pub leases: u64,
     /// Number of idempotency keys.
     pub once: u64,
+    /// Its streams.
+    pub streams: StreamCounts,
+    /// Its other state.
+    pub state: StateCounts,
+    /// See [`Shard::format`].
+    pub format: u32,
+    /// The node from which it was read.
+    pub node: u64,
+    /// Present if it was read without a majority.
+    pub local: Option<LocalCopy>,
 }
 
 impl Contents {
+    /// Totals of a backup in which the segments that are marked as left out have no batches. By default, every segment
+    /// needs its batches.
+    pub fn of_increment() -> Contents {
+        Contents { allows_left_out: true, ..Contents::default() }
+    }
+
     /// Adds the next section of a backup, or of a part of one.
     ///
     /// # Errors
@@ -101,7 +148,7 @@ impl Contents {
         let said = |error: SectionError| error.to_string();
         match section.kind() {
             Kind::Start => {
-                if self.start.is_some() || !self.keyspaces.is_empty() {
+                if self.start.is_some() || !self.keyspaces.is_empty() || self.cluster_kind.is_some() {
                     return Err("a second header".to_owned());
                 }
                 self.start = Some(section.record().map_err(said)?);
@@ -110,13 +157,35 @@ impl Contents {
             Kind::Shard => return self.open(section.record().map_err(said)?),
             Kind::End if self.open.is_some() => return Err("the last shard has no end".to_owned()),
             Kind::End => return Ok(()),
+            Kind::Abort => {
+                let Abort { reason } = section.record().map_err(said)?;
+                return Err(format!("the node could not continue: {reason}"));
+            }
+            kind if kind.is_cluster() => {
+                if self.open.is_some() {
+                    return Err("a section of the whole cluster inside a shard".to_owned());
+                }
+                if self.cluster_kind.replace(kind).is_some_and(|last| last as u32 > kind as u32) {
+                    return Err(format!("a section of kind {} is out of order", kind as u32));
+                }
+                return self.cluster.add(section);
+            }
             _ => {}
         }
-        let (Some(sum), Some(keyspace)) = (&mut self.open, self.keyspaces.last_mut()) else {
+        let (Some(open), Some(keyspace)) = (&mut self.open, self.keyspaces.last_mut()) else {
             return Err("a section that belongs to no shard".to_owned());
         };
         let shard = keyspace.shards.last_mut().expect("a shard is open");
-        match section.kind() {
+        let kind = section.kind();
+        if kind.format() > shard.format.max(1) {
+            return Err(format!("a shard of format 1 has no sections of kind {}", kind as u32));
+        }
+        if phase(kind) < open.phase {
+            return Err(format!("a section of kind {} is out of order", kind as u32));
+        }
+        open.phase = phase(kind);
+        let sum = &mut open.sum;
+        match kind {
             Kind::Users => {
                 let Users { .. } = section.record().map_err(said)?;
                 keyspace.users = true;
@@ -138,7 +207,7 @@ impl Contents {
                         return Err("a key that no keyspace has".to_owned());
                     }
                     row.check_numbers()?;
-                    self.restored_revision.map_or(Ok(()), |reached| row.check_reached(reached))?;
+                    open.restored_revision.map_or(Ok(()), |reached| row.check_reached(reached))?;
                     sum.count(&row);
                 }
             }
@@ -160,9 +229,19 @@ impl Contents {
                     ));
                 }
                 (shard.keys, shard.bytes) = (end.keys, end.bytes);
+                if shard.state.is_open() {
+                    return Err("the shard's provisional writes have no end".to_owned());
+                }
+                shard.streams = open.streams.finish()?;
                 self.open = None;
             }
-            Kind::Start | Kind::Shard | Kind::End => unreachable!("they were seen to"),
+            kind if kind.is_stream() => {
+                if keyspace.contract.replication != Replication::Raft {
+                    return Err("streams in a keyspace without replication = raft".to_owned());
+                }
+                open.streams.add(section)?;
+            }
+            _ => shard.state.add(section)?,
         }
         Ok(())
     }
@@ -171,13 +250,16 @@ impl Contents {
         if self.open.is_some() {
             return Err("a shard begins before the one before it has ended".to_owned());
         }
+        if self.cluster_kind.is_some() {
+            return Err("a shard follows the sections of the whole cluster".to_owned());
+        }
         let contract: Contract = serde_json::from_str(&head.contract)
             .map_err(|error| format!("the contract of keyspace {:?} is invalid: {error}", head.keyspace))?;
         if head.shard >= contract.shards {
             return Err(format!("keyspace {:?} has no shard {}", head.keyspace, head.shard));
         }
         let is_raft = contract.replication == Replication::Raft;
-        self.restored_revision = is_raft.then(|| head.restored_revision()).transpose()?;
+        let restored_revision = is_raft.then(|| head.restored_revision()).transpose()?;
         let is_new = self.keyspaces.last().is_none_or(|last| last.name != head.keyspace);
         if is_new && self.keyspaces.iter().any(|keyspace| keyspace.name == head.keyspace) {
             return Err(format!("keyspace {:?} occurs twice", head.keyspace));
@@ -186,9 +268,11 @@ impl Contents {
             let Shard { keyspace: name, nodes, .. } = head;
             self.keyspaces.push(KeyspaceContent { name, contract, nodes, users: false, shards: Vec::new() });
         }
-        let shard = ShardContent { shard: head.shard, revision: head.revision, ..ShardContent::default() };
+        let Shard { shard, revision, format, node, local, .. } = head;
+        let shard = ShardContent { shard, revision, format, node, local, ..ShardContent::default() };
         self.keyspaces.last_mut().expect("it was just there").shards.push(shard);
-        self.open = Some(ShardEnd::default());
+        let streams = StreamCheck::new(self.allows_left_out);
+        self.open = Some(OpenShard { sum: ShardEnd::default(), restored_revision, phase: 0, streams });
         Ok(())
     }
 }

@@ -8,18 +8,24 @@
 //! section, whatever length fields claim.
 
 mod contents;
+pub mod inventory;
 mod numbers;
+mod packing;
 mod records;
 mod section;
 mod sections;
+pub mod state_records;
+pub mod stream_records;
 #[cfg(test)]
 mod tests;
 
 pub use contents::{Contents, KeyspaceContent, ShardContent};
 pub use numbers::REVISIONS_SKIPPED;
-pub use records::{End, IdempotencyRecord, Lease, LeaseTime, Omission, Row, Shard, ShardEnd, Start, Users};
+pub use records::{
+    Abort, End, IdempotencyRecord, Lease, LeaseTime, LocalCopy, Omission, Row, Shard, ShardEnd, Start, Users,
+};
 pub use section::{CONTENT_BYTES_MAX, Kind, RECORDS_MAX, Section, SectionBuilder, SectionError};
-pub use sections::{FORMAT, LocatedSection, PREAMBLE_BYTES, Sections, preamble};
+pub use sections::{FORMAT, LocatedSection, PREAMBLE_BYTES, Sections, preamble, preamble_of};
 
 /// Error for an invalid backup, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

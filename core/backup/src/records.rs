@@ -1,6 +1,7 @@
 //! The Protocol Buffers records inside sections. Fields are only ever added, and field numbers are never reused.
 
 use prost::Message;
+use types::contract::Replication;
 
 /// First record of a file.
 #[derive(Clone, PartialEq, Message)]
@@ -60,6 +61,51 @@ pub struct Shard {
     /// The node from which it was read.
     #[prost(uint64, tag = "6")]
     pub node: u64,
+    /// The format in which it was read; 0 for format 1. From format 2 on, a shard without sections of streams has no
+    /// streams.
+    #[prost(uint32, tag = "7")]
+    pub format: u32,
+    /// The log index of all its data; 0 unless it is a Raft shard.
+    #[prost(uint64, tag = "8")]
+    pub index: u64,
+    /// Present if the shard was read without a majority.
+    #[prost(message, optional, tag = "9")]
+    pub local: Option<LocalCopy>,
+}
+
+/// Facts about a shard that was read from one node's own copy, without a majority.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LocalCopy {
+    /// Whether it was read from the data directory of a stopped node.
+    #[prost(bool, tag = "1")]
+    pub is_stopped: bool,
+    /// Number of included log entries that the node did not know to be committed.
+    #[prost(uint64, tag = "2")]
+    pub unconfirmed_entries: u64,
+    /// Whether values of a leaderless shard depend on changes that the node lacked.
+    #[prost(bool, tag = "3")]
+    pub lacks_causes: bool,
+}
+
+impl LocalCopy {
+    /// A description of the data that the shard may lack, or may have in excess. `node` is the node that was read.
+    pub fn risk(&self, node: u64, replication: Replication) -> String {
+        let state = if self.is_stopped { "stopped node" } else { "node" };
+        let mut risk =
+            format!("it was read from {state} {node} alone, and lacks writes that only other nodes have");
+        if replication == Replication::Paxos {
+            risk += "; it may have writes that were never decided";
+        }
+        if self.unconfirmed_entries > 0 {
+            let count = self.unconfirmed_entries;
+            let entries = if count == 1 { "log entry" } else { "log entries" };
+            risk += &format!("; it has {count} {entries} that the node did not know to be committed");
+        }
+        if self.lacks_causes {
+            risk += "; some of its values depend on changes that it lacks";
+        }
+        risk
+    }
 }
 
 /// Users and roles of the etcd API, which belong to a keyspace.
@@ -159,6 +205,14 @@ impl ShardEnd {
         self.bytes += (row.key.len() + row.value.len()) as u64;
         self.revision = self.revision.max(row.mod_revision);
     }
+}
+
+/// The reason why a node cannot send the rest of a response.
+#[derive(Clone, PartialEq, Message)]
+pub struct Abort {
+    /// Description of the failure.
+    #[prost(string, tag = "1")]
+    pub reason: String,
 }
 
 /// End of the file.

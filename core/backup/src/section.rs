@@ -4,6 +4,8 @@ use std::marker::PhantomData;
 
 use prost::Message;
 
+use crate::packing;
+
 /// Length of the header before the compressed records.
 pub(crate) const HEADER_BYTES: usize = 16;
 /// Size at which a section is complete.
@@ -13,8 +15,6 @@ const FULL_BYTES: usize = 256 * 1024;
 pub const CONTENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Most records of a section.
 pub const RECORDS_MAX: usize = 4_096;
-/// The fastest level. Data that benefits from compression does so at any level.
-const ZSTD_LEVEL: i32 = 1;
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $number:literal,)+) => {
@@ -25,6 +25,9 @@ macro_rules! kinds {
         }
 
         impl Kind {
+            /// All kinds.
+            pub const ALL: &[Kind] = &[$(Kind::$kind,)+];
+
             fn of(number: u32) -> Option<Kind> {
                 match number {
                     $($number => Some(Kind::$kind),)+
@@ -54,6 +57,70 @@ kinds! {
     ShardEnd = 8,
     /// One [`crate::End`].
     End = 9,
+    /// One [`crate::stream_records::StreamCounters`].
+    StreamCounters = 10,
+    /// [`crate::stream_records::StreamRecord`]s.
+    Streams = 11,
+    /// One [`crate::stream_records::Segment`].
+    Segment = 12,
+    /// [`crate::stream_records::SegmentBlock`]s of the last segment.
+    Batches = 13,
+    /// [`crate::stream_records::AbortedRecord`]s.
+    Aborted = 14,
+    /// [`crate::stream_records::DelayedRecord`]s.
+    Delayed = 15,
+    /// [`crate::stream_records::ProducerRecord`]s.
+    Producers = 16,
+    /// [`crate::stream_records::GroupRecord`]s.
+    Groups = 17,
+    /// [`crate::stream_records::OffsetRecord`]s.
+    Offsets = 18,
+    /// [`crate::stream_records::PartitionRecord`]s, before the segments.
+    Partitions = 19,
+    /// One [`crate::state_records::ProvisionalStart`].
+    ProvisionalStart = 20,
+    /// [`crate::state_records::Writer`]s.
+    Writers = 21,
+    /// [`crate::state_records::Decision`]s, in the order of their numbers.
+    Decisions = 22,
+    /// [`crate::state_records::Reservation`]s.
+    Reservations = 23,
+    /// [`crate::state_records::PendingWrite`]s, causes first.
+    Pending = 24,
+    /// One [`crate::state_records::ProvisionalEnd`].
+    ProvisionalEnd = 25,
+    /// [`crate::state_records::Superseded`] writes.
+    Superseded = 26,
+    /// [`crate::state_records::LostWrite`]s.
+    LostWrites = 27,
+    /// One [`crate::state_records::KafkaUsers`].
+    KafkaUsers = 28,
+    /// One [`crate::state_records::Access`].
+    Access = 29,
+    /// One [`crate::Abort`]. It ends a node's response, and is in no file.
+    Abort = 30,
+}
+
+impl Kind {
+    /// Whether the records belong to a shard's streams.
+    pub fn is_stream(self) -> bool {
+        (10..20).contains(&(self as u32))
+    }
+
+    /// Whether the records are state of a shard other than its keys, leases and streams.
+    pub fn is_shard_state(self) -> bool {
+        (20..27).contains(&(self as u32))
+    }
+
+    /// Whether the records belong to the whole cluster.
+    pub fn is_cluster(self) -> bool {
+        (27..30).contains(&(self as u32))
+    }
+
+    /// The first format that has this kind.
+    pub fn format(self) -> u32 {
+        if self as u32 <= Kind::End as u32 { 1 } else { 2 }
+    }
 }
 
 /// Errors of sections.
@@ -122,17 +189,24 @@ impl Section {
         }
     }
 
-    /// Encodes the section.
+    /// Size of the encoded records in bytes, before compression.
+    pub fn content_bytes(&self) -> usize {
+        self.content.len()
+    }
+
+    /// Encodes the section. Batches of streams are not compressed if a sample of them does not shrink.
     pub fn encode(&self) -> Vec<u8> {
-        let packed =
-            zstd::bulk::compress(&self.content, ZSTD_LEVEL).expect("compressing into memory cannot fail");
-        let mut bytes = Vec::with_capacity(HEADER_BYTES + packed.len());
-        for field in [self.kind as u32, self.content.len() as u32, packed.len() as u32] {
-            bytes.extend_from_slice(&field.to_le_bytes());
+        let mut bytes = vec![0; HEADER_BYTES];
+        if self.kind == Kind::Batches && packing::is_incompressible(&self.content) {
+            packing::store(&self.content, &mut bytes);
+        } else {
+            bytes.extend_from_slice(&packing::compress(&self.content));
         }
-        let crc = checksum(&bytes, &packed);
-        bytes.extend_from_slice(&crc.to_le_bytes());
-        bytes.extend_from_slice(&packed);
+        let (header, packed) = bytes.split_at_mut(HEADER_BYTES);
+        let (fields, crc) = header.split_at_mut(HEADER_BYTES - 4);
+        let numbers = [self.kind as u32, self.content.len() as u32, packed.len() as u32];
+        fields.copy_from_slice(numbers.map(u32::to_le_bytes).as_flattened());
+        crc.copy_from_slice(&checksum(fields, packed).to_le_bytes());
         bytes
     }
 }

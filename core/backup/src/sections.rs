@@ -11,15 +11,20 @@ use crate::{
 /// First bytes of a backup file. A text editor, or a transfer as text, would change the last of them.
 const MAGIC: [u8; 8] = *b"QRTBAK\r\n";
 /// The newest format that this release writes and reads.
-pub const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 2;
 /// Length of a file's beginning before its first section.
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 4;
 
-/// The beginning of every file.
+/// The beginning of a file of the newest format.
 pub fn preamble() -> [u8; PREAMBLE_BYTES] {
+    preamble_of(FORMAT)
+}
+
+/// The beginning of a file of this format.
+pub fn preamble_of(format: u32) -> [u8; PREAMBLE_BYTES] {
     let mut bytes = [0; PREAMBLE_BYTES];
     bytes[..MAGIC.len()].copy_from_slice(&MAGIC);
-    bytes[MAGIC.len()..].copy_from_slice(&FORMAT.to_le_bytes());
+    bytes[MAGIC.len()..].copy_from_slice(&format.to_le_bytes());
     bytes
 }
 
@@ -40,6 +45,8 @@ pub struct Sections {
     offset: u64,
     /// Digest of all earlier bytes; `None` for a part of a backup, without beginning and end.
     digest: Option<Xxh3>,
+    /// The format in the preamble.
+    format: Option<u32>,
     sections: u64,
     ended: bool,
 }
@@ -52,7 +59,12 @@ impl Sections {
 
     /// A decoder for sections alone, as nodes send and receive them.
     pub fn of_part() -> Sections {
-        Sections { buffer: BytesMut::new(), offset: 0, digest: None, sections: 0, ended: false }
+        Sections { buffer: BytesMut::new(), offset: 0, digest: None, format: None, sections: 0, ended: false }
+    }
+
+    /// The file's format; `None` before the preamble was read, and for a part of a backup.
+    pub fn format(&self) -> Option<u32> {
+        self.format
     }
 
     /// Adds the next bytes. All complete sections must be taken before the next call, so that memory stays bounded.
@@ -82,11 +94,12 @@ impl Sections {
                 return Ok(None);
             };
             let format = u32::from_le_bytes(preamble[MAGIC.len()..].try_into().expect("four bytes"));
-            if format != FORMAT {
+            if !(1..=FORMAT).contains(&format) {
                 return Err(format!(
                     "the backup has format {format}, and this release reads formats up to {FORMAT}; restore with a newer release"
                 ));
             }
+            self.format = Some(format);
             self.advance(PREAMBLE_BYTES);
         }
         let Some((header, _)) = self.buffer.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
@@ -98,6 +111,12 @@ impl Sections {
             return Ok(None);
         }
         let section = header.open(&self.buffer[..length]).map_err(said)?;
+        if let Some(format) = self.format.filter(|format| *format < section.kind().format()) {
+            return Err(format!(
+                "a file of format {format} has no sections of kind {}",
+                section.kind() as u32
+            ));
+        }
         if section.kind() == Kind::End
             && let Some(digest) = &self.digest
         {

@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use crate::{
-    Contents, Damage, End, Kind, Lease, REVISIONS_SKIPPED, Row, Section, SectionError, Sections, Shard,
-    ShardEnd, Start, preamble,
+    Abort, Contents, Damage, End, Kind, Lease, REVISIONS_SKIPPED, Row, Section, SectionError, Sections,
+    Shard, ShardEnd, Start, preamble, preamble_of,
 };
 
 /// A file of the first release that has backups. It is never regenerated, since later releases must read it.
@@ -123,6 +123,55 @@ fn numbers_that_a_restore_rejects_are_found_in_the_file() {
     ]);
 }
 
+#[test]
+fn sections_of_format_2_have_their_places() {
+    let head = |replication: &str| {
+        let contract = format!(r#"{{"replication": "{replication}"}}"#);
+        Section::of(Kind::Shard, &Shard { keyspace: "a".to_owned(), contract, format: 2, ..Shard::default() })
+    };
+    let empty = |kind| Section::of_content(kind, Vec::new());
+    let end = || Section::of(Kind::ShardEnd, &ShardEnd::default());
+    let abort = Section::of(Kind::Abort, &Abort { reason: "a block is damaged".to_owned() });
+    assert_damage([
+        (vec![head("raft"), end(), empty(Kind::LostWrites)], ""),
+        (vec![shard("a"), empty(Kind::Batches)], "a shard of format 1 has no sections of kind 13"),
+        (vec![head("paxos"), empty(Kind::Batches)], "without replication = raft"),
+        (vec![head("raft"), rows(1, 1), empty(Kind::Leases)], "kind 4 is out of order"),
+        (vec![head("raft"), empty(Kind::Times), empty(Kind::Batches)], "kind 13 is out of order"),
+        (vec![head("raft"), empty(Kind::LostWrites)], "inside a shard"),
+        (vec![head("raft"), Section::of_content(Kind::ProvisionalStart, vec![0]), end()], "has no end"),
+        (
+            vec![Section::of_content(Kind::Access, vec![0]), empty(Kind::LostWrites)],
+            "kind 27 is out of order",
+        ),
+        (vec![empty(Kind::LostWrites), head("raft")], "a shard follows"),
+        (vec![head("raft"), abort], "shard 0: the node could not continue: a block is damaged"),
+    ]);
+    let file = [&preamble_of(1)[..], &empty(Kind::LostWrites).encode()].concat();
+    assert!(read(&file, 100).unwrap_err().to_string().contains("a file of format 1 has no sections"));
+}
+
+#[test]
+fn batches_are_compressed_only_if_they_shrink() {
+    let noise = |length: usize| -> Vec<u8> {
+        (0..length).map(|at| xxhash_rust::xxh3::xxh3_64(&at.to_le_bytes()) as u8).collect()
+    };
+    let encoded_bytes = |content: Vec<u8>| {
+        let (section, mut reader) = (Section::of_content(Kind::Batches, content), Sections::of_part());
+        reader.push(&section.encode());
+        let found = reader.take().expect("it is intact").expect("it is whole");
+        assert!(found.section == section);
+        found.bytes.len()
+    };
+    for (length, blocks) in [(16 * 1024, 1), (128 * 1024, 1), (128 * 1024 + 1, 2), (1024 * 1024, 8)] {
+        // The zeros would shrink, so this length shows that the content was stored.
+        let mut content = noise(length);
+        content[..4_096].fill(0);
+        assert_eq!(encoded_bytes(content), 16 + 9 + 3 * blocks + length);
+    }
+    assert!(encoded_bytes(noise(100).repeat(10_000)) < 10_000);
+}
+
 /// Checks that the error for each list of sections has the expected words. Empty words expect no error.
 fn assert_damage(cases: impl IntoIterator<Item = (Vec<Section>, &'static str)>) {
     for (sections, expected) in cases {
@@ -144,8 +193,8 @@ fn assert_damage(cases: impl IntoIterator<Item = (Vec<Section>, &'static str)>) 
 
 #[test]
 fn data_of_a_newer_release_is_named_in_the_error() {
-    let newer = [&preamble()[..8], &2_u32.to_le_bytes()].concat();
-    assert!(read(&newer, 100).unwrap_err().to_string().contains("format 2"));
+    let newer = [&preamble()[..8], &3_u32.to_le_bytes()].concat();
+    assert!(read(&newer, 100).unwrap_err().to_string().contains("format 3"));
     let mut section = Section::of(Kind::End, &End::default()).encode();
     section[0] = 200;
     let crc = {
