@@ -5,7 +5,11 @@
 //! at that moment.
 
 use leaderless::{ReplicaFailure, beside};
-use storage::{Checkpoint, ReadRows, Store, StoreError};
+use paxos::Register;
+use storage::{
+    Checkpoint, ReadRows, Row, Store, StoreError,
+    segments::{Block, BlockRead, PinnedSegments},
+};
 use types::{Contract, ErrorCode, GroupId, NodeId, Problem, SessionToken, limits::RESERVED_KEY_PREFIX};
 
 use crate::{api::NodeConfig, directory::Directory, engines::Engines, leaderless::ReadOnlyRows, problems};
@@ -23,6 +27,7 @@ pub struct ShardView {
     pub node: NodeId,
     /// The rows of all groups.
     pub rows: Checkpoint,
+    segments: PinnedSegments,
 }
 
 /// Whether a recent enough checkpoint exists.
@@ -30,7 +35,8 @@ pub struct ShardView {
 pub enum ViewOutcome {
     /// The checkpoint is new enough.
     Now(Box<ShardView>),
-    /// A checkpoint that includes this log index was requested. Call again later with this index.
+    /// A checkpoint was requested, or is running. Call again later with this index: the sum of the applied indexes of
+    /// the shard's log and its provisional log.
     Later(u64),
 }
 
@@ -56,17 +62,57 @@ pub(crate) fn view(
     if engines.raft.get(group).is_some_and(|group| group.is_new()) {
         return Err(problems::joining(config.node));
     }
-    let applied = || store.state(group).applied_index;
-    let index = index.unwrap_or_else(applied).max(session.seen(group));
-    if store.checkpointed(group).applied_index < index {
+    // A checkpoint has both logs as of one moment, so the sum of their indexes identifies that moment.
+    let logs = [group, group.provisional_log()];
+    let applied: u64 = logs.iter().map(|log| store.state(*log).applied_index).sum();
+    let checkpointed: u64 = logs.iter().map(|log| store.checkpointed(*log).applied_index).sum();
+    let index = index.map_or(applied, |index| index.min(applied));
+    if checkpointed < index || store.checkpointed(group).applied_index < session.seen(group) {
         engines.raft.request_checkpoint();
         return Ok(ViewOutcome::Later(index));
     }
-    let (nodes, node, rows) = (directory.topology().size(), config.node, store.checkpoint());
-    Ok(ViewOutcome::Now(Box::new(ShardView { group, contract, nodes, node, rows })))
+    if store.may_remove_segments(group) {
+        return Ok(ViewOutcome::Later(index));
+    }
+    let view = ShardView::of(store, group, contract, directory.topology().size(), config.node);
+    Ok(ViewOutcome::Now(Box::new(view)))
 }
 
 impl ShardView {
+    /// A shard in the store's last checkpoint.
+    pub(crate) fn of(
+        store: &Store,
+        group: GroupId,
+        contract: Contract,
+        nodes: u32,
+        node: NodeId,
+    ) -> ShardView {
+        ShardView {
+            group,
+            contract,
+            nodes,
+            node,
+            rows: store.checkpoint(),
+            segments: store.pin_segments(group),
+        }
+    }
+
+    /// Prepares the read of a block of the shard's streams. The segment files stay while the view exists.
+    pub fn block(&self, block: Block) -> BlockRead {
+        self.segments.block(block)
+    }
+
+    /// The value that this node has accepted for a key of a Paxos keyspace. A majority may not have accepted it.
+    ///
+    /// # Errors
+    /// When the row cannot be read.
+    pub fn accepted(&self, key: &[u8]) -> Result<Option<Row>, StoreError> {
+        let Some(stored) = self.rows.get(self.group, key)? else { return Ok(None) };
+        let register =
+            Register::decode(stored.value.into()).map_err(|error| self.corrupt(error.to_string()))?;
+        Ok(register.row())
+    }
+
     /// Whether the values of a leaderless keyspace depend on changes that are not here.
     ///
     /// # Errors
@@ -88,6 +134,15 @@ impl ShardView {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<Option<Vec<u8>>, StoreError> {
         beside::values(&self.replica(), from, visit).map_err(|error| self.unread(error))
+    }
+
+    /// The encoded items of a leaderless keyspace's list of superseded writes.
+    ///
+    /// # Errors
+    /// When rows cannot be read.
+    pub fn superseded(&self) -> Result<Vec<Vec<u8>>, StoreError> {
+        let writes = beside::superseded(&self.replica()).map_err(|error| self.unread(error))?;
+        Ok(writes.iter().map(leaderless::SupersededRecord::encode).collect())
     }
 
     /// Visits the keys of a Paxos keyspace for which this node has state, starting at `from`, until `visit` returns
@@ -116,11 +171,12 @@ impl ShardView {
     fn unread(&self, failed: ReplicaFailure<StoreError>) -> StoreError {
         match failed {
             ReplicaFailure::Rows(error) => error,
-            corrupt @ ReplicaFailure::Corrupt { .. } => {
-                let file = format!("the state of group {}", self.group);
-                StoreError::Corrupt { file, reason: corrupt.to_string() }
-            }
+            corrupt @ ReplicaFailure::Corrupt { .. } => self.corrupt(corrupt.to_string()),
         }
+    }
+
+    fn corrupt(&self, reason: String) -> StoreError {
+        StoreError::Corrupt { file: format!("the state of group {}", self.group), reason }
     }
 }
 

@@ -8,6 +8,7 @@ pub mod differing;
 pub mod files;
 pub mod identity;
 pub mod mem_files;
+pub mod overlay_files;
 pub mod own_disk;
 pub mod peer_records;
 #[cfg(feature = "planted")]
@@ -23,6 +24,7 @@ pub mod wal;
 pub use files::{DiskError, File, Files};
 pub use identity::{Identity, IdentityError, IdentityOrigin};
 pub use mem_files::MemFiles;
+pub use overlay_files::OverlayFiles;
 pub use own_disk::{OwnDisk, OwnDiskError};
 pub use peer_records::PeerRecords;
 pub use records::RecordError;

@@ -45,6 +45,7 @@ mod problem;
 mod provisional;
 mod receipt;
 mod replicas;
+mod rewind;
 mod route;
 mod server;
 mod state;
@@ -69,6 +70,7 @@ use problem::HttpProblem;
 use route::Route;
 use state::{HttpApi, RequestState};
 
+pub use crate::backup::stopped;
 pub use explain::explain;
 pub use server::serve;
 pub use state::HttpOptions;
@@ -92,6 +94,7 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
         lost::routes(),
         nodes::routes(),
         past::routes(),
+        rewind::routes(),
         pipeline::routes(),
         provisional::routes(),
         replicas::routes(),

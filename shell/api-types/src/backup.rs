@@ -1,7 +1,17 @@
-//! Restores of backups. The sections of a backup file are bytes, not JSON.
+//! Backups and restores. The sections of a backup file are bytes, not JSON.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// Most digests of segments that the request for a shard may list.
+pub const KNOWN_SEGMENTS_MAX: usize = 262_144;
+
+/// The last complete backup of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LastBackup {
+    /// Time at which the backup was reported, in milliseconds since the Unix epoch. It is null before the first report.
+    pub completed_ms: Option<u64>,
+}
 
 /// Result of restoring one section of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

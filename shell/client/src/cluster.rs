@@ -6,6 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     Client, ReadCall, WriteCall, answers,
     api::{
+        backup::LastBackup,
         kafka_users::{KafkaPassword, KafkaUserChanged, KafkaUsers},
         keyspaces::Keyspaces,
         ledger::Ledger,
@@ -119,6 +120,16 @@ impl Client {
         self.administer(change(Method::DELETE, "/v1/lost-writes"))
             .parameter("ids", ids.join(","))
             .repeatable()
+    }
+
+    /// Reads the time of the last complete backup, as the responding node knows it.
+    pub fn last_backup(&self) -> ReadCall<LastBackup> {
+        self.query("/v1/backup/last")
+    }
+
+    /// Records that a complete backup of the cluster has ended now.
+    pub fn report_backup(&self) -> WriteCall<LastBackup> {
+        self.administer(change(Method::PUT, "/v1/backup/last")).repeatable()
     }
 
     /// Reads the users of the Kafka API.

@@ -41,8 +41,8 @@ pub struct BackupOptions {
 }
 
 impl Client {
-    /// Begins to read the state of the whole cluster from one node, as sections of a backup file. With `is_eventual`, the
-    /// node sends its own copy.
+    /// Begins to read the state of the whole cluster from one node, as sections of a backup file. With `is_eventual`,
+    /// the node sends its own copy.
     ///
     /// # Errors
     /// The failure of the single attempt.
@@ -170,7 +170,7 @@ impl Keyspace {
         self.client.open_sections(endpoint, &path, options.known_segments.clone()).await
     }
 
-    /// Begins to read one node's provisional writes of a shard that are not reconciled yet, as sections of a backup file.
+    /// Begins to read one node's pending provisional writes of a shard, as sections of a backup file.
     ///
     /// # Errors
     /// The failure of the single attempt.

@@ -48,6 +48,7 @@ pub use calls::{Ack, Condition, Read, ReadCall, WriteCall};
 pub use client::Client;
 pub use error::{Code, Error};
 pub use keyspace::{Keyspace, Leaderless};
+pub use keyspace_admin::BackupOptions;
 pub use lease::{Lease, Lock, LockRequest};
 pub use policy::Settings;
 pub use response::Response;

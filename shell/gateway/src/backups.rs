@@ -1,19 +1,73 @@
-//! The users of etcd's own scheme in backups. They are a fact of the meta group, which clients cannot reach directly.
+//! The facts of the meta group that backups use, which clients cannot reach directly: the time of the last backup, and
+//! the users of etcd's own scheme.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use access::{Action, Need};
+use access::{Action, Need, Record};
 use etcd::auth::Store;
+use host::run::NodeView;
 use node::{CatalogAnswer, CatalogOp, Fact, FactOp, Op, ReplyBody, Request};
 use types::{ErrorCode, Problem};
 
 use crate::{
-    access::{entropy, etcd_fact},
+    access::{RECORD_FACT, entropy, etcd_fact},
     caller::Caller,
     handle::{NodeHandle, unexpected},
 };
 
+/// The fact with the end of the last complete backup: milliseconds since the Unix epoch, 8 bytes, little-endian.
+const LAST_BACKUP_FACT: &str = "backup/last";
+
+/// The end of the last complete backup in this node's replica, in milliseconds since the Unix epoch.
+pub(crate) fn last_backup_ms(view: &NodeView) -> Option<u64> {
+    view.facts().borrow().get(LAST_BACKUP_FACT)?.value.first_chunk().copied().map(u64::from_le_bytes)
+}
+
+/// Like [`NodeHandle::etcd_users_for_backup`], for the facts of a stopped node. Once access control is enforced, etcd's
+/// own users are no longer in use.
+///
+/// # Errors
+/// If this release cannot read the users.
+pub fn stopped_etcd_users(
+    facts: &BTreeMap<String, Fact>,
+    keyspace: &str,
+) -> Result<Option<Vec<u8>>, Problem> {
+    let value = |name: &str| facts.get(name).map(|fact| &fact.value[..]).filter(|value| !value.is_empty());
+    let Some(users) = value(&etcd_fact(keyspace)) else { return Ok(None) };
+    if value(RECORD_FACT).map(Record::decode).transpose()?.is_some_and(|record| record.is_enforced) {
+        return Ok(None);
+    }
+    with_new_secret(decode(users)?).map(Some)
+}
+
 impl NodeHandle {
+    /// Checks the permissions for a backup of this node's own copy. A node that is cut off decides by its own copy of
+    /// the users for `stale_s`, and appends the audit record once it has a majority again.
+    pub async fn check_local_copy(&self, needs: &[Need<'_>], what: &str) -> Result<(), Problem> {
+        self.pass().check_local_copy(what, needs).await
+    }
+
+    /// The end of the last complete backup that this node knows of, in milliseconds since the Unix epoch.
+    pub async fn last_backup_ms(&self) -> Result<Option<u64>, Problem> {
+        if !self.may(&Need::Cluster(Action::Backup)) {
+            self.check(&[Need::Cluster(Action::Monitor)]).await?;
+        }
+        Ok(last_backup_ms(self))
+    }
+
+    /// Records that a complete backup has ended now, and returns that time.
+    pub async fn report_backup(&self, time_limit: Duration) -> Result<u64, Problem> {
+        self.check_admin(&[Need::Cluster(Action::Backup)], "report a backup").await?;
+        let known = self.ask_as_server(LAST_BACKUP_FACT, FactOp::Revision, time_limit).await?;
+        let now_ms = self.wall_ms();
+        let put = FactOp::Put { value: now_ms.to_le_bytes().to_vec(), revision: known.revision };
+        match self.ask_as_server(LAST_BACKUP_FACT, put, time_limit).await {
+            // After a conflict, the fact has the time of a concurrent report.
+            Err(problem) if problem.code != ErrorCode::Conflict => Err(problem),
+            _ => Ok(now_ms),
+        }
+    }
+
     /// The users of etcd's own scheme for a backup of this keyspace, if there are any and the caller may back up users.
     /// A random secret replaces the secret that signs their tokens.
     pub fn etcd_users_for_backup(&self, keyspace: &str) -> Result<Option<Vec<u8>>, Problem> {

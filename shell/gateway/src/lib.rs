@@ -30,6 +30,7 @@ pub mod streams;
 pub mod tls;
 mod users;
 
+pub use backups::stopped_etcd_users;
 pub use caller::Caller;
 pub use gate::{ConnectionPermit, PermittedWatch, WatchHandle, WatchSet};
 pub use handle::{NodeHandle, unexpected};
@@ -44,7 +45,7 @@ pub use host::{
 };
 pub use join_token::{JoinToken, JoinTokenError};
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
-pub use users::{RootToken, request_root_token};
+pub use users::{RootToken, SavedUsers, request_root_token};
 
 /// The keyspace of a new cluster.
 pub const KEYSPACE_DEFAULT: &str = "default";

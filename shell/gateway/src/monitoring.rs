@@ -7,7 +7,7 @@ use keyspace::Query;
 use node::{NodeStatus, Op, Request};
 use types::{Problem, contract::Read};
 
-use crate::{caller::Caller, state::Gateway, streams};
+use crate::{backups::last_backup_ms, caller::Caller, state::Gateway, streams};
 
 /// The key that a probe reads. It need not exist.
 const PROBE_KEY: &[u8] = b"health";
@@ -26,6 +26,8 @@ impl Gateway {
         node.pass().check("read metrics", &[Need::Cluster(Action::Monitor)]).await?;
         // The lags are part of the metrics, and their queries are no requests of the caller.
         let node = node.on_behalf_of(Caller::server("metrics"));
+        let last_backup_ms = last_backup_ms(&node).unwrap_or(0);
+        self.metrics().last_backup_seconds.set((last_backup_ms / 1_000) as i64);
         let status = node.status().await.ok();
         if let Some(status) = &status {
             let (lags, is_complete) = streams::lags(&node, self.fetch_budget(), status).await;

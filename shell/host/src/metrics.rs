@@ -73,6 +73,8 @@ pub struct Metrics {
     pub(crate) installs: Counter<u64, AtomicU64>,
     /// Free space of the data directory's disk.
     pub disk_free_bytes: Gauge,
+    /// End of the last complete backup, in seconds since the Unix epoch.
+    pub last_backup_seconds: Gauge,
 }
 
 impl Default for Metrics {
@@ -122,6 +124,12 @@ impl Default for Metrics {
                 "Snapshots from a leader that replaced a group's state",
             ),
             disk_free_bytes: gauge(of, "disk_free", "Free space of the data directory's disk", Unit::Bytes),
+            last_backup_seconds: gauge(
+                of,
+                "last_backup_timestamp",
+                "End of the last complete backup of the cluster, or 0",
+                Unit::Seconds,
+            ),
             registry: Mutex::default(),
             common: Mutex::new(common),
             views: Mutex::default(),

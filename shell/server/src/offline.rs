@@ -1,5 +1,7 @@
-//! The data directory of a stopped node, for the recovery from a lost majority. The directory is locked while a step
-//! runs, so no server can start on it.
+//! The data directory of a stopped node, for the recovery from a lost majority and for backups. The directory is
+//! locked while it is used, so no server can start on it.
+
+mod copy;
 
 use std::{path::Path, sync::Arc};
 
@@ -11,6 +13,7 @@ use storage::{
 };
 use types::Limits;
 
+pub use copy::StoppedCopy;
 pub use node::recovery::{
     ApplyOutcome, Inspection, Plan, PlanRequest, Progress, RecoveryError, name_nodes, plan,
 };
@@ -42,6 +45,22 @@ pub enum OfflineError {
     /// The step itself was refused, or failed.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
+    /// A backup cannot read the node's data.
+    #[error("{0}")]
+    Unreadable(String),
+    /// The node has no usable copy of a shard.
+    #[error(
+        "the node has no copy of shard {shard} of keyspace {keyspace:?}, or its copy differs from the others"
+    )]
+    NoCopy {
+        /// The keyspace.
+        keyspace: String,
+        /// The shard's number.
+        shard: u32,
+    },
+    /// The receiver of a backup's sections took no more.
+    #[error("the backup was stopped before its end")]
+    Stopped,
 }
 
 impl OfflineError {
@@ -52,7 +71,10 @@ impl OfflineError {
             OfflineError::NoMembers => {
                 Some("start the node once with this release, stop it, and inspect it again")
             }
-            OfflineError::DataDir(_) => None,
+            OfflineError::DataDir(_) | OfflineError::Stopped => None,
+            OfflineError::Unreadable(_) | OfflineError::NoCopy { .. } => {
+                Some("use the data directory of another node")
+            }
             OfflineError::Identity(_)
             | OfflineError::Disk(_)
             | OfflineError::Peers(_)
@@ -92,24 +114,32 @@ pub fn apply(
 
 fn open(path: &Path) -> Result<(DataDir, StoppedNode), OfflineError> {
     // Locking would create a directory that does not exist.
-    if path.join(IDENTITY_FILE).try_exists().is_ok_and(|exists| !exists) {
-        return Err(OfflineError::NotDataDir);
-    }
+    check_path(path)?;
     let data_dir = DataDir::open(path)?;
-    let files: Arc<dyn Files> = data_dir.files();
+    let node = load(data_dir.files())?;
+    Ok((data_dir, node))
+}
+
+fn check_path(path: &Path) -> Result<(), OfflineError> {
+    match path.join(IDENTITY_FILE).try_exists() {
+        Ok(false) => Err(OfflineError::NotDataDir),
+        _ => Ok(()),
+    }
+}
+
+fn load(files: Arc<dyn Files>) -> Result<StoppedNode, OfflineError> {
     let identity = Identity::load(&*files)?.ok_or(OfflineError::NotDataDir)?;
     let own = OwnDisk::load(&*files)?.ok_or(OfflineError::NoMembers)?;
     let records = PeerRecords::load(&*files)?.unwrap_or_default();
     let options = StoreOptions { cache_bytes: Limits::default().store_cache_bytes };
-    let node = StoppedNode {
+    Ok(StoppedNode {
         identity,
         replica: own.replica(identity.node, &records),
         founders: own.founders(&records).to_vec(),
         start: own.starts.last(),
         log: wal::read(&*files, &identity)?,
         store: Store::open(files, options).map_err(RecoveryError::from)?,
-    };
-    Ok((data_dir, node))
+    })
 }
 
 #[cfg(test)]

@@ -69,7 +69,7 @@ impl Node {
         self.disk.request_shrink(now);
     }
 
-    /// A shard as of a checkpoint that includes everything that `session` has seen, and the group's entry at `index`.
+    /// A shard as of a checkpoint that includes everything that `session` has seen, and the `index` of an earlier call.
     /// Without an index, the checkpoint must include everything that is applied here now.
     ///
     /// # Errors

@@ -23,6 +23,7 @@ mod inspect;
 mod plan;
 mod replay;
 mod risks;
+mod state;
 
 use storage::{Identity, RecoveredWal, Store};
 use types::{KnownStart, NodeId, Replica, ReplicaId};
@@ -32,6 +33,7 @@ pub use self::{
     error::RecoveryError,
     inspect::{GroupInspection, Inspection, KeyspaceSummary, inspect},
     plan::{GroupPlan, KeyspacePlan, Plan, PlanRequest, plan},
+    state::{StoppedShard, StoppedState},
 };
 
 /// Version of the layout of inspections and plans.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use types::GroupId;
 
-use super::{SegmentFiles, file_name};
+use super::{Pin, SegmentFiles, file_name};
 use crate::store::format::{array, u64_at};
 
 /// Prefix of all rows of streams: the reserved prefix and a letter.
@@ -87,6 +87,21 @@ impl BlockCursor {
     /// Whether all blocks were listed.
     pub fn is_at_end(&self) -> bool {
         self.next.is_none()
+    }
+}
+
+/// The segment files that a group has in one checkpoint. They are not removed while a clone of this value exists.
+#[derive(Clone, Debug)]
+pub struct PinnedSegments {
+    pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) group: GroupId,
+    pub(crate) _pin: Arc<Pin>,
+}
+
+impl PinnedSegments {
+    /// Prepares the read of a block that the checkpoint describes.
+    pub fn block(&self, block: Block) -> BlockRead {
+        BlockRead { files: self.files.clone(), group: self.group, block, tail: Vec::new() }
     }
 }
 

@@ -27,7 +27,7 @@ fn parse_name(name: &str) -> Option<(GroupId, u64)> {
     Some((GroupId(group.parse().ok()?), u64::from_str_radix(file, 16).ok()?))
 }
 
-/// Keeps the files that a group has in a checkpoint, while its snapshot is sent.
+/// Keeps the files that a group has in a checkpoint, while another thread reads them.
 #[derive(Debug)]
 pub(crate) struct Pin {
     group: GroupId,

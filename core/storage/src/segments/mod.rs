@@ -12,7 +12,7 @@ mod tails;
 
 use bytes::Bytes;
 
-pub use block::{Block, BlockCursor, BlockRead, KEY_PREFIX, block_key, is_stream_key};
+pub use block::{Block, BlockCursor, BlockRead, KEY_PREFIX, PinnedSegments, block_key, is_stream_key};
 pub(crate) use directory::Pin;
 pub use directory::{SegmentFiles, file_name};
 pub(crate) use tails::Tails;

@@ -1,13 +1,11 @@
 //! Verification of a group's checkpoint outside the node's loop.
 
-use std::sync::Arc;
-
 use types::GroupId;
 
 use super::{Checkpoint, Store};
 use crate::{
     ReadRows, StoreError,
-    segments::{Block, BlockRead, Pin, SegmentFiles, block_key},
+    segments::{Block, PinnedSegments, block_key},
 };
 
 /// A job that verifies the rows and segments of a group. It may run at the same time as other jobs.
@@ -15,8 +13,7 @@ use crate::{
 pub struct ScrubJob {
     rows: Checkpoint,
     group: GroupId,
-    segments: Arc<SegmentFiles>,
-    _pin: Arc<Pin>,
+    segments: PinnedSegments,
 }
 
 impl Store {
@@ -32,8 +29,7 @@ impl Store {
 
     /// Returns [`Store::scrub`] as a job.
     pub fn scrub_job(&self, group: GroupId) -> ScrubJob {
-        let pin = self.segments.pin(group, self.view().clone());
-        ScrubJob { rows: self.checkpoint(), group, segments: self.segments.clone(), _pin: pin }
+        ScrubJob { rows: self.checkpoint(), group, segments: self.pin_segments(group) }
     }
 }
 
@@ -47,9 +43,7 @@ impl ScrubJob {
         let (mut first, mut damaged) = (None, 0_u64);
         self.rows.scan(group, &block_key(0, 0), None, &mut |key, row| {
             let Some((block, _)) = Block::of_row(key, &row.value) else { return false };
-            if let Err(place) =
-                (BlockRead { files: self.segments.clone(), group, block, tail: Vec::new() }).load()
-            {
+            if let Err(place) = self.segments.block(block).load() {
                 first.get_or_insert(place);
                 damaged += 1;
             }

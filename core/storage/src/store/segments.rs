@@ -7,7 +7,7 @@ use types::GroupId;
 use super::{StagedSnapshot, Store};
 use crate::{
     ReadRows, StoreError,
-    segments::{Block, BlockCursor, BlockRead, SegmentChange, SegmentFiles, block_key},
+    segments::{Block, BlockCursor, BlockRead, PinnedSegments, SegmentChange, SegmentFiles, block_key},
 };
 
 impl Store {
@@ -22,6 +22,21 @@ impl Store {
         let tail =
             memtables.filter_map(|memtable| memtable.groups.get(&group)).flat_map(|own| own.tails.of(block));
         BlockRead { files: self.segments.clone(), group, block, tail: tail.collect() }
+    }
+
+    /// Keeps the segment files that a group has in the last checkpoint. A file that a running job has already removed
+    /// does not come back: see [`Store::may_remove_segments`].
+    pub fn pin_segments(&self, group: GroupId) -> PinnedSegments {
+        let pin = self.segments.pin(group, self.view().clone());
+        PinnedSegments { files: self.segments.clone(), group, _pin: pin }
+    }
+
+    /// Whether a running job may remove segment files that a group has in the last checkpoint.
+    pub fn may_remove_segments(&self, group: GroupId) -> bool {
+        self.installing.contains_key(&group)
+            || self
+                .frozen(group)
+                .is_some_and(|frozen| frozen.releases_segments && frozen.groups.contains_key(&group))
     }
 
     /// Approximate memory of the batches that wait for the next checkpoint, in bytes.

@@ -1,8 +1,17 @@
-//! Backups: exports a shard as the sections of a backup file ([`source`]), and restores such sections ([`target`]).
+//! Backups: exports a shard as the sections of a backup file ([`export`]), and restores such sections ([`target`]).
 
+mod cluster;
+#[cfg(test)]
+mod declared_state;
+mod export;
+mod last;
+mod majority;
 mod rebuilt;
 mod routes;
 mod source;
+mod state;
+pub mod stopped;
+mod streams;
 mod target;
 
 pub(crate) use routes::routes;

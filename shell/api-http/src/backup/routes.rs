@@ -1,7 +1,7 @@
 //! Exports shards as sections of a backup file, and restores such sections. `quorate backup` and `quorate restore`
 //! use it.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use access::Need;
 use axum::{
@@ -10,15 +10,16 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
-use backup::{CONTENT_BYTES_MAX, Kind, Sections};
-use quorate_api::backup::SectionRestored;
+use backup::{CONTENT_BYTES_MAX, FORMAT, Kind, Sections, stream_records::DIGEST_BYTES};
+use quorate_api::backup::{KNOWN_SEGMENTS_MAX, SectionRestored};
 use serde_json::json;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use types::{ErrorCode, Problem};
 
 use super::{
-    source,
+    last,
+    source::{self, ShardRequest},
     target::{self, Target},
 };
 use crate::route::{
@@ -43,19 +44,40 @@ const REPLACE: Parameter = Parameter::query(
     "Whether to replace existing users of the etcd API.",
 );
 
+const FORMAT_WANTED: Parameter = Parameter::query(
+    "format",
+    || json!({"type": "integer", "minimum": 1, "maximum": FORMAT, "default": 1}),
+    "Format of the sections. Format 1 has keys, leases and idempotency keys. Format 2 adds streams and other state.",
+);
+
+pub(super) const READ: Parameter = Parameter::query(
+    "read",
+    || json!({"enum": ["strong", "eventual"], "default": "strong"}),
+    "With `eventual`, the node sends its own copy and needs no majority. The copy may lack acknowledged writes.",
+);
+
 pub(crate) fn routes() -> Vec<Route> {
     let read_summary = "Back up one shard at a single revision. The response consists of sections of a backup file. \
         The command `quorate backup` assembles these sections into the file";
     let sections = "The sections of the backup file. Only the first section must arrive by the request's deadline. If \
-        the connection breaks, the backup is incomplete.";
-    let restore_summary = "Restore one section of a backup file into an empty keyspace. The command `quorate restore` \
-        sends this request for each section of the file";
-    vec![
-        Route::new(Method::GET, "/v1/keyspaces/{keyspace}/backup", read, "backupShard", read_summary)
-            .parameters(&[KEYSPACE, SHARD, DEADLINE])
+        the last section is not the end of the shard, the backup is incomplete.";
+    let increment_summary =
+        "Back up one shard, without the records of the closed segments that the client already has";
+    let digests = "Digests of closed segments from earlier backups, 16 bytes each.";
+    let reading = |route: Route| {
+        route
+            .parameters(&[KEYSPACE, SHARD, FORMAT_WANTED, READ, DEADLINE])
             .response(200, Content::bytes(sections))
             .errors(READ_ERRORS)
-            .not_in_batches(),
+            .not_in_batches()
+    };
+    let path = "/v1/keyspaces/{keyspace}/backup";
+    let restore_summary = "Restore one section of a backup file into an empty keyspace. The command `quorate restore` \
+        sends this request for each section of the file";
+    let mut routes = vec![
+        reading(Route::new(Method::GET, path, read, "backupShard", read_summary)),
+        reading(Route::new(Method::POST, path, read_increment, "backupShardIncrement", increment_summary))
+            .optional_body(Content::bytes(digests)),
         Route::new(
             Method::POST,
             "/v1/keyspaces/{keyspace}/restore",
@@ -69,19 +91,47 @@ pub(crate) fn routes() -> Vec<Route> {
         .errors(WRITE_ERRORS)
         .errors(&[409])
         .not_in_batches(),
-    ]
+    ];
+    routes.extend(last::routes());
+    routes.extend(super::cluster::routes());
+    routes
 }
 
 /// `GET /v1/keyspaces/{keyspace}/backup`: one shard, from this node's checkpoint.
 async fn read(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+    read_increment(state, uri, headers, Body::empty()).await
+}
+
+/// `POST /v1/keyspaces/{keyspace}/backup`: one shard, without the batches of the segments that the body lists.
+async fn read_increment(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, HttpProblem> {
     let keyspace = path::keyspace(&uri)?;
-    let time_limit = params::time_limit(&headers)?;
+    let deadline = Instant::now() + params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;
     let shard = query.shard()?;
-    query.end("shard")?;
+    let format = match query.known("format")?.map_or(Ok(1), u32::try_from) {
+        Ok(format @ 1..=FORMAT) => format,
+        _ => return Err(params::malformed("format", &format!("one whole number from 1 to {FORMAT}"))),
+    };
+    let is_eventual = match query.bytes("read").as_deref() {
+        None | Some(b"strong") => false,
+        Some(b"eventual") => true,
+        Some(_) => return Err(params::malformed("read", "strong or eventual")),
+    };
+    query.end("shard, format, read")?;
     let node = state.accepted_node()?;
-    let what = format!("back up shard {shard} of keyspace {keyspace}");
-    node.check_admin(&[Need::Copy(keyspace.as_str().into())], &what).await?;
+    let (needs, what) =
+        ([Need::Copy(keyspace.clone().into())], format!("back up shard {shard} of keyspace {keyspace}"));
+    if is_eventual {
+        node.check_local_copy(&needs, &what).await?;
+    } else {
+        node.check_admin(&needs, &what).await?;
+    }
+    let known = known_segments(&state, &headers, body, deadline).await?;
     // Once access control is enforced, etcd's own users are no longer in use.
     let users =
         if shard == 0 && !state.is_enforced() { node.etcd_users_for_backup(&keyspace)? } else { None };
@@ -92,9 +142,26 @@ async fn read(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
             "use another node, or wait until a backup ends",
         )
     })?;
-    let stream = source::stream(&node, keyspace, shard, users, time_limit, place).await?;
+    let request = ShardRequest { keyspace, shard, format, is_eventual, users, known };
+    let stream = source::stream(&node, request, deadline, place).await?;
     let body = Body::from_stream(ReceiverStream::new(stream));
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], body).into_response())
+}
+
+/// Reads the digests in a request's body.
+async fn known_segments(
+    state: &RequestState,
+    headers: &HeaderMap,
+    body: Body,
+    deadline: Instant,
+) -> Result<BTreeSet<[u8; DIGEST_BYTES]>, HttpProblem> {
+    let body = body::read(state, headers, body, deadline, KNOWN_SEGMENTS_MAX * DIGEST_BYTES).await?;
+    let (digests, []) = body.bytes.as_chunks::<DIGEST_BYTES>() else {
+        let message =
+            format!("the body has {} bytes, which is no multiple of {DIGEST_BYTES}", body.bytes.len());
+        return Err(HttpProblem::invalid(message, "send the digests of segments, one after another"));
+    };
+    Ok(digests.iter().copied().collect())
 }
 
 /// `POST /v1/keyspaces/{keyspace}/restore`: restores the records of one section.

@@ -222,11 +222,27 @@ impl Transport {
         headers: &[(HeaderName, HeaderValue)],
         wait: Duration,
     ) -> Result<Incoming, AttemptError> {
-        let mut request = self.begin(endpoint, Method::GET, path)?;
+        self.open_with_body(endpoint, path, headers, Bytes::new(), wait).await
+    }
+
+    /// Like [`Transport::open`]. A body that is not empty makes the request a `POST`.
+    pub(crate) async fn open_with_body(
+        &self,
+        endpoint: &Endpoint,
+        path: &str,
+        headers: &[(HeaderName, HeaderValue)],
+        body: Bytes,
+        wait: Duration,
+    ) -> Result<Incoming, AttemptError> {
+        let mut request = if body.is_empty() {
+            self.begin(endpoint, Method::GET, path)?
+        } else {
+            self.begin(endpoint, Method::POST, path)?.header(header::CONTENT_TYPE, "application/octet-stream")
+        };
         for (name, value) in headers {
             request = request.header(name, value);
         }
-        let request = request.body(Full::default()).map_err(unsendable)?;
+        let request = request.body(Full::new(body)).map_err(unsendable)?;
         let opening = async {
             let response = self.respond(request).await?;
             if response.status() == StatusCode::OK {

@@ -74,6 +74,7 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
             TopologyOp::Change { is_dry_run: false, .. } => return Some(("change nodes", true)),
             TopologyOp::Change { is_dry_run: true, .. } | TopologyOp::Show => return None,
         },
+        Op::Lost(LostOp::Restore { .. }) => "restore lost writes",
         Op::Lost(LostOp::Acknowledge { .. }) => "acknowledge lost writes",
         Op::Catalog(CatalogOp::Show | CatalogOp::List | CatalogOp::Fact(_))
         | Op::Lost(LostOp::List { .. })
@@ -101,6 +102,9 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
             Change::Alter { .. } => ("alter stream", true),
             Change::Delete { .. } => ("delete stream", true),
             Change::Trim { .. } => ("trim stream", true),
+            Change::Restore { step: stream::RestoreStep::Stream { replaces: true, .. }, .. } => {
+                ("replace stream", false)
+            }
             Change::Reset { .. } => ("reset offsets", false),
             Change::DeleteOffsets { .. } => ("delete offsets", true),
             Change::DeleteGroup { .. } => ("delete group", true),
@@ -111,6 +115,7 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
         | Command::Operate { .. }
         | Command::Txn(_)
         | Command::Reclaim { .. }
+        | Command::Rewind(_)
         | Command::Lease(_)
         | Command::Restore { .. }
         | Command::Provisional(_)
@@ -149,6 +154,9 @@ pub(super) fn resource(request: &Request) -> String {
             ),
         ) => {
             format!("stream {stream} in {keyspace}")
+        }
+        (_, Some(Change::Restore { step: stream::RestoreStep::Stream { stream, .. }, .. })) => {
+            format!("stream {} in {keyspace}", stream.name)
         }
         (_, Some(Change::Trim { at, .. })) => format!("stream {} in {keyspace}", at.stream),
         (

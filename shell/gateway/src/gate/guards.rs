@@ -102,6 +102,9 @@ pub(super) fn removal(op: &Op) -> Option<Removal<'_>> {
         Command::Stream(command) => match &command.change {
             Change::Delete { stream, .. } => Some(Removal::Stream(stream)),
             Change::Trim { at, .. } => Some(Removal::Stream(&at.stream)),
+            Change::Restore { step: stream::RestoreStep::Stream { stream, replaces: true }, .. } => {
+                Some(Removal::Stream(&stream.name))
+            }
             _ => None,
         },
         _ => None,

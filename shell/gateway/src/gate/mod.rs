@@ -245,6 +245,16 @@ impl Pass {
         self.gate.audit.record(call.event(&self.caller)).await
     }
 
+    /// Like [`Pass::check_admin`], for a read that must work without a majority. Its audit record is only buffered.
+    pub(crate) async fn check_local_copy(&self, action: &str, needs: &[Need<'_>]) -> Result<(), Problem> {
+        if self.caller.is_server() {
+            return Ok(());
+        }
+        self.check_with(Strictness::Lenient, action, needs).await?;
+        self.gate.audit.note(Event::new(&self.caller, action, text_of(needs), Outcome::Allowed));
+        Ok(())
+    }
+
     /// Runs an administrative call after its check and its audit record. A failure gets a second record.
     pub(crate) async fn administer<T>(
         &self,

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use access::{Action, Kind, Need, Rights, Span};
 use keyspace::{
     Command, KeyRange, Keys, LeaseCommand, LeaseQuery, PutLease, Query, Txn, TxnOp,
-    provisional::ProvisionalCommand,
+    provisional::ProvisionalCommand, rewind::RewindQuery,
 };
 use node::{
     Acquire, CatalogOp, ContractChange, LockLease, Op, Options, Request, TopologyOp, degrade::Lookup,
@@ -125,6 +125,7 @@ fn reveals_value(operation: &Operation) -> bool {
         | Operation::Reset
         | Operation::Expire { .. }
         | Operation::ExpireAt { .. }
+        | Operation::AddUntil { .. }
         | Operation::Persist => false,
         Operation::Add { .. }
         | Operation::Insert { .. }
@@ -189,6 +190,7 @@ impl<'a> Walk<'a, '_> {
             Op::Query(query) => self.query(query),
             Op::Catalog(op) => self.catalog(op),
             Op::Lost(LostOp::List { .. }) => self.need(Need::Known),
+            Op::Lost(LostOp::Restore { .. }) => self.need(Need::Root),
             Op::Lost(LostOp::Acknowledge { .. }) => self.need(Need::Cluster(Action::Operate)),
             Op::Acquire(Acquire { name, under, value: _, keep_place: _ }) => {
                 self.lock(Action::Write, name);
@@ -223,6 +225,11 @@ impl<'a> Walk<'a, '_> {
             Command::Compact { .. } | Command::CompactBefore { .. } => self.whole(Need::Compaction),
             Command::Reclaim { .. } | Command::Restore { .. } => self.whole(Need::Admin),
             Command::Lease(command) => self.lease_command(command),
+            // The result reveals whether a key has its earlier value.
+            Command::Rewind(rewind) => {
+                rewind.keys.iter().for_each(|key| self.change(Span::One(Cow::Borrowed(key)), true));
+                self.whole(Need::Visible);
+            }
             Command::Provisional(command) => self.provisional(command),
             Command::Stream(command) => self.stream_change(&command.change),
             Command::StreamTxn { txn, streams } => {
@@ -286,6 +293,7 @@ impl<'a> Walk<'a, '_> {
             | ProvisionalCommand::Reconcile { .. }
             | ProvisionalCommand::Decide { .. }
             | ProvisionalCommand::Undo { .. }
+            | ProvisionalCommand::Restore { .. }
             | ProvisionalCommand::Acknowledge { .. } => self.whole(Need::Admin),
             ProvisionalCommand::Reserve { key, .. }
             | ProvisionalCommand::Spend { key, .. }
@@ -308,6 +316,10 @@ impl<'a> Walk<'a, '_> {
             }
             Query::Lease(LeaseQuery::Lock { name, wait: _ }) => self.lock(Action::Read, name),
             Query::Stream(query) => self.stream_query(query),
+            Query::Rewind(RewindQuery::Time { .. }) => self.whole(Need::Visible),
+            Query::Rewind(RewindQuery::Differences { range, .. }) => {
+                self.keys(Action::Read, span_of_range(range))
+            }
         }
     }
 

@@ -25,6 +25,7 @@ fn of_command(command: &Command) -> usize {
         Command::Delete { key, .. } => key.len(),
         Command::Operate { key, operations, .. } => key.len() + encode_operations(operations).len(),
         Command::Txn(txn) => of_txn(txn),
+        Command::Rewind(rewind) => rewind.keys.iter().map(Vec::len).sum(),
         Command::Lease(LeaseCommand::Enter { name, value, .. }) => {
             name.len() + value.as_ref().map_or(0, Vec::len)
         }

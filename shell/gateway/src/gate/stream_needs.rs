@@ -46,7 +46,8 @@ impl<'a> Walk<'a, '_> {
             | Change::Expire
             | Change::BeginRewrite { .. }
             | Change::Rewrite { .. }
-            | Change::EndRewrite { .. } => self.whole(Need::Admin),
+            | Change::EndRewrite { .. }
+            | Change::Restore { .. } => self.whole(Need::Admin),
             Change::Create { stream, contract } | Change::Alter { stream, contract, .. } => {
                 self.set_contract(stream, contract);
             }
@@ -116,6 +117,7 @@ impl<'a> Walk<'a, '_> {
             }
             Query::Offer { group, stream, member: _ } => self.consume(group, stream),
             Query::Transaction { id } => self.see(Kind::Transactions, id),
+            Query::Restored { .. } => self.whole(Need::Admin),
             // The query has the IDs of streams, not their names.
             Query::Producers { .. } => self.need(Need::all(Action::Read, self.keyspace, Kind::Streams)),
         }

@@ -89,7 +89,7 @@ impl DataDir {
     }
 }
 
-fn owner(lock: &mut fs::File) -> String {
+pub(super) fn owner(lock: &mut fs::File) -> String {
     let mut text = String::new();
     let read = lock.take(20).read_to_string(&mut text);
     match read {

@@ -4,12 +4,14 @@ mod direct;
 mod lock;
 pub(crate) mod patience;
 mod private;
+mod read_only;
 mod real_files;
 mod shortage;
 #[cfg(test)]
 mod tests;
 
 pub use lock::{DataDir, DataDirError};
+pub use read_only::ReadOnlyDir;
 pub use real_files::RealFiles;
 
 /// Name of the copy of the token with which the node joined.

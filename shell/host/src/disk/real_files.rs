@@ -68,34 +68,40 @@ impl RealFiles {
         liveness::record_disk_access();
         self.directory.sync_all().map_err(|error| disk_error(&self.path, &error))
     }
+}
 
-    fn file(&self, file: fs::File, path: PathBuf) -> Arc<dyn File> {
-        Arc::new(RealFile { file, path, appender: Mutex::default() })
+/// Names of the node's files in a directory, sorted.
+pub(super) fn list(path: &Path) -> Result<Vec<String>, DiskError> {
+    let failed = |error: io::Error| disk_error(path, &error);
+    let mut names = Vec::new();
+    for entry in with_descriptor(|| fs::read_dir(path)).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        let is_file = entry.file_type().map_err(failed)?.is_file();
+        // A file whose name is not UTF-8 is not one of the node's.
+        let Ok(name) = entry.file_name().into_string() else { continue };
+        if is_file && name != LOCK_FILE && !name.ends_with(UNFINISHED) {
+            names.push(name);
+        }
     }
+    names.sort();
+    Ok(names)
+}
+
+/// An open file, as the core uses it.
+pub(super) fn open_file(file: fs::File, path: PathBuf) -> Arc<dyn File> {
+    Arc::new(RealFile { file, path, appender: Mutex::default() })
 }
 
 impl Files for RealFiles {
     fn list(&self) -> Result<Vec<String>, DiskError> {
-        let failed = |error: io::Error| disk_error(&self.path, &error);
-        let mut names = Vec::new();
-        for entry in with_descriptor(|| fs::read_dir(&self.path)).map_err(failed)? {
-            let entry = entry.map_err(failed)?;
-            let is_file = entry.file_type().map_err(failed)?.is_file();
-            // A file whose name is not UTF-8 is not one of the node's.
-            let Ok(name) = entry.file_name().into_string() else { continue };
-            if is_file && name != LOCK_FILE && !name.ends_with(UNFINISHED) {
-                names.push(name);
-            }
-        }
-        names.sort();
-        Ok(names)
+        list(&self.path)
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn File>, DiskError> {
         let path = self.at(name)?;
         let opened = with_descriptor(|| fs::OpenOptions::new().read(true).write(true).open(&path));
         let file = opened.map_err(|error| named_error(name, &path, &error))?;
-        Ok(self.file(file, path))
+        Ok(open_file(file, path))
     }
 
     /// Open handles of a replaced file keep the old content.
@@ -115,7 +121,7 @@ impl Files for RealFiles {
             created => created.map_err(failed)?,
         };
         self.sync_directory()?;
-        Ok(self.file(file, path))
+        Ok(open_file(file, path))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
@@ -196,7 +202,7 @@ impl File for RealFile {
 }
 
 /// Distinguishes a missing file from other errors.
-fn named_error(name: &str, path: &Path, error: &io::Error) -> DiskError {
+pub(super) fn named_error(name: &str, path: &Path, error: &io::Error) -> DiskError {
     match error.kind() {
         io::ErrorKind::NotFound => DiskError::NotFound(name.to_owned()),
         _ => disk_error(path, error),

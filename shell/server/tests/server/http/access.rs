@@ -88,6 +88,8 @@ async fn a_user_with_a_prefix_reaches_its_keys_and_nothing_else() {
         "/v1/keyspaces/default/outcomes",
         "/v1/keyspaces/default/hash",
         "/v1/keyspaces/default/backup",
+        "/v1/keyspaces/default/backup?read=eventual",
+        "/v1/backup/last",
     ] {
         problem(ann.get(path).await, 403, "PERMISSION_DENIED").await;
         let refused = anonymous.get(path).await;

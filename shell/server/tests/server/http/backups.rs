@@ -1,8 +1,11 @@
 //! Exports shards as sections of a backup file over HTTP, and restores them.
 
-use backup::{Contents, Kind, Lease, Row, Section, Sections, Shard, ShardEnd};
+use std::{collections::BTreeSet, fs, path::Path};
+
+use backup::{Contents, Damage, Kind, Lease, Row, Section, Sections, Shard, ShardEnd};
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
+use server::offline::{OfflineError, StoppedCopy};
 
 use super::{get, json, node, problem, put, send};
 
@@ -58,6 +61,10 @@ async fn an_invalid_backup_or_restore_request_is_refused() {
     let (_directory, node) = node().await;
     problem(get(&node, "/v1/keyspaces/other/backup", &[]).await, 404, "KEYSPACE_NOT_FOUND").await;
     problem(get(&node, &format!("{BACKUP}?shard=1"), &[]).await, 400, "INVALID_ARGUMENT").await;
+    for query in ["format=0", "format=3", "read=causal"] {
+        problem(get(&node, &format!("{BACKUP}?{query}"), &[]).await, 400, "INVALID_ARGUMENT").await;
+    }
+    problem(send(&node, Method::POST, BACKUP, &[], vec![0; 17]).await, 400, "INVALID_ARGUMENT").await;
     problem(restore(&node, "", b"").await, 400, "INVALID_ARGUMENT").await;
     for body in [&b""[..], b"not a section of anything at all"] {
         problem(restore(&node, "backup=ab", body).await, 422, "INVALID_ARGUMENT").await;
@@ -105,6 +112,120 @@ async fn a_paxos_keyspace_refuses_revisions_that_would_overflow() {
     let end = ShardEnd { revision: u64::MAX, ..ShardEnd::default() };
     for section in [Section::of(Kind::Rows, &row), Section::of(Kind::ShardEnd, &end)] {
         problem(send_section(section).await, 400, "INVALID_ARGUMENT").await;
+    }
+    node.stop().await;
+}
+
+fn contents_of(bytes: &[u8]) -> Result<Contents, Damage> {
+    let (mut sections, mut contents) = (Sections::of_part(), Contents::default());
+    sections.push(bytes);
+    while let Some(section) = sections.take()? {
+        contents.take(&section)?;
+    }
+    assert!(contents.is_whole());
+    Ok(contents)
+}
+
+async fn back_up(node: &super::Running, path: &str) -> Result<Contents, Damage> {
+    let response = get(node, path, &[]).await;
+    assert_eq!(response.status(), StatusCode::OK);
+    contents_of(&response.bytes().await.unwrap())
+}
+
+async fn change(node: &super::Running, method: Method, path: &str, body: &str) {
+    let path = format!("/v1/keyspaces/{path}");
+    let response = send(node, method, &path, &[("content-type", "application/json")], body.into()).await;
+    assert!(response.status().is_success(), "{path}: {}", response.text().await.unwrap());
+}
+
+async fn append_record(node: &super::Running) {
+    change(node, Method::PUT, "default/streams/orders", "{}").await;
+    change(node, Method::POST, "default/streams/orders/records", r#"{"records": [{"value": "one"}]}"#).await;
+}
+
+/// The name and the hash of each file.
+fn files_in(directory: &Path) -> BTreeSet<(String, Vec<u8>)> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let hash = |path: &Path| ring::digest::digest(&ring::digest::SHA256, &fs::read(path).unwrap());
+    let described = |path: std::path::PathBuf| (path.display().to_string(), hash(&path).as_ref().to_vec());
+    paths.filter(|path| path.is_file()).map(described).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_are_sent_only_in_format_2_and_a_damaged_block_is_named() {
+    let (directory, node) = node().await;
+    append_record(&node).await;
+    let with_streams = format!("{BACKUP}?format=2");
+    for (path, expected) in [(BACKUP, (0, 0)), (with_streams.as_str(), (2, 1))] {
+        let shard = back_up(&node, path).await.unwrap().keyspaces[0].shards[0];
+        assert_eq!(((shard.format, shard.streams.offsets), shard.local), (expected, None));
+    }
+    let (segment, _) =
+        files_in(directory.path()).into_iter().find(|(path, _)| path.contains("/seg-")).unwrap();
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[20] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    let reason = back_up(&node, &with_streams).await.unwrap_err().reason;
+    assert!(reason.contains("damaged or missing") && reason.contains("seg-"), "{reason}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_gives_its_own_copy_while_it_runs_and_after_its_stop() {
+    let (directory, node) = node().await;
+    change(&node, Method::PUT, "feed", r#"{"replication": "leaderless"}"#).await;
+    change(&node, Method::PUT, "seats", r#"{"replication": "paxos"}"#).await;
+    let keyspaces = ["default", "feed", "seats"];
+    for name in keyspaces {
+        change(&node, Method::PUT, &format!("{name}/keys/a"), "1").await;
+        let contents = back_up(&node, &format!("/v1/keyspaces/{name}/backup?format=2&read=eventual")).await;
+        let shard = contents.unwrap().keyspaces[0].shards[0];
+        assert_eq!((shard.keys, shard.local.map(|local| local.is_stopped)), (1, Some(false)), "{name}");
+    }
+    // These writes follow the last requested checkpoint.
+    for name in keyspaces {
+        change(&node, Method::PUT, &format!("{name}/keys/b"), "2").await;
+    }
+    append_record(&node).await;
+    assert!(matches!(StoppedCopy::open(directory.path()), Err(OfflineError::DataDir(_))));
+    node.stop().await;
+
+    let before = files_in(directory.path());
+    let copy = StoppedCopy::open(directory.path()).unwrap();
+    assert_eq!(copy.keyspaces().iter().map(|found| found.name.as_str()).collect::<Vec<_>>(), keyspaces);
+    for name in keyspaces {
+        let mut bytes = Vec::new();
+        let exported = copy.export_shard(name, 0, &BTreeSet::new(), &mut |section| {
+            bytes.extend(section.encode());
+            true
+        });
+        exported.unwrap();
+        let shard = contents_of(&bytes).unwrap().keyspaces[0].shards[0];
+        assert_eq!((shard.keys, shard.local.map(|local| local.is_stopped)), (2, Some(true)), "{name}");
+        assert_eq!(shard.streams.offsets, u64::from(name == "default"));
+    }
+    let refused = |shard| copy.export_shard("default", shard, &BTreeSet::new(), &mut |_| false);
+    assert!(matches!(
+        (refused(0), refused(1)),
+        (Err(OfflineError::Stopped), Err(OfflineError::NoCopy { .. }))
+    ));
+    drop(copy);
+    assert_eq!(files_in(directory.path()), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reported_backup_is_shown_and_has_a_metric() {
+    let (_directory, node) = node().await;
+    let has_metric = async |seconds: u64| {
+        let metrics = get(&node, "/metrics", &[]).await.text().await.unwrap();
+        metrics.contains(&format!("\nquorate_last_backup_timestamp_seconds {seconds}\n"))
+    };
+    assert_eq!(json(get(&node, "/v1/backup/last", &[]).await).await["completed_ms"], Value::Null);
+    assert!(has_metric(0).await);
+    for _ in 0..2 {
+        let reported = json(send(&node, Method::PUT, "/v1/backup/last", &[], Vec::new()).await).await;
+        assert_eq!(json(get(&node, "/v1/backup/last", &[]).await).await, reported);
+        assert!(has_metric(reported["completed_ms"].as_u64().unwrap() / 1_000).await);
     }
     node.stop().await;
 }

@@ -1,0 +1,39 @@
+//! The export of a stopped node, in the newest format.
+
+use std::collections::BTreeSet;
+
+use backup::FORMAT;
+use node::{
+    catalog::facts,
+    recovery::{StoppedShard, StoppedState},
+};
+
+use super::export::{Authority, ShardExport};
+pub use super::export::{Emit, ExportError};
+
+/// Emits the sections of a shard. The batches of the segments with the `known` digests are left out.
+///
+/// # Errors
+/// If the shard is damaged, or `emit` fails.
+pub fn export_shard(
+    keyspace: &str,
+    shard: u32,
+    StoppedShard { view, unconfirmed_entries }: StoppedShard,
+    known: &BTreeSet<[u8; 16]>,
+    emit: Emit<'_>,
+) -> Result<(), ExportError> {
+    let users = match shard {
+        0 => gateway::stopped_etcd_users(&facts::all(&view.rows)?, keyspace)?,
+        _ => None,
+    };
+    let authority = Authority::Stopped { unconfirmed_entries };
+    ShardExport { keyspace, shard, view: &view, format: FORMAT, users, known, authority }.run(emit)
+}
+
+/// Emits the sections of the whole cluster.
+///
+/// # Errors
+/// If the node's state is damaged, or `emit` fails.
+pub fn export_cluster(state: &StoppedState, emit: Emit<'_>) -> Result<(), ExportError> {
+    super::cluster::export_stopped(&state.rows(), emit)
+}
