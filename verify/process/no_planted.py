@@ -1,16 +1,20 @@
 #!/usr/bin/env python3
 """Tests that no release contains a planted bug. No crate with the feature may build with it without debug assertions,
-and the binary must not contain the bugs' names.
+and the binary must not contain the bugs' names. A server must also refuse to choose a bug of access control.
 
 python3 verify/process/no_planted.py [target/release/quorate]
 """
 
+import os
 import re
+import secrets
 import subprocess
 import sys
 import tempfile
 import tomllib
 from pathlib import Path
+
+from cluster import free_base
 
 ROOT = Path(__file__).resolve().parents[2]
 REFUSAL = "feature `planted` contains deliberate bugs: it needs debug assertions"
@@ -50,10 +54,22 @@ def names():
     return re.findall(r"^    (\w+),$", text.split("catalogue! {")[1].split("\n}")[0], re.MULTILINE)
 
 
+def check_access_bugs(binary: str) -> None:
+    """The bugs of access control are constant conditions, so a search for their names proves nothing."""
+    with tempfile.TemporaryDirectory() as scratch:
+        config = Path(scratch, "node.toml")
+        settings = [f'cluster = "{secrets.token_hex(16)}"', "node = 0", f'data_dir = "{scratch}/data"']
+        config.write_text("\n".join([*settings, f'http = "127.0.0.1:{free_base(1)}"']))
+        environment = {**os.environ, "QUORATE_PLANTED_ACCESS": "shared-read-unchecked"}
+        command = [os.path.abspath(binary), "server", "--config", str(config)]
+        ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=30, check=False)
+    assert ran.returncode != 0 and "this build has no planted bugs" in ran.stderr, ran
+
+
 def main():
     check_profiles()
     found = list(crates())
-    assert {"raft-group", "node", "storage", "sim"} <= {name for name, _ in found}, found
+    assert {"access", "raft-group", "node", "storage", "sim"} <= {name for name, _ in found}, found
     for name, folder in found:
         assert refuses(folder), f"{name} builds with planted bugs in a release"
         print(f"{name}: a release build with planted bugs is refused")
@@ -66,6 +82,7 @@ def main():
         # The names of the modules are searched too, in the form of symbols.
         inside = [word for word in [*bugs, "4node7planted", "10raft_group7planted"] if word.encode() in binary]
         assert not inside, f"{path} has {inside} in it"
+        check_access_bugs(path)
         print(f"{path}: none of {len(bugs)} planted bugs is in it")
 
 

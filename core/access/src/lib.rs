@@ -3,6 +3,9 @@
 //! A [`Record`] is the stored value, and [`Record::apply`] decides who may change it. A [`Policy`] is a compiled
 //! record, which gives each credential its [`Rights`]. [`Freshness`] decides how long a node may use a policy.
 
+#[cfg(all(feature = "planted", not(debug_assertions)))]
+compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
+
 mod apply;
 mod change;
 mod denial;
