@@ -1,7 +1,7 @@
 # The steps that the full tier adds to the gate.
 
-# These steps measure latency or use all processors. The full tier runs them last, with nothing beside them.
-on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join fuzz)
+# These steps measure time or use all processors. The full tier runs them last, with nothing beside them.
+on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join revocation access_bugs fuzz)
 
 # The commits of the releases 0.1.0 and 0.2.0.
 releases=(b7708da 66cad2e)
@@ -235,6 +235,28 @@ step containers "the Dockerfile's commands, the Compose file and the files for K
     quorate curl ip mount etcd docker-compose kube-apiserver kubectl
 step_containers() {
     process containers
+}
+
+# The needs of the tests that use a real client of each API.
+team_clients=(quorate python-client kafka-libraries etcdctl redis-cli)
+
+step teams "several teams on one cluster, with real clients, and the credentials of 0.2.0" "${team_clients[@]}" zstd
+step_teams() {
+    provide_release "$fixed_release"
+    with_old_release access/teams
+}
+
+step revocation "revocations end watches, subscriptions and consumers, also at a cut-off node" "${team_clients[@]}"
+step_revocation() {
+    process_in_venv access/revocation
+}
+
+step access_bugs "planted bugs of access control are caught" "${team_clients[@]}"
+step_access_bugs() {
+    # Only the crates that depend on `access` differ from the gate's build.
+    build --bin quorate --features access/planted
+    cp --remove-destination target/debug/quorate target/ci/quorate-planted
+    quorate=$PWD/target/ci/quorate-planted process_in_venv access/planted
 }
 
 step topology "three nodes grow to five and shrink to three others, under load" quorate check kafka-libraries zstd

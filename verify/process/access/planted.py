@@ -1,0 +1,65 @@
+#!/usr/bin/env python3
+"""Tests that each planted bug of access control fails a test for the expected reason, which passes without the bug.
+
+usage: access/planted.py BINARY [--only BUG...]
+
+The binary must be built with `--features access/planted`. The test has the needs of teams.py.
+"""
+
+import argparse
+import functools
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+from random import Random
+
+HERE = Path(__file__).resolve().parent
+sys.path.insert(1, str(HERE.parent))
+
+import harness
+
+CATALOGUE = HERE.parents[2] / "core/access/src/planted.rs"
+PART_SECONDS = 600
+# Each bug with the script and the part that catch it, and the beginning of the failed assertion's message.
+DETECTORS = {
+    "shared-read-unchecked": ("teams", "separation", "a get of the other team's key was not rejected"),
+    "else-branch-unchecked": ("teams", "separation", "a read in a transaction's second branch was not rejected"),
+    "range-checked-by-start": ("teams", "separation", "a range that only starts in the own prefix was not rejected"),
+    "turn-mixes-callers": ("teams", "shared-key", "increments ran with another user's rights"),
+    "watch-outlives-grant": ("revocation", "revoked-role", "still open after 2 s: http_watch"),
+    "stale-policy-forever": ("revocation", "cut-off", "still open after 7 s"),
+    "empty-meta-is-open": ("revocation", "emptied-disk", "a node with an emptied disk admits an anonymous client"),
+    "admin-resets-root": ("teams", "administrator", "a new password for admin was not rejected"),
+    "certificate-of-other-api": ("teams", "certificates", "a certificate's name counts at another API"),
+    "recreated-user-keeps-token": ("revocation", "recreated", "the token of a removed user logs a new user in"),
+    "backup-has-users": ("teams", "backups", "a reader's backup has the users"),
+    "audit-row-after-change": ("teams", "killed-leader", "changes without an audit record"),
+}
+
+
+@functools.cache
+def run(binary: str, seed: int, script: str, part: str, bug: str, scratch: Path) -> subprocess.CompletedProcess[str]:
+    """Runs a part, which keeps the files of a failure in `scratch`. Bugs with the same part share its control run."""
+    command = [sys.executable, str(HERE / f"{script}.py"), binary, "--only", part, "--seed", str(seed)]
+    environment = {**os.environ, "QUORATE_PLANTED_ACCESS": bug, "TMPDIR": str(scratch)}
+    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=PART_SECONDS)
+
+
+def catch(bug: str, options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    script, part, reason = DETECTORS[bug]
+    control = run(options.binary, options.seed, script, part, "", Path(folder).parent)
+    if not_run := re.search(f"^not run: {part}: (.*)", control.stdout, re.MULTILINE):
+        raise harness.NotRun(not_run[1])
+    assert control.returncode == 0, f"{part} fails without a bug:\n{control.stdout}{control.stderr}"
+    planted = run(options.binary, options.seed, script, part, bug, Path(folder))
+    assert planted.returncode != 0, f"{part} passes with the bug"
+    assert f"\nAssertionError: {reason}" in planted.stdout, f"{part} fails for another reason:\n{planted.stdout}"
+    return f"{script}.py --only {part}: {reason}"
+
+
+if __name__ == "__main__":
+    bugs = re.findall(r'^    \w+ = "([a-z-]+)",$', CATALOGUE.read_text(), re.MULTILINE)
+    assert sorted(bugs) == sorted(DETECTORS), f"the bugs and their detectors differ: {set(bugs) ^ set(DETECTORS)}"
+    harness.main_of_parts("planted", __doc__, {bug: functools.partial(catch, bug) for bug in DETECTORS})

@@ -1,0 +1,182 @@
+#!/usr/bin/env python3
+"""Tests that a revocation ends open watches, subscriptions and consumers within its bound, also at a cut-off node.
+
+usage: access/revocation.py BINARY [--only PART...]
+
+The test has the needs of teams.py. docs/internals/end-to-end-tests.md gives the reasons for its limits.
+"""
+
+import argparse
+import json
+import shutil
+import time
+from contextlib import closing
+from random import Random
+
+from fixture import HttpResponse, Login, b64
+from teams_site import Site, succeeded, team_grants
+
+# isort: split
+import harness
+import resp
+from cluster import wait_until
+from parts import WAIT_S, equal
+from relays import Relays
+from revocation_listeners import AT_ONE_NODE, KEY, check_ends, librdkafka, listen, publish
+
+STALE_S = 5
+# Allowance for scheduling, and for the pause before librdkafka connects again.
+SLACK_S = 2
+KEY_PATH = f"/v1/keyspaces/default/keys/{KEY}"
+
+
+def while_connected(command: str) -> harness.Part:
+    """The command goes to another node than the listeners' node."""
+
+    def part(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+        with Site(options.binary, folder, nodes=3) as site:
+            site.grant("shop", team_grants("shop"))
+            ann, node = site.add_user("ann", roles=["shop"]), site.wait_leader()
+            listeners = listen(site, ann, node, [*AT_ONE_NODE, librdkafka])
+            other = (node + 1) % site.nodes
+            succeeded(site.cli(site.owner, f"{command} --endpoints {site.endpoint(other)}"))
+            returned = time.monotonic()
+            for each in range(site.nodes):
+                assert site.http(ann, "PUT", KEY_PATH, b"late", node=each).status in (401, 403)
+            publish(site, "after the revocation", other)
+            times = check_ends(listeners, returned, SLACK_S)
+            equal([each.name for each in listeners if each.has("after the revocation")], [])
+        return f"ends after the command's return: {times}"
+
+    return part
+
+
+def weak_read(site: Site, login: Login | None, node: int) -> HttpResponse:
+    """A node serves this read without a majority."""
+    return site.http(login, "GET", f"{KEY_PATH}?read=eventual", node=node)
+
+
+def remove_without(site: Site, node: int) -> None:
+    """Removes the user at the majority. The command must name the node that has not confirmed."""
+    others = [each for each in range(site.nodes) if each != node]
+    site.wait_leader(others)
+    endpoints = {"QUORATE_ENDPOINTS": ",".join(map(site.endpoint, others))}
+    succeeded(site.cli(site.owner, "audit --timeout-ms 30000", **endpoints))
+    removal = succeeded(site.cli(site.owner, "user remove ann --json --timeout-ms 30000", **endpoints))
+    equal(json.loads(removal)["unconfirmed"], [node])
+
+
+def wait_started(site: Site, login: Login | None, node: int) -> None:
+    """`monitor` works at a node without a majority."""
+
+    def answers() -> bool:
+        try:
+            return site.http(login, "GET", "/v1/status", node=node).status == 200
+        except OSError:
+            return False
+
+    wait_until(f"the status of node {node}", answers, WAIT_S)
+
+
+def check_is_stale(site: Site, login: Login, node: int) -> None:
+    response = weak_read(site, login, node)
+    assert response.status == 503 and b"stale_s" in response.body, f"a read after stale_s has {response}"
+
+
+def check_learns_of_removal(site: Site, relays: Relays, login: Login, node: int) -> None:
+    relays.heal()
+    wait_until("the node serves root again", lambda: weak_read(site, site.owner, node).status == 200, WAIT_S)
+    equal(weak_read(site, login, node).status, 401)
+
+
+def cut_off(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    relays = Relays()
+    with Site(options.binary, folder, nodes=3, relays=relays, tables="") as site:
+        ann = site.add_user("ann", team_grants("shop"))
+        succeeded(site.cli(site.owner, f"access set --stale-s {STALE_S}"))
+        node = site.wait_leader()
+        listeners = listen(site, ann, node, AT_ONE_NODE)
+        relays.split({node})
+        cut = time.monotonic()
+        equal(weak_read(site, ann, node).body, site.value.encode())
+        remove_without(site, node)
+        times = check_ends(listeners, cut, STALE_S + SLACK_S)
+        check_is_stale(site, ann, node)
+        wait_started(site, site.owner, node)
+        check_learns_of_removal(site, relays, ann, node)
+    return f"ends after the cut: {times}"
+
+
+def restarted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """A restart must not renew the time for which a cut-off node uses its copy of the users."""
+    relays = Relays()
+    with Site(options.binary, folder, nodes=3, relays=relays, tables="") as site:
+        ann, node = site.add_user("ann", team_grants("shop")), 2
+        succeeded(site.cli(site.owner, f"access set --stale-s {STALE_S}"))
+        site.admin("PUT", KEY_PATH, site.value.encode())
+        wait_until("a read at the node", lambda: weak_read(site, ann, node).status == 200, WAIT_S)
+        # The node's own disk must have the settings, which an orderly stop ensures.
+        site.processes[node].terminate()
+        equal(site.processes[node].wait(WAIT_S), 0)
+        relays.split({node})
+        stopped = time.monotonic()
+        remove_without(site, node)
+        wait_until("stale_s has passed", lambda: time.monotonic() > stopped + STALE_S, WAIT_S)
+        wait_started(site.start(node), site.owner, node)
+        check_is_stale(site, ann, node)
+        site.kill(node)
+        wait_started(site.start(node), site.owner, node)
+        check_is_stale(site, ann, node)
+        check_learns_of_removal(site, relays, ann, node)
+    return "a cut-off node rejects the user after an orderly restart and after a kill"
+
+
+def emptied_disk(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """A node without data cannot know that access control is enforced."""
+    relays = Relays()
+    with Site(options.binary, folder, nodes=3, relays=relays, tables="") as site:
+        node = 2
+        site.admin("PUT", KEY_PATH, site.value.encode())
+        site.kill(node)
+        shutil.rmtree(f"{folder}/data-{node}")
+        relays.split({node})
+        wait_started(site.start(node), None, node)
+        serializable = {"key": b64(KEY), "serializable": True}
+        with closing(site.redis(None, node)) as connection:
+            is_admitted = {
+                "SUBSCRIBE": not isinstance(connection.one("SUBSCRIBE", "news"), resp.Error),
+                "the ledger": site.http(None, "GET", "/v1/ledger", node=node).status == 200,
+                "a read": weak_read(site, None, node).status in (200, 404),
+                "etcd's range": site.etcd(None, "kv/range", serializable, node).status == 200,
+            }
+        admitted = [name for name, is_so in is_admitted.items() if is_so]
+        assert not admitted, f"a node with an emptied disk admits an anonymous client: {', '.join(admitted)}"
+        site.kill(node)
+    return "a node with an emptied disk serves only its status"
+
+
+def recreated(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with Site(options.binary, folder) as site:
+        old = site.add_user("ann", team_grants("shop"))
+        equal(site.http(old, "PUT", KEY_PATH, site.value.encode()).status, 200)
+        succeeded(site.cli(site.owner, "user remove ann"))
+        new = site.add_user("ann", team_grants("shop"))
+        equal(weak_read(site, new, 0).status, 200)
+        status = weak_read(site, old, 0).status
+        assert status == 401, f"the token of a removed user logs a new user in: {status}"
+        assert site.etcd(old, "kv/range", {"key": b64(KEY)}).status == 401
+        assert "WRONGPASS" in site.redis_cli(old, f"GET {KEY}")
+    return "a new user of the same name does not get the old token"
+
+
+PARTS: dict[str, harness.Part] = {
+    "removed-user": while_connected("user remove ann"),
+    "revoked-role": while_connected("user revoke ann shop"),
+    "cut-off": cut_off,
+    "restarted": restarted,
+    "emptied-disk": emptied_disk,
+    "recreated": recreated,
+}
+
+if __name__ == "__main__":
+    harness.main_of_parts("revocation", __doc__, PARTS)
