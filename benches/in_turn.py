@@ -1,11 +1,15 @@
 #!/usr/bin/env python3
 """Compares two builds of Quorate on all three APIs, and prints the ratios of their throughput and CPU time.
 
-in_turn.py BEFORE AFTER [--workloads http-put,etcd-range,...] [--clients 256] [--rounds 3] [--seconds 3]
+in_turn.py BEFORE AFTER [--workloads http-put,etcd-range,...] [--clients 256] [--rounds 3] [--seconds 3] [--enforced]
 
 Each build has a cluster of three nodes, and only one cluster is under load at a time. The order changes from round to
 round. A ratio is the median of the rounds' ratios, so slow changes of the machine cancel out. The load comes from
 `wrk`, from `quorate bench` of BEFORE, and from `redis-benchmark`. Ends only processes that it started, by pid.
+
+With `--enforced`, AFTER enforces access control, and its load comes from a user with grants on prefixes. Name one
+binary twice to measure the cost of enforcement. `quorate bench` cannot log in to the etcd API, so its prefix is granted
+to `anonymous`: these workloads include the check, but not the login.
 """
 
 import argparse
@@ -24,7 +28,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 from rounds import alternate
 
-from cluster import cpu_seconds
+from cluster import cpu_seconds, wait_until
 from etcd_servers import Quorate
 
 KEYS, VALUE_BYTES = 10_000, 256
@@ -38,11 +42,50 @@ function init(args)
   math.randomseed(tonumber(args[4]))
   for key = 1, tonumber(args[2]) do
     local path = "/v1/keyspaces/default/keys/http/" .. key
-    requests[key] = wrk.format(args[1], path, {}, args[1] == "PUT" and args[3] or nil)
+    requests[key] = wrk.format(args[1], path, nil, args[1] == "PUT" and args[3] or nil)
   end
 end
 function request() return requests[math.random(#requests)] end
 """
+
+
+class Enforcing(Quorate):
+    """A cluster that enforces access control. `token` logs in a user who may use only the workloads' keys."""
+
+    def start(self, wait_ready=True):
+        super().start(wait_ready)
+        try:
+            self._enforce()
+        except BaseException:
+            self.stop()
+            raise
+        return self
+
+    def _enforce(self) -> None:
+        def call(method: str, path: str, body: object = None, headers: dict[str, str] | None = None) -> dict:
+            status, _, answer = self.http(0, method, path, body and json.dumps(body), headers, timeout=30)
+            assert status < 300, f"{method} {path}: {answer}"
+            return json.loads(answer)
+
+        def grants(*prefixes: str) -> list[dict[str, str]]:
+            actions = ("read", "write")
+            return [{"action": each, "keyspace": "default", "prefix": start} for start in prefixes for each in actions]
+
+        wait_until("a cluster version with users", lambda: call("GET", "/v1/upgrade")["cluster_version"] >= 7)
+        call("PATCH", "/v1/roles/load", {"grant": grants("http/", "key:", "counter:")})
+        # The search for the leader reads the status without a login.
+        call("PATCH", "/v1/roles/anonymous", {"grant": [*grants("quorate-bench/"), {"action": "monitor"}]})
+        tokens = {}
+        for user, role in (("admin", "root"), ("load", "load")):
+            call("POST", "/v1/users", {"name": user, "roles": [role]})
+            tokens[user] = call("POST", "/v1/tokens", {"user": user})["secret"]
+        call("POST", "/v1/access/enable", {"reject_unknown": True}, {"Authorization": f"Bearer {tokens['admin']}"})
+        self.token = tokens["load"]
+
+
+def login(cluster) -> dict[str, str]:
+    """Returns the headers with which the load logs in."""
+    return {"Authorization": f"Bearer {cluster.token}"} if isinstance(cluster, Enforcing) else {}
 
 
 def output(*command):
@@ -63,7 +106,8 @@ def fill(cluster):
         {"method": "PUT", "path": cluster.path(f"http/{key + 1}"), "text": "x" * VALUE_BYTES} for key in range(KEYS)
     ]
     for first in range(0, KEYS, 100):
-        status, _, body = cluster.http(0, "POST", "/v1/batch", json.dumps({"requests": puts[first : first + 100]}))
+        batch = json.dumps({"requests": puts[first : first + 100]})
+        status, _, body = cluster.http(0, "POST", "/v1/batch", batch, login(cluster))
         assert status == 200, body
 
 
@@ -77,6 +121,7 @@ def http(method, options, cluster):
                     "-t1",
                     f"-c{options.clients // nodes}",
                     f"-d{options.seconds}",
+                    *(f"-H{name}: {value}" for name, value in login(cluster).items()),
                     "-s",
                     script.name,
                     f"http://127.0.0.1:{cluster.base + node}",
@@ -135,6 +180,7 @@ def redis(command, pipeline, options, cluster):
                 "redis-benchmark",
                 "-p",
                 port,
+                *(["-a", cluster.token] if isinstance(cluster, Enforcing) else []),
                 "-q",
                 "-t",
                 command,
@@ -190,15 +236,17 @@ def main():
     parser.add_argument("--clients", type=int, default=256, help="of the HTTP API and the etcd API")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=3, help="of each measurement")
+    parser.add_argument("--enforced", action="store_true", help="AFTER enforces access control")
     options = parser.parse_args()
     workloads = options.workloads.split(",")
     if unknown := set(workloads) - set(WORKLOADS):
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}; --help lists them")
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-in-turn-"))
+        after = Enforcing if options.enforced else Quorate
         clusters = [
-            stack.enter_context(Quorate(binary, os.path.join(folder, name)).start())
-            for name, binary in (("before", options.before), ("after", options.after))
+            stack.enter_context(kind(binary, os.path.join(folder, name)).start())
+            for kind, name, binary in ((Quorate, "before", options.before), (after, "after", options.after))
         ]
         print("| workload | operations/s before | after | ratio | CPU µs of all servers before | after | ratio |")
         print("|---|" + "---:|" * 6)
