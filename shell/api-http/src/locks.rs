@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use access::{Action, Kind, Need, Span};
 use axum::{
     body::Body,
     http::{Extensions, HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use gateway::{connections::Stopped, unexpected};
+use gateway::{NodeHandle, connections::Stopped, unexpected};
 use keyspace::{LeaseAnswer, LeaseQuery, LockWait, Outcome, Query, QueryAnswer, Txn, TxnOutcome};
 use node::{Acquire, HeldLock, LockLease, Op, Options, Reply, ReplyBody, Request, leave, proclaim};
 use quorate_api::locks::{LockAcquire, LockGrant, LockHolder, LockReleased, LockState, Proclaim, Proclaimed};
@@ -261,7 +262,12 @@ async fn release(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Re
     let options = options::of_write(&mut query, &headers)?;
     query.end("lease, token, ack")?;
     let txn = leave(&name, lease, token);
-    let (released, _, receipt) = run(&state, &headers, keyspace, txn, options).await?;
+    // The transaction compares the holder's key, but a client that may acquire a lock must be able to release it.
+    let span = Span::Prefix([name.as_slice(), b"/"].concat().into());
+    let need =
+        Need::Named { action: Action::Write, keyspace: keyspace.clone().into(), kind: Kind::Keys, span };
+    let node = state.node()?.under(vec![need]);
+    let (released, _, receipt) = run(&node, &headers, keyspace, txn, options).await?;
     let body = LockReleased { name: path::encode(&name), released, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
 }
@@ -280,7 +286,7 @@ async fn put_value(
     let Proclaim { lease, token, value, value_base64 } = document(&bytes)?;
     let txn =
         proclaim(&name, leases::of_body(lease), token, value_of(value, value_base64)?.unwrap_or_default());
-    let (written, mod_revision, receipt) = run(&state, &headers, keyspace, txn, options).await?;
+    let (written, mod_revision, receipt) = run(&state.node()?, &headers, keyspace, txn, options).await?;
     if !written {
         let message = format!("no candidate has lease {lease} and token {token}");
         let next_step = "campaign again: the lease has ended, or the candidate resigned";
@@ -294,7 +300,7 @@ async fn put_value(
 
 /// Runs a transaction. Returns whether its compares held, its revision, and its receipt.
 async fn run(
-    state: &RequestState,
+    node: &NodeHandle,
     headers: &HeaderMap,
     keyspace: String,
     txn: Txn,
@@ -302,9 +308,9 @@ async fn run(
 ) -> Result<(bool, u64, Receipt), HttpProblem> {
     txn.validate()?;
     let key = idempotency::key(headers)?;
-    let (node, time_limit) = (state.node()?, params::time_limit(headers)?);
+    let time_limit = params::time_limit(headers)?;
     let command = keyspace::Command::Txn(txn);
-    let Reply { body, receipt } = keys::write(&node, keyspace, key, command, 0, options, time_limit).await?;
+    let Reply { body, receipt } = keys::write(node, keyspace, key, command, 0, options, time_limit).await?;
     match body {
         ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded, revision, .. })) => {
             Ok((succeeded, revision, receipt))
