@@ -39,7 +39,7 @@ step_deny() {
     fi
 }
 
-step types "mypy on the Python client, the examples and the tests of streams" mypy pytest python-client kafka-libraries
+step types "mypy on the Python client, the examples and the typed tests" mypy pytest python-client kafka-libraries
 step_types() {
     "$venv/mypy" --config-file verify/process/kafka_clients/mypy.ini
     cd clients/python
@@ -79,6 +79,11 @@ step_clients() {
     process etcd_clients/etcdctl
     process redis_clients/clients --only python
     process_in_venv kafka_clients/clients --only with_kcat
+}
+
+step permissions "the permissions of every call of every API, and their page" quorate curl
+step_permissions() {
+    process access/matrix
 }
 
 step chaos "fault injection on three nodes" quorate faketime mount

@@ -1,0 +1,262 @@
+"""The rows of the HTTP API."""
+
+from typing import Unpack
+
+from fixture import Login
+from permissions import (
+    ADMIN,
+    ADMIN_OR_OPERATE,
+    AUDIT,
+    COPY,
+    GROUP,
+    KEY,
+    LEASES,
+    LOCK,
+    MANAGE_GROUP,
+    MANAGE_STREAM,
+    MONITOR,
+    OPERATE,
+    OTHER_KEY,
+    READ_GROUP,
+    READ_KEY,
+    READ_LOCK,
+    READ_RANGE,
+    READ_STREAM,
+    ROOT,
+    SEE_GROUP,
+    SEE_STREAM,
+    STREAM,
+    USER,
+    VISIBLE,
+    WRITE_KEY,
+    WRITE_LEASED,
+    WRITE_LOCK,
+    WRITE_RANGE,
+    WRITE_STREAM,
+    Permission,
+    copy_of,
+    on,
+)
+from rows import DEFAULT, FOREIGN, Api, Options, Reply, Row, Shop, quoted
+
+PROVISIONAL_ID = "p-0-0-9f3a2c10b7e4-17"
+# The values of the paths' parameters, unless a sample has its own.
+PARAMETERS = {"keyspace": "default", "key": KEY, "name": LOCK, "lease": "a1", "stream": STREAM, "group": GROUP}
+PARAMETERS |= {"id": PROVISIONAL_ID, "node": "0", "user": "clerk", "role": "clerks", "code": "CONFLICT"}
+
+
+def row(
+    request: str, *needs: Permission, body: str = "", header: str = "", hides: bool = False, **options: Unpack[Options]
+) -> Row:
+    """`request` has the method, the path and values for its parameters: `GET ~/keys/{key}?read=strong key=a`. `~` is
+    the path of a keyspace. If the route `hides`, its denial is that of a name which does not exist.
+    """
+    method, target, *values = request.replace("~", "/v1/keyspaces/{keyspace}").split()
+    path = target.format_map(PARAMETERS | dict(value.split("=") for value in values))
+
+    def send(shop: Shop, login: Login | None) -> Reply:
+        headers = dict([shop.fill(header).split(": ")]) if header else {}
+        data = shop.fill(quoted(body)).encode() if body else None
+        response = shop.http(login, method, shop.fill(path), data, headers)
+        status, code = response.status, response.headers.get("quorate-error")
+        if target == "/v1/batch" and status == 200:
+            (answer,) = response.json()["answers"]
+            status, code = answer["status"], answer.get("json", {}).get("code")
+        denial = (401, "UNAUTHENTICATED") if not login else (403, "PERMISSION_DENIED")
+        is_denial = (status, code) == denial or (hides and status == 404)
+        return Reply(f"{status} {code}" if status >= 300 else None, is_denial, response.body)
+
+    return Row(f"{method} {target.split('?')[0]}", needs, send, **options)
+
+
+def txn(case: str, body: str, *needs: Permission, reads: bool = False) -> Row:
+    return row("POST ~/txn", *needs, body=f"{{{body}}}", case=case, reads=reads)
+
+
+def stock(shop: Shop) -> None:
+    shop.admin("PUT", "/v1/keyspaces/counts", {"values": "counter", "on_partition": "degrade"})
+    shop.admin("POST", f"/v1/keyspaces/counts/values/{KEY}", {"operations": [{"increment": {"by": 9}}]})
+    shop.admin("PUT", "/v1/keyspaces/likes", {"replication": "leaderless", "read": "eventual"})
+    shop.admin("PUT", f"{DEFAULT}/streams/shop.dead")
+    shop.admin("PUT", f"{DEFAULT}/keys/shop/link", OTHER_KEY.encode())
+    shop.admin("PUT", f"/v1/keyspaces/{FOREIGN}/protection")
+
+
+def calls(shop: Shop) -> set[str]:
+    paths = shop.admin("GET", "/v1/openapi.json")["paths"]
+    return {f"{method.upper()} {path}" for path, item in paths.items() for method in item.keys() - {"parameters"}}
+
+
+READ_COUNT, WRITE_COUNT = (on(action, "keys", KEY, "the key", "counts") for action in ("read", "write"))
+READ_LINK = on("read", "keys", "shop/link", "the first keys")
+READ_LINKED = on("read", "keys", OTHER_KEY, "the keys that their values name")
+READ_FENCE = on("read", "keys", LOCK + "/*", "the lock's prefix")
+WRITE_DEAD = on("write", "streams", "shop.dead", "the dead-letter stream")
+COMPARE = "compares: [{key: shop/a, target: version, result: greater, value: 0}]"
+PUT = "{put: {key: shop/a, value: new}}"
+AT = "group: shop.billing, stream: shop.orders, partition: 0"
+OFFSETS = "{offsets: [{stream: shop.orders, partition: 0, next: 1}]}"
+POLL, COMMIT = "{member: m, stream: shop.orders}", "{stream: shop.orders, partition: 0, token: 99, next: 1}"
+PIPELINE = "{get: [shop/link], follow: [{times: 1}]}"
+BATCH = f"{{requests: [{{method: GET, path: {DEFAULT}/keys/{KEY}}}]}}"
+INCREMENT, SET = "{operations: [{increment: {by: 1}}]}", "{operations: [{set: {value: new}}]}"
+QUESTION = "{user: clerk, permission: {action: monitor}}"
+DRY, PEER = "dry_run: true", "peer: 127.0.0.1:$port"
+EVENTS, FENCE = "Accept: text/event-stream", f"Quorate-Fence: {LOCK}:$fence"
+READ_AGAIN = "{grant: [{action: read, keyspace: default, prefix: shop/}]}"
+READ_FOREIGN = f"{{grant: [{{action: read, keyspace: {FOREIGN}}}]}}"
+OWNED, UNOWNED = "of the keyspace", "without an owner"
+
+ROWS = [
+    # Reads of keys.
+    row("GET ~/keys/{key}", READ_KEY, reads=True),
+    row("GET ~/keys/{key}?read=eventual", READ_KEY, reads=True, case="eventual"),
+    row("GET ~/keys/{key}?revision=1", READ_KEY, reads=True, case="at a revision"),
+    row("HEAD ~/keys/{key}", READ_KEY),
+    row("GET ~/keys?prefix=shop/&values=true", READ_RANGE, reads=True),
+    row("GET ~/watch?prefix=shop/&from_revision=1&for_ms=300", READ_RANGE, reads=True),
+    row("GET ~/values/{key} keyspace=counts", READ_COUNT),
+    row("POST ~/pipeline", READ_LINK, READ_LINKED, body=PIPELINE, reads=True),
+    row("POST /v1/batch", READ_KEY, body=BATCH, reads=True, case="each request by itself, such as a read of a key"),
+    row("GET ~/backup", COPY),
+    # Transactions.
+    txn("a compare", COMPARE, READ_KEY),
+    txn("`get`", "then: [{get: {key: shop/a}}]", READ_KEY, reads=True),
+    txn("`range`", "then: [{range: {prefix: shop/}}]", READ_RANGE, reads=True),
+    txn("`put`", f"then: [{PUT}]", WRITE_KEY),
+    txn("a compare, and `put` in `else`", f"{COMPARE}, else: [{PUT}]", READ_KEY, WRITE_KEY),
+    txn("a nested `put`", f"then: [{{txn: {{then: [{PUT}]}}}}]", WRITE_KEY),
+    txn("`put` with a lease", "then: [{put: {key: shop/a, value: 1x, lease: a1}}]", WRITE_KEY, WRITE_LEASED),
+    txn("`delete`", "then: [{delete: {key: shop/a}}]", WRITE_KEY),
+    txn("`increment`", "then: [{increment: {key: shop/a, by: 1}}]", READ_KEY, WRITE_KEY),
+    txn("`append`", "then: [{append: {stream: shop.orders, value: new}}]", WRITE_STREAM),
+    txn("`commit_offset`", f"then: [{{commit_offset: {{{AT}, next: 0}}}}]", READ_GROUP, READ_STREAM),
+    # Writes of keys.
+    row("PUT ~/keys/{key}", WRITE_KEY, body="new"),
+    row("PUT ~/keys/{key}", WRITE_KEY, READ_FENCE, body="new", header=FENCE, case="with a fence"),
+    row("PUT ~/keys/{key}?lease=a1", WRITE_KEY, WRITE_LEASED, body="new", case="with a lease"),
+    row("POST ~/values/{key}", WRITE_KEY, body=SET, case="`set`"),
+    row("POST ~/values/{key} keyspace=counts", READ_COUNT, WRITE_COUNT, body=INCREMENT, case="`increment`"),
+    row("DELETE ~/keys/{key}", WRITE_KEY),
+    # Leases, locks and elections.
+    row("POST ~/leases", LEASES, body="{ttl_ms: 600000}"),
+    row("GET ~/leases", LEASES),
+    row("GET ~/leases/{lease} lease=f1", LEASES, filters=True),
+    row("POST ~/leases/{lease}/keepalive", LEASES),
+    row("DELETE ~/leases/{lease}", WRITE_LEASED),
+    row("GET ~/locks/{name}", READ_LOCK, reads=True),
+    row("GET ~/elections/{name}", READ_LOCK, reads=True),
+    row("POST ~/locks/{name}", WRITE_LOCK, body="{lease: b1}"),
+    row("POST ~/elections/{name}", WRITE_LOCK, body="{lease: b1}"),
+    row("PUT ~/elections/{name}", READ_LOCK, WRITE_LOCK, body="{lease: b1, token: $fence, value: new}"),
+    row("DELETE ~/locks/{name}?lease=b1", WRITE_LOCK),
+    row("DELETE ~/elections/{name}?lease=b1", WRITE_LOCK),
+    txn("`delete` of a range", "then: [{delete: {prefix: shop/}}]", WRITE_RANGE),
+    # Streams and groups.
+    row("GET ~/streams", VISIBLE, filters=True),
+    row("GET ~/streams/{stream}", SEE_STREAM),
+    row("GET ~/streams/{stream}/records", READ_STREAM, reads=True),
+    row("GET ~/streams/{stream}/records?for_ms=300", READ_STREAM, header=EVENTS, reads=True, case="as events"),
+    row("POST ~/streams/{stream}/records", WRITE_STREAM, body="new"),
+    row("POST ~/streams/{stream}/records/batch", WRITE_STREAM, body="{records: [{value: new}]}"),
+    row("GET ~/groups", VISIBLE, filters=True),
+    row("GET ~/groups/{group}", SEE_GROUP),
+    row("POST ~/groups/{group}/poll", READ_GROUP, READ_STREAM, body=POLL, reads=True),
+    row("POST ~/groups/{group}/commit", READ_GROUP, READ_STREAM, body=COMMIT, error="FENCED"),
+    row("PUT ~/groups/{group}/offsets", MANAGE_GROUP, SEE_STREAM, body=OFFSETS),
+    row("DELETE ~/groups/{group}", MANAGE_GROUP),
+    row("PUT ~/streams/{stream}", MANAGE_STREAM),
+    row("PATCH ~/streams/{stream}", MANAGE_STREAM, body="{retention_s: 9000}"),
+    row(
+        "PATCH ~/streams/{stream}",
+        MANAGE_STREAM,
+        WRITE_DEAD,
+        body="{attempts_max: 3, dead_letter: shop.dead}",
+        case="with `dead_letter`",
+    ),
+    row("POST ~/streams/{stream}/trim", MANAGE_STREAM, body="{partition: 0, before: 1}"),
+    row("PUT ~/streams/{stream}/protection", ADMIN_OR_OPERATE),
+    row("DELETE ~/streams/{stream}/protection", ADMIN_OR_OPERATE),
+    row("DELETE ~/streams/{stream}", MANAGE_STREAM),
+    # Partitions.
+    row("GET ~/provisional", COPY),
+    row("GET ~/provisional/{id}", VISIBLE),
+    row("POST ~/provisional/{id}/decision", ADMIN, body="{decision: refuse}", error="KEY_NOT_FOUND"),
+    row("GET ~/outcomes?for_ms=20", COPY),
+    row("GET ~/differences", COPY),
+    row("POST ~/differences/{id}/undo", ADMIN, error="KEY_NOT_FOUND"),
+    row("DELETE ~/differences/{id}", ADMIN, error="KEY_NOT_FOUND"),
+    row("DELETE ~/differences", ADMIN),
+    row("GET ~/reservations/{key} keyspace=counts", READ_COUNT),
+    row("POST ~/reservations/{key} keyspace=counts", READ_COUNT, WRITE_COUNT, body="{reserve: 1}"),
+    row("GET ~/conflicts keyspace=likes", copy_of("likes")),
+    row("GET /v1/lost-writes", USER, case="the writes of the keyspaces that the user may read whole"),
+    row("DELETE /v1/lost-writes?ids=write-1-1-1", OPERATE),
+    # Keyspaces.
+    row("GET /v1/keyspaces", USER, filters=True),
+    row("GET ~", VISIBLE),
+    row("GET ~/leaders", VISIBLE),
+    row("GET ~/hash", COPY),
+    row("PUT ~ keyspace=new", OPERATE),
+    row("PATCH ~", OPERATE, body="{quota_bytes: 1000000000}", case="`quota_bytes` and `requests_per_s`"),
+    row("PATCH ~", ADMIN, body="{idempotency_ttl_s: 9000}", case="other fields"),
+    row("POST ~/compact", ADMIN, body="{revision: 1}"),
+    row("POST ~/restore?backup=" + "0" * 32, ADMIN, body="damaged", error="422"),
+    row("POST ~/rebuild", OPERATE, error="INVALID_ARGUMENT"),
+    row("GET /v1/protections", USER, filters=True),
+    row("PUT ~/protection", ADMIN_OR_OPERATE),
+    row("DELETE ~/protection", ADMIN_OR_OPERATE),
+    row("DELETE ~ keyspace=likes", OPERATE),
+    # Users.
+    row("GET /v1/whoami", USER),
+    row("GET /v1/users", USER, filters=True),
+    row("GET /v1/users/{user}", ADMIN, hides=True, case=f"another user {OWNED}"),
+    row("POST /v1/users", ADMIN, body="{name: new, owner: default}", case=f"a user {OWNED}"),
+    row("POST /v1/users", ROOT, body="{name: boss, owner: default, roles: [root]}", case="with the role `root`"),
+    row("PATCH /v1/users/{user}", ADMIN, body="{limits: {connections: 9}}", case=f"a user {OWNED}"),
+    row("PATCH /v1/users/{user} user=" + FOREIGN, ROOT, body="{disabled: true}", case=f"a user {UNOWNED}"),
+    row("GET /v1/roles", USER, filters=True),
+    row("GET /v1/roles/{role}", ADMIN, hides=True, case=f"a role {OWNED} that the user does not have"),
+    row("PATCH /v1/roles/{role}", ADMIN, body=READ_AGAIN, case=f"a role {OWNED}"),
+    row("PATCH /v1/roles/{role} role=anonymous", ROOT, body="{audit: writes}", case=f"a role {UNOWNED}"),
+    row("DELETE /v1/roles/{role}", ADMIN, case=f"a role {OWNED}"),
+    row("PATCH /v1/roles/{role} role=porters", ROOT, body=READ_FOREIGN, case="a grant outside the role's owner"),
+    row("GET /v1/tokens", USER, filters=True),
+    row("POST /v1/tokens", ADMIN, body="{user: clerk}", case=f"for another user {OWNED}"),
+    row("POST /v1/tokens", ROOT, body="{user: admin}", case=f"for another user {UNOWNED}"),
+    row("DELETE /v1/tokens/{id} id=$token", ADMIN, hides=True, case=f"of another user {OWNED}"),
+    row("POST /v1/access/check", ADMIN, body=QUESTION, hides=True, case=f"about another user {OWNED}"),
+    row("DELETE /v1/users/{user}", ADMIN, case=f"a user {OWNED}"),
+    row("GET /v1/access", MONITOR),
+    row("PATCH /v1/access", ROOT, body="{stale_s: 9000}"),
+    row("POST /v1/access/enable", ROOT, body=f"{{{DRY}}}"),
+    row("GET /v1/audit", AUDIT),
+    row("GET /v1/kafka/users", ROOT),
+    row("PUT /v1/kafka/users/{user} user=producer", ROOT, body="{password: correct-horse}"),
+    row("DELETE /v1/kafka/users/{user} user=producer", ROOT),
+    # The cluster.
+    row("GET /healthz"),
+    row("GET /readyz"),
+    row("GET /v1/openapi.json"),
+    row("GET /errors/{code}"),
+    row("GET /metrics", MONITOR),
+    row("GET /v1/status", MONITOR),
+    row("GET /v1/ledger", ROOT),
+    row("GET /v1/nodes", USER),
+    row("PUT /v1/nodes/{node} node=1", OPERATE, body=f"{{{DRY}, {PEER}}}", error="400"),
+    row("PATCH /v1/nodes/{node}", OPERATE, body=f"{{{DRY}, zone: west}}"),
+    row("POST /v1/nodes/{node}/promote", OPERATE, body=f"{{{DRY}}}"),
+    row("POST /v1/nodes/{node}/remove", OPERATE, body=f"{{{DRY}}}", error="400"),
+    row("POST /v1/nodes/{node}/replace", OPERATE, body=f"{{{DRY}, new_disk: true}}", error="400"),
+    row("POST /v1/defragment", OPERATE),
+    row("GET /v1/upgrade", MONITOR),
+    row("PUT /v1/upgrade/hold", OPERATE),
+    row("DELETE /v1/upgrade/hold", OPERATE),
+    row("POST /v1/upgrade/finalize", OPERATE),
+]
+
+INTRODUCTION = """`…` stands for `/v1/keyspaces/{keyspace}`.
+A denial has the status 403, or 401 without a login. A user, role or token that the caller may not see
+gives 404. Users may see themselves, change their own password, and manage their own tokens."""
+
+API = Api("HTTP", INTRODUCTION, ROWS, calls, stock)

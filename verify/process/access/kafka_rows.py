@@ -1,0 +1,178 @@
+"""The rows of the Kafka API. Samples have old versions, whose encoding is simple."""
+
+import contextlib
+import io
+import struct
+import zlib
+from typing import Unpack
+
+from fixture import KafkaConnection, Login, kafka_bytes, kafka_fields
+from permissions import (
+    ADMIN,
+    GROUP,
+    MANAGE_GROUP,
+    MANAGE_STREAM,
+    READ_GROUP,
+    READ_STREAM,
+    SEE_STREAM,
+    STREAM,
+    TRANSACTION,
+    USER,
+    WRITE_STREAM,
+    Permission,
+    on,
+    on_any,
+)
+from rows import FOREIGN, Api, Options, Reply, Row, Shop
+
+# The errors for a topic, a group, the cluster and a transactional ID.
+DENIALS = (29, 30, 31, 53)
+API_VERSIONS, INIT_PRODUCER_ID = 18, 22
+NULL = b"\xff\xff"
+# The name of each request that has a row, by its key.
+NAMES: dict[int, str] = {}
+
+
+def i8(number: int) -> bytes:
+    return number.to_bytes(1, signed=True)
+
+
+def i64(number: int) -> bytes:
+    return number.to_bytes(8, signed=True)
+
+
+def first_error(response: bytes, layout: str, compact: bool) -> int:
+    """Follows a response to its first error code. In the layout, a digit skips as many bytes, `s` skips a string, `[`
+    enters an array, and `!` is a code.
+    """
+    data = io.BytesIO(response)
+
+    def length(size: int) -> int:
+        return data.read(1)[0] - 1 if compact else int.from_bytes(data.read(size), signed=True)
+
+    for step in layout:
+        if step == "!" and (code := struct.unpack(">h", data.read(2))[0]):
+            return int(code)
+        if step == "[" and length(4) <= 0:
+            break
+        data.read(max(length(2), 0) if step == "s" else int(step) if step.isdigit() else 0)
+    return 0
+
+
+def row(request: str, fields: tuple[object, ...], *needs: Permission, **options: Unpack[Options]) -> Row:
+    """`request` has the name, the key, the version, with `c` if it is compact, and the layout of the response."""
+    name, key, version, layout = request.split()
+    NAMES[int(key)], compact = name, version.endswith("c")
+
+    def send(shop: Shop, login: Login | None) -> Reply:
+        # A connection logs in only once.
+        with contextlib.closing(shop.kafka(None if name.startswith("Sasl") else login)) as connection:
+            if name == "SaslAuthenticate":
+                connection.ask(17, 1, kafka_fields("PLAIN"))
+            try:
+                response = connection.ask(int(key), int(version[:-1] if compact else version), body, compact)
+            except ConnectionError:
+                return Reply("the connection is closed", login is None, b"")
+        code = first_error(response, layout, compact)
+        return Reply(f"code {code}." if code else None, code in DENIALS, response)
+
+    body = kafka_fields(*fields, compact=compact)
+    return Row(name, needs, send, **options)
+
+
+def in_topic(*partition: object) -> list[object]:
+    """The topic with its partition 0, which has these further fields."""
+    return [(STREAM, [(0, *partition)])]
+
+
+def message_set() -> bytes:
+    """One record in the format of Kafka 0.9."""
+    message = b"\0\0" + kafka_fields(-1) + kafka_bytes(b"new")
+    return kafka_bytes(i64(0) + kafka_bytes(zlib.crc32(message).to_bytes(4) + message))
+
+
+def stock(shop: Shop) -> None:
+    shop.admin("PATCH", "/v1/users/clerk", {"password": "correct-horse", "scram": True})
+    with contextlib.closing(shop.kafka(shop.root)) as connection:
+        response = connection.ask(INIT_PRODUCER_ID, 0, kafka_fields(FOREIGN, 600_000))
+        assert first_error(response, "4!", compact=False) == 0, response
+
+
+def calls(shop: Shop) -> set[str]:
+    with contextlib.closing(KafkaConnection(shop.kafka_address(), None)) as connection:
+        versions = struct.iter_unpack(">hhh", connection.ask(API_VERSIONS, 0, b"")[6:])
+    return {NAMES.get(key, f"key {key}") for key, _, _ in versions}
+
+
+DESCRIBE_GROUP = on("read manage", "groups", GROUP, "the group")
+WRITE_ID, DESCRIBE_ID = (on(it, "transactions", TRANSACTION, "the transactional ID") for it in ("write", "read write"))
+WRITE_ANY = on_any("write", "streams", "shop.unused", "any stream")
+TOPIC, LITERAL, READ, ALLOW = i8(2), i8(3), i8(3), i8(3)
+ACL = (TOPIC, STREAM, LITERAL, "User:clerk", "*", READ, ALLOW)
+# A transactional producer that does not exist.
+STRANGER = (TRANSACTION, i64(999_999), b"\0\0")
+MEMBER, RETENTION = (GROUP, 1, "stranger"), ("retention.ms", "9000000")
+UNKNOWN_MEMBER, UNKNOWN_PRODUCER = "code 25.", "code 49."
+JOIN = (GROUP, 30_000, 30_000, "", "consumer", [("range", kafka_bytes(b""))])
+HEARTBEAT = (GROUP, "stranger", 1, b"\0\0", -1, [STREAM], b"\0\0")
+SCRAM_SHA_256 = i8(1)
+
+ROWS = [
+    row("ApiVersions 18 0 !", ()),
+    row("SaslHandshake 17 1 !", ("PLAIN",)),
+    row("SaslAuthenticate 36 0 !", (kafka_bytes(b"\0clerk\0correct-horse"),)),
+    row("DescribeCluster 60 0c 4!", (i8(0),), USER),
+    row("ListPartitionReassignments 46 0c 4!", (5000, b"\0"), USER),
+    row("Metadata 3 0 [4s4[!", ([STREAM],), SEE_STREAM),
+    row("Metadata 3 0 [4s4[!", ([],), USER, filters=True, case="all topics"),
+    row("Fetch 1 0 [s[4!", (-1, 0, 0, in_topic(i64(0), 9000)), READ_STREAM, reads=True),
+    row("ListOffsets 2 1 [s[4!", (-1, in_topic(i64(-1))), READ_STREAM),
+    row("OffsetForLeaderEpoch 23 0 [s[!", (in_topic(0),), READ_STREAM),
+    row("DescribeProducers 61 0c 4[s[4!", ([(STREAM, [0])],), READ_STREAM),
+    row("Produce 0 0 [s[4!", (NULL, 5000, in_topic(message_set())), WRITE_STREAM),
+    row("FindCoordinator 10 1 4!", (GROUP, i8(0)), DESCRIBE_GROUP, case="of a group"),
+    row("OffsetCommit 8 2 [s[4!", (GROUP, -1, "", i64(-1), in_topic(i64(1), "")), READ_GROUP, READ_STREAM),
+    row("OffsetFetch 9 1 [s[48s!", (GROUP, [(STREAM, [0])]), DESCRIBE_GROUP, SEE_STREAM),
+    row("ListGroups 16 0 !", (), USER, filters=True),
+    row("DescribeGroups 15 0 [!", ([GROUP],), DESCRIBE_GROUP),
+    row("ConsumerGroupDescribe 69 0c 4[!", ([GROUP], i8(0)), DESCRIBE_GROUP, error="code 69."),
+    row("JoinGroup 11 4 4!", JOIN, READ_GROUP, error="code 79."),
+    row("SyncGroup 14 0 !", (*MEMBER, []), READ_GROUP, error=UNKNOWN_MEMBER),
+    row("Heartbeat 12 0 !", MEMBER, READ_GROUP, error=UNKNOWN_MEMBER),
+    row("LeaveGroup 13 0 !", (GROUP, "stranger"), READ_GROUP, error=UNKNOWN_MEMBER),
+    row("ConsumerGroupHeartbeat 68 0c 4!", HEARTBEAT, READ_GROUP, READ_STREAM, error=UNKNOWN_MEMBER),
+    row("OffsetDelete 47 0 !4[s[4!", (GROUP, in_topic()), MANAGE_GROUP, SEE_STREAM),
+    row("DeleteGroups 42 0 4[s!", ([GROUP],), MANAGE_GROUP),
+    row("InitProducerId 22 0 4!", (NULL, 60_000), WRITE_ANY, case="idempotent"),
+    row("InitProducerId 22 0 4!", (TRANSACTION, 60_000), WRITE_ID, case="transactional"),
+    row("FindCoordinator 10 1 4!", (TRANSACTION, i8(1)), DESCRIBE_ID, case="of a transaction"),
+    row("AddPartitionsToTxn 24 0 4[s[4!", (*STRANGER, in_topic()), WRITE_ID, WRITE_STREAM, error=UNKNOWN_PRODUCER),
+    row("AddOffsetsToTxn 25 0 4!", (*STRANGER, GROUP), WRITE_ID, READ_GROUP, error=UNKNOWN_PRODUCER),
+    row(
+        "TxnOffsetCommit 28 0 4[s[4!",
+        (TRANSACTION, GROUP, *STRANGER[1:], in_topic(i64(1), "")),
+        *(WRITE_ID, READ_GROUP, READ_STREAM),
+        error=UNKNOWN_PRODUCER,
+    ),
+    row("EndTxn 26 0 4!", (*STRANGER, i8(1)), WRITE_ID, error=UNKNOWN_PRODUCER),
+    row("DescribeTransactions 65 0c 4[!", ([TRANSACTION],), DESCRIBE_ID),
+    row("ListTransactions 66 0c 4!", ([], []), USER, filters=True),
+    row("DescribeLogDirs 35 0 4[!", (-1,), USER, filters=True),
+    row("DescribeConfigs 32 0 4[!", ([(TOPIC, STREAM, -1)],), SEE_STREAM, case="of a topic"),
+    row("AlterConfigs 33 0 4[!", ([(TOPIC, STREAM, [RETENTION])], i8(0)), MANAGE_STREAM),
+    row("IncrementalAlterConfigs 44 0 4[!", ([(TOPIC, STREAM, [(RETENTION[0], i8(1), NULL)])], i8(0)), MANAGE_STREAM),
+    row("CreatePartitions 37 0 4[s!", ([(STREAM, 2, -1)], 5000, i8(0)), MANAGE_STREAM),
+    row("DeleteRecords 21 0 4[s[48!", (in_topic(i64(1)), 5000), MANAGE_STREAM),
+    row("DeleteTopics 20 0 [s!", ([STREAM], 5000), MANAGE_STREAM),
+    row("CreateTopics 19 0 [s!", ([(STREAM, 1, NULL, [], [])], 5000), MANAGE_STREAM),
+    row("CreateAcls 30 1 4[!", ([ACL],), ADMIN),
+    row("DescribeAcls 29 1 4!", ACL, ADMIN),
+    row("DeleteAcls 31 1 4[!", ([ACL],), ADMIN),
+    row("DescribeUserScramCredentials 50 0c 4!s[s!", ([("clerk",)],), ADMIN),
+    row("AlterUserScramCredentials 51 0c 4[s!", ([("clerk", SCRAM_SHA_256)], []), ADMIN),
+]
+
+INTRODUCTION = """Topics are the streams of the keyspace that the API serves. A denial is Kafka's authorization error
+for the topic, the group, the transactional ID or the cluster. Without a login, the connection is closed."""
+
+API = Api("Kafka", INTRODUCTION, ROWS, calls, stock)

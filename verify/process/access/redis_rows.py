@@ -1,0 +1,135 @@
+"""The rows of the Redis API. Commands that name keys are grouped by the permissions on their keys."""
+
+import contextlib
+from typing import Unpack
+
+from fixture import Login
+from permissions import (
+    ADMIN,
+    CHANNEL,
+    KEY,
+    LEASES,
+    NEIGHBOUR_KEYSPACE,
+    OTHER_KEY,
+    PREFIX,
+    READ_KEY,
+    USER,
+    WRITE_KEY,
+    Permission,
+    all_names,
+    grant,
+    on,
+)
+from resp import Error
+from rows import MARKER, Api, Options, Reply, Row, Shop
+
+# The words of samples that stand for the two keys.
+KEYS = {"A": KEY, "B": OTHER_KEY}
+
+
+def row(sample: str, *needs: Permission, **options: Unpack[Options]) -> Row:
+    """The sample's commands are separated by ` > `. The last command is the call, and the first error counts."""
+    commands = [[KEYS.get(word, word) for word in command.split()] for command in sample.split(" > ")]
+
+    def send(shop: Shop, login: Login | None) -> Reply:
+        with contextlib.closing(shop.redis(login)) as connection:
+            replies = connection.all(*commands)
+        error = next((reply for reply in replies if isinstance(reply, Error)), None)
+        is_denial = bool(error and error.startswith("NOPERM" if login else "NOAUTH"))
+        return Reply(error, is_denial, repr(replies).encode())
+
+    return Row(commands[-1][0], needs, send, **options)
+
+
+def rows(samples: str, *needs: Permission, reads: bool = False) -> list[Row]:
+    return [row(sample, *needs, reads=reads) for sample in samples.split(", ")]
+
+
+def stock(shop: Shop) -> None:
+    shop.admin("PATCH", "/v1/users/clerk", {"password": "correct-horse"})
+
+
+def prepare(shop: Shop, sample: Row) -> None:
+    """Gives both keys a value of the command's type."""
+    fill: list[object] = ["SET", 1 if "CR" in sample.call else MARKER]
+    if sample.call.startswith(("H", "Z")):
+        fill = ["HSET", "f", MARKER] if sample.call[0] == "H" else ["ZADD", 1, MARKER]
+    elif sample.call.startswith("S") and not sample.call.startswith(("SET", "STR", "SUB")):
+        fill = ["SADD", MARKER]
+    name, *arguments = fill
+    with contextlib.closing(shop.redis(shop.root)) as connection:
+        connection.all(["DEL", *KEYS.values()], *([name, key, *arguments] for key in KEYS.values()))
+
+
+def calls(shop: Shop) -> set[str]:
+    with contextlib.closing(shop.redis(shop.root)) as connection:
+        return {description[0].decode().upper() for description in connection.one("COMMAND")}
+
+
+def on_both(action: str) -> list[Permission]:
+    return [on(action, "keys", key, "each key") for key in KEYS.values()]
+
+
+def on_databases(action: str) -> Permission:
+    """All keys of both databases. Rights in only one of them are insufficient."""
+    both = [grant(action, keyspace, "keys") for keyspace in ("default", NEIGHBOUR_KEYSPACE)]
+    insufficient = (*all_names("default", (action, "keys")), both[1]), (both[0],)
+    return Permission(f"`{action}` on all keys of all databases", (tuple(both),), insufficient)
+
+
+READ_BOTH, CHANGE_KEY = on_both("read"), [READ_KEY, WRITE_KEY]
+STORE = [on(action, "keys", KEY, "the destination") for action in ("read", "write")]
+STORE.append(on("read", "keys", OTHER_KEY, "the sources"))
+READ_PATTERN = on("read", "keys", PREFIX + "*", "the pattern's literal prefix")
+READ_ALL, WRITE_ALL = (on(action, "keys", "*", "all keys") for action in ("read", "write"))
+READ_CHANNEL, WRITE_CHANNEL = (on(action, "channels", CHANNEL, "the channel") for action in ("read", "write"))
+READ_CHANNELS = on("read", "channels", "shop.*", "the channels with the pattern's literal prefix")
+LATER = 4_000_000_000
+
+ROWS = [
+    *rows("GET A, GETRANGE A 0 -1, SUBSTR A 0 -1, HGET A f, HGETALL A, HMGET A f, HVALS A", READ_KEY, reads=True),
+    *rows("HRANDFIELD A 1 WITHVALUES, HSCAN A 0, SMEMBERS A, SRANDMEMBER A, SSCAN A 0", READ_KEY, reads=True),
+    *rows("ZRANDMEMBER A, ZRANGE A 0 -1, ZRANGEBYLEX A - +, ZRANGEBYSCORE A 0 9, ZSCAN A 0", READ_KEY, reads=True),
+    *rows("ZREVRANGE A 0 -1, ZREVRANGEBYLEX A + -, ZREVRANGEBYSCORE A 9 0", READ_KEY, reads=True),
+    *rows("STRLEN A, TYPE A, TTL A, PTTL A, EXPIRETIME A, PEXPIRETIME A, MEMORY USAGE A, OBJECT ENCODING A", READ_KEY),
+    *rows("HEXISTS A f, HKEYS A, HLEN A, HSTRLEN A f, SCARD A, SISMEMBER A m, SMISMEMBER A m, ZCARD A", READ_KEY),
+    *rows("ZCOUNT A 0 9, ZLEXCOUNT A - +, ZMSCORE A m, ZRANK A m, ZREVRANK A m, ZSCORE A m", READ_KEY),
+    *rows("MGET A B, SINTER A B, SUNION A B, ZINTER 2 A B, ZUNION 2 A B", *READ_BOTH, reads=True),
+    *rows("EXISTS A B, TOUCH A B, WATCH A B, SDIFF A B, SINTERCARD 2 A B, ZDIFF 2 A B, ZINTERCARD 2 A B", *READ_BOTH),
+    *rows("GETDEL A, GETEX A EX 900, GETSET A v, SPOP A, ZPOPMAX A, ZPOPMIN A", *CHANGE_KEY, reads=True),
+    *rows("SET A v, SETNX A v, SETEX A 900 v, PSETEX A 900000 v, SETRANGE A 0 v, APPEND A v", *CHANGE_KEY),
+    *rows("INCR A, DECR A, INCRBY A 2, DECRBY A 2, INCRBYFLOAT A 0.5, HINCRBY A n 1, HINCRBYFLOAT A n 1", *CHANGE_KEY),
+    *rows(f"EXPIRE A 900, PEXPIRE A 900000, EXPIREAT A {LATER}, PEXPIREAT A {LATER}000, PERSIST A", *CHANGE_KEY),
+    *rows("HSET A f v, HSETNX A g v, HMSET A f v, HDEL A f, SADD A m, SREM A m, ZADD A 1 m, ZREM A m", *CHANGE_KEY),
+    *rows("ZINCRBY A 1 m, ZREMRANGEBYLEX A - +, ZREMRANGEBYRANK A 0 1, ZREMRANGEBYSCORE A 0 9", *CHANGE_KEY),
+    *rows("DEL A B, UNLINK A B, MSET A v B v, MSETNX A v B v, RENAME A B, RENAMENX A B", *READ_BOTH, *on_both("write")),
+    *rows("SMOVE A B m, ZMPOP 2 A B MIN", *READ_BOTH, *on_both("write")),
+    *rows("COPY B A REPLACE, SDIFFSTORE A B, SINTERSTORE A B, SUNIONSTORE A B, ZRANGESTORE A B 0 -1", *STORE),
+    *rows("ZDIFFSTORE A 1 B, ZINTERSTORE A 1 B, ZUNIONSTORE A 1 B", *STORE),
+    row("MULTI > GETSET A v > EXEC", *CHANGE_KEY, reads=True, case="as its commands, such as a write of a key"),
+    *rows("KEYS shop/*, SCAN 0 MATCH shop/*", READ_PATTERN),
+    *rows("DBSIZE, RANDOMKEY", READ_ALL),
+    row("SCAN 0", READ_ALL, case="without `MATCH`"),
+    row("WAIT 0 0", LEASES),
+    row(f"PUBLISH {CHANNEL} m", WRITE_CHANNEL),
+    row(f"SUBSCRIBE {CHANNEL}", READ_CHANNEL),
+    row(f"PUBSUB NUMSUB {CHANNEL}", READ_CHANNEL, case="`NUMSUB`"),
+    row("PSUBSCRIBE shop.*", READ_CHANNELS),
+    *rows("PING, ECHO m, TIME, INFO, SELECT 0, CLIENT ID, COMMAND COUNT, CONFIG GET port, FUNCTION LIST", USER),
+    *rows("HELLO 2, MULTI, MULTI > DISCARD, UNWATCH, UNSUBSCRIBE, PUNSUBSCRIBE, QUORATE RECEIPT", USER),
+    row("PUBSUB CHANNELS", USER, case="`CHANNELS`"),
+    row("ACL WHOAMI", USER, case="`WHOAMI`"),
+    row("ACL USERS", USER, filters=True, case="`USERS`"),
+    row("ACL LIST", USER, filters=True, case="`LIST`"),
+    *rows("AUTH clerk correct-horse, QUIT, RESET"),
+    row("HELLO 2 AUTH clerk correct-horse", case="with `AUTH`"),
+    row("ACL SETUSER clerk on ~shop/* +@read", ADMIN, case="`SETUSER`"),
+    row("ACL DELUSER clerk", ADMIN, case="`DELUSER`"),
+    row("FLUSHDB", READ_ALL, WRITE_ALL),
+    row("FLUSHALL", on_databases("read"), on_databases("write")),
+]
+
+INTRODUCTION = """The keyspace is that of the selected database. A denial is `NOPERM`, or `NOAUTH` without a login.
+Commands read before they write, so they need `read` with `write`."""
+
+API = Api("Redis", INTRODUCTION, ROWS, calls, stock, prepare)

@@ -1,0 +1,127 @@
+"""The form of a row of the matrix, and the data that its samples find on the server."""
+
+import base64
+import json
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import TypedDict
+
+from fixture import AccessCluster, Login
+from permissions import GROUP, KEY, LEASED_KEY, LOCK, NEIGHBOUR_KEYSPACE, OTHER_KEY, STREAM, Permission
+
+# The value of keys and records. No request contains it.
+MARKER = "marker-value-of-the-shop"
+# The name and the value of things for which no sample has a permission.
+FOREIGN = "foreign-team-of-the-zoo"
+# IDs of leases: with `LEASED_KEY`, with the lock, and with a foreign key.
+KEY_LEASE, LOCK_LEASE, FOREIGN_LEASE = 0xA1, 0xB1, 0xF1
+DEFAULT = "/v1/keyspaces/default"
+
+
+@dataclass(frozen=True)
+class Reply:
+    # `None` after a success.
+    error: str | None
+    # Whether the error is the one that the API has for a missing permission, or for a missing login without a user.
+    is_denial: bool
+    data: bytes
+
+
+class Shop(AccessCluster):
+    """One node, with the data of a shop and of a foreign team."""
+
+    def __init__(self, binary: str, folder: str) -> None:
+        super().__init__(binary, folder, databases=("default", NEIGHBOUR_KEYSPACE))
+        # Numbers that are chosen at run time, by their placeholders in samples. `$port` is the node's port for peers.
+        self._numbers: dict[str, int] = {"$port": int(self.peer_address(0).split(":")[1])}
+
+    def stock(self) -> None:
+        hour = {"ttl_ms": 3_600_000}
+        self.admin("PUT", f"/v1/keyspaces/{NEIGHBOUR_KEYSPACE}")
+        self.admin("PUT", f"/v1/keyspaces/{FOREIGN}")
+        for key in KEY, OTHER_KEY, "shop/z":
+            self.admin("PUT", f"{DEFAULT}/keys/{key}", MARKER.encode())
+        for lease in KEY_LEASE, LOCK_LEASE, FOREIGN_LEASE:
+            self.admin("POST", f"{DEFAULT}/leases", {"id": f"{lease:x}", **hour})
+        self.admin("PUT", f"{DEFAULT}/keys/{LEASED_KEY}?lease={KEY_LEASE:x}", MARKER.encode())
+        self.admin("PUT", f"{DEFAULT}/keys/{FOREIGN}?lease={FOREIGN_LEASE:x}", FOREIGN.encode())
+        lock = self.admin("POST", f"{DEFAULT}/locks/{LOCK}", {"lease": f"{LOCK_LEASE:x}", "value": MARKER})
+        self._numbers |= {"$fence": lock["token"], "$etcd_fence": lock["token"] + 1}
+        for stream, group, value in (STREAM, GROUP, MARKER), (FOREIGN, FOREIGN, FOREIGN):
+            self.admin("PUT", f"{DEFAULT}/streams/{stream}")
+            self.admin("POST", f"{DEFAULT}/streams/{stream}/records", value.encode())
+            offsets = [{"stream": stream, "partition": 0, "next": 0}]
+            self.admin("PUT", f"{DEFAULT}/groups/{group}/offsets", {"offsets": offsets})
+        # The foreign team's user and role have no owner. Those of the shop belong to its keyspace.
+        self.add_user(FOREIGN, [{"action": "read", "keyspace": FOREIGN}])
+        for role in "clerks", "porters":
+            grants = [{"action": "read", "keyspace": "default", "kind": "keys", "name": KEY}]
+            self.admin("PATCH", f"/v1/roles/{role}", {"owner": "default", "grant": grants})
+        self.add_user("clerk", owner="default", roles=["clerks"])
+        self._numbers["$token"] = self.admin("POST", "/v1/tokens", {"user": "clerk"})["token"]["id"]
+
+    def fill(self, text: str) -> str:
+        """Replaces the placeholders in a sample. A JSON string that is only a placeholder becomes a number."""
+        for placeholder, number in self._numbers.items():
+            text = text.replace(f'"{placeholder}"', str(number)).replace(placeholder, str(number))
+        return text
+
+
+@dataclass(frozen=True)
+class Row:
+    # The call's name in its API's list.
+    call: str
+    # The sample needs all of them. Without any, it needs no login.
+    needs: Sequence[Permission]
+    send: Callable[[Shop, Login | None], Reply]
+    # Distinguishes the rows of one call.
+    case: str = ""
+    # A part of the error that the permitted sample gets.
+    error: str | None = None
+    # Whether the permitted sample returns the marker.
+    reads: bool = False
+    # Whether the response has foreign names only for `root`.
+    filters: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.call}, {self.case}" if self.case else self.call
+
+
+class Options(TypedDict, total=False):
+    """The optional fields of a row."""
+
+    case: str
+    error: str
+    reads: bool
+    filters: bool
+
+
+@dataclass(frozen=True)
+class Api:
+    title: str
+    # The beginning of the API's section of the page.
+    introduction: str
+    # Permitted samples are sent in this order, so deletions come last.
+    rows: Sequence[Row]
+    # Lists the calls that exist.
+    calls: Callable[[Shop], set[str]]
+    # Adds what only this API's samples need.
+    stock: Callable[[Shop], None] = lambda shop: None
+    # Precedes each permitted sample.
+    prepare: Callable[[Shop, Row], None] = lambda shop, row: None
+
+
+def contains(data: bytes, text: str) -> bool:
+    """Whether the data has the text, also at any position of a value in base64."""
+    encoded = (base64.b64encode(bytes(shift) + text.encode())[4:-4] for shift in range(3))
+    return any(form in data for form in (text.encode(), *encoded))
+
+
+def quoted(sample: str) -> str:
+    """Makes JSON of a sample in which names and strings have no quotes, such as `{key: shop/a, limit: 5}`."""
+
+    def quote(word: re.Match[str]) -> str:
+        return word[0] if re.fullmatch(r"\d+|true|false", word[0]) else json.dumps(word[0])
+
+    return re.sub(r"([^][{}:,\s]|:(?! ))+", quote, sample)
