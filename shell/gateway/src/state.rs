@@ -85,6 +85,7 @@ impl Gateway {
         let audit = Arc::new(Audit::new(options.node, &options.data_dir));
         let access = std::mem::take(&mut options.access);
         let keeper = Arc::new(Keeper::new(options.node, &options.data_dir, access, audit.clone()));
+        keeper.mark_if_unproven();
         let collector = AccessCollector(Arc::downgrade(&keeper));
         metrics.register(|registry| registry.register_collector(Box::new(collector)));
         Gateway(Arc::new(Inner {

@@ -184,6 +184,14 @@ impl Keeper {
             .store(until_ms(access::Strictness::Lenient, has_record), Ordering::Release);
     }
 
+    /// Notes in the data directory if it has had no proof. This must precede the creation of the state file, or a first
+    /// start that fails would leave a directory that looks like one of an earlier release.
+    pub(crate) fn mark_if_unproven(&self) {
+        if self.remembered.is_none() {
+            warn_unless_stored(&StoredProof::store(None, &self.data_dir));
+        }
+    }
+
     /// Takes the proof in the data directory, unless the replica has lost the revisions that it confirmed.
     pub(super) fn restore_proof(&self) {
         let policies = self.policies();
@@ -191,7 +199,7 @@ impl Keeper {
             proof.record_revision <= policies.revision() && proof.etcd_revision <= policies.etcd.revision
         });
         // From now on the directory has the file, so it is never taken for that of an earlier release.
-        if self.remembered.is_none_or(|proof| proof == StoredProof::default()) {
+        if self.remembered == Some(StoredProof::default()) {
             warn_unless_stored(&StoredProof::store(self.remembered, &self.data_dir));
         }
         let now = self.clock.now();
