@@ -128,7 +128,7 @@ impl Node {
     /// # Errors
     /// When the replica cannot be read.
     pub fn facts(&self) -> Result<BTreeMap<String, Fact>, Fatal> {
-        catalog::facts::all(self.disk.store())
+        Ok(catalog::facts::all(self.disk.store())?)
     }
 
     /// A revision that changes whenever [`Node::facts`] may have changed.
@@ -147,7 +147,7 @@ impl Node {
     /// # Errors
     /// When the replica cannot be read, with the reason.
     pub fn known_lost(&self) -> Result<Vec<LostItem>, String> {
-        lost_writes::list(self.disk.store())
+        lost_writes::list(self.disk.store()).map_err(|error| error.to_string())
     }
 
     /// Time and reason of the degradation of a shard's replica on this node, while it lasts.

@@ -46,7 +46,7 @@ impl Node {
         }
         let Origin::Client { token } = origin else { return self.admit(submission) };
         let first_step = match &submission.request.op {
-            Op::Lost(op) => lost_writes::submission(token, op, deadline_ms),
+            Op::Lost(op) => lost_writes::submission(token, op, submission.request.options.read, deadline_ms),
             Op::Acquire(_) => self.router.take_acquire(&self.config, token, submission.request, deadline_ms),
             _ => return self.admit(submission),
         };

@@ -65,6 +65,7 @@ fn refuse_streams(replication: Replication, op: &Op) -> Option<Problem> {
 fn refuse_time(replication: Replication, op: &Op) -> Option<Problem> {
     let is_time = |operation: &Operation| {
         matches!(operation, Operation::Expire { .. } | Operation::ExpireAt { .. } | Operation::Persist)
+            || operation.is_of_restore()
     };
     let asks = match op {
         Op::Command(Command::Operate { operations, .. })

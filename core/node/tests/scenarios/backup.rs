@@ -21,7 +21,7 @@ fn both() -> Op {
 
 /// A shard as a node's checkpoint has it, once the checkpoint has all that the session has seen. `meanwhile` runs until
 /// then.
-fn view(
+pub fn view(
     cluster: &mut Cluster,
     at: NodeId,
     session: &SessionToken,
