@@ -14,7 +14,7 @@ use super::{
     records::{Shard, Table},
     reservations::{add, holder_key},
 };
-use crate::{Outcome, apply::Bounds, records, restore};
+use crate::{Command, Expect, Outcome, apply::Bounds, records, restore};
 
 /// Most reservations that one entry drops.
 const DROPPED_MAX: usize = 1_000;
@@ -65,6 +65,11 @@ impl Shard<'_> {
             (Some(progress), _) => progress,
         };
         match step {
+            RestoreStep::Pending { write, .. }
+                if self.decided(progress, write.id.dot.actor)? >= write.id.dot.counter =>
+            {
+                self.delete_again(&write)?;
+            }
             _ if progress.is_complete => {}
             RestoreStep::Start { .. } => {}
             RestoreStep::Writers(writers) => {
@@ -204,9 +209,6 @@ impl Shard<'_> {
     ) -> Result<(), StoreError> {
         let dot = write.id.dot;
         let decided = self.decided(progress, dot.actor)?;
-        if decided >= dot.counter {
-            return Ok(());
-        }
         let mut has_causes = decided + 1 == dot.counter;
         for cause in write.base.pending.dots() {
             has_causes &= self.decided(progress, cause.actor)? >= cause.counter;
@@ -219,6 +221,17 @@ impl Shard<'_> {
         let rule =
             if rule == Reconcile::Merge && !only_adds(&write.command) { Reconcile::Hold } else { rule };
         self.settle(&write, rule).map(drop)
+    }
+
+    /// Deletes a key that is older than the write that deleted it. A repeated step with keys brings such a key back,
+    /// once the history of the deletion is reclaimed.
+    fn delete_again(&mut self, write: &Write) -> Result<(), StoreError> {
+        let Some(decision) = self.records().decision(write.id.dot)? else { return Ok(()) };
+        let has_deleted = decision.verdict.has_effect() && decision.key_revision == 0;
+        if has_deleted && (1..decision.revision).contains(&self.key_revision(write.key())?) {
+            self.run(Command::Delete { key: write.key().to_vec(), expect: Expect::Anything }, self.bounds)?;
+        }
+        Ok(())
     }
 
     /// Returns the first reservation to its counter, whatever the quota is. `None` if no reservation is left. A

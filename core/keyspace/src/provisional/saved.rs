@@ -2,7 +2,12 @@
 
 use prost::{Message, Oneof};
 use storage::StoreError;
-use types::{LeaseId, NodeId, Problem, contract::Reconcile, limits::VALUE_BYTES_MAX, shard_of};
+use types::{
+    LeaseId, NodeId, Problem,
+    contract::Reconcile,
+    limits::{LEASED_KEY_BYTES_MAX, VALUE_BYTES_MAX},
+    shard_of,
+};
 
 use super::{
     Decision, Holder, PriorVersion, ProvisionalCommand, Records, Reservation, Verdict, Write,
@@ -215,7 +220,14 @@ impl SavedDecision {
         if write.id != id || !verdict.is_difference() {
             return Err(rejected(format!("the difference of {id} does not match its outcome")));
         }
-        if let Some(PriorVersion { value_bytes, value, .. }) = found {
+        if let Some(PriorVersion { value_bytes, value, lease, .. }) = found {
+            if lease.is_some() {
+                check(
+                    format_args!("the length of the leased key of {id}"),
+                    write.key().len(),
+                    0..=LEASED_KEY_BYTES_MAX,
+                )?;
+            }
             let bytes = value.as_ref().map_or(0, Vec::len) as u64;
             let what = format_args!("the length of the value that {id} met");
             check(what, *value_bytes, bytes..=VALUE_BYTES_MAX as u64)?;

@@ -261,3 +261,22 @@ fn a_restore_returns_the_unspent_reservation_once_and_keeps_a_held_write_whereve
         assert_eq!(new.recount(GROUP).0, new.state(GROUP).state_hash);
     }
 }
+
+#[test]
+fn a_repeated_restore_does_not_bring_back_a_key_that_a_pending_write_deleted() {
+    let (mut old, mut new) = (MemoryRows::default(), MemoryRows::default());
+    run(&mut old, &entry(reconcile(write(1, add(100)), Reconcile::Hold)));
+    let mut delete = write(2, Command::Delete { key: b"stock".to_vec(), expect: Expect::Anything });
+    delete.base.key_revision = old.get(GROUP, b"stock").unwrap().unwrap().mod_revision;
+    let log = restore_of(&old, delete);
+    for _ in 0..2 {
+        for entry in &log {
+            run(&mut new, entry);
+        }
+        assert!(new.get(GROUP, b"stock").unwrap().is_none());
+        let revision = new.state(GROUP).revision;
+        for command in [Command::Compact { revision, shard: None }, Command::Reclaim { events_max: 100 }] {
+            run(&mut new, &encode_entry(&Terms::default(), &command));
+        }
+    }
+}

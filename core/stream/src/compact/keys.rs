@@ -7,6 +7,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::batch::{BatchError, RecordReader, RecordRef};
 use crate::consume::scan::StoredBatch;
 
+/// Most bytes of marks: two billion offsets in one segment. Only forged offsets in a backup reach it.
+const MARK_BYTES_MAX: usize = 256 * 1024 * 1024;
+
 /// The records that are known to be superseded.
 #[derive(Clone, Default)]
 pub(super) struct Keys {
@@ -37,6 +40,10 @@ impl Keys {
             while let Some(record) = reader.read()? {
                 let Some(hash) = record.key.filter(|_| record.offset >= from).map(xxh3_128) else { continue };
                 if self.newest.len() == self.keys_max && !self.newest.contains_key(&hash) {
+                    // Another round from the same offset would end here again. Restored records are not verified.
+                    if self.newest.values().all(|offset| *offset >= record.offset) {
+                        return Err(BatchError::Invalid("the offsets of its records do not ascend"));
+                    }
                     return Ok(Keys { full_at: Some(record.offset), ..self });
                 }
                 self.newest.insert(hash, record.offset);
@@ -51,6 +58,9 @@ impl Keys {
             let mut reader = RecordReader::new(&batch.bytes)?;
             while let Some(record) = reader.read()? {
                 if let Some((byte, bit)) = self.mark_of(&record).filter(|_| self.supersedes(&record)) {
+                    if byte >= MARK_BYTES_MAX {
+                        return Err(BatchError::Invalid("its offsets are too far from its segment's start"));
+                    }
                     self.marks.resize(self.marks.len().max(byte + 1), 0);
                     self.marks[byte] |= bit;
                 }

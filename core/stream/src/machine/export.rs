@@ -58,18 +58,30 @@ pub fn export<E: From<StoreError>>(
     })?;
     source.each_log(|name, log| {
         let mut send = |segment: &Segment, is_closed: bool| -> Result<(), E> {
-            let (record, blocks) = source.segment(name, log, segment, is_closed, known)?;
+            let mut blocks = source.blocks(segment)?;
+            let mut record = source.segment(name, log, segment, is_closed, &blocks, known);
+            // Nobody can read the blocks below the start offset, so their damage must not fail the backup.
+            let trimmed = blocks.partition_point(|row| row.span.end <= log.start);
+            if !record.is_left_out && blocks[..trimmed].iter().any(|row| read(row.block).is_err()) {
+                blocks.drain(..trimmed);
+                record = source.segment(name, log, segment, is_closed, &blocks, known);
+            }
             emit(Section::of(Kind::Segment, &record))?;
             if record.is_left_out { Ok(()) } else { send_blocks(&record, &blocks, read, emit) }
         };
         source.each(segments_from(log, log.start), |_, segment| send(&segment, true))?;
-        log.active.iter().try_for_each(|active| send(active, false))
+        exported_active(log).map_or(Ok(()), |active| send(&active, false))
     })?;
     Output::fill(Kind::Aborted, emit, |out| source.each_log(|name, log| source.aborted(name, log, out)))?;
     Output::fill(Kind::Delayed, emit, |out| source.delayed(out))?;
     Output::fill(Kind::Producers, emit, |out| source.producers(out))?;
     Output::fill(Kind::Groups, emit, |out| source.groups(out))?;
     Output::fill(Kind::Offsets, emit, |out| source.offsets(out))
+}
+
+/// The active segment, unless it lies below the start offset.
+fn exported_active(log: &Log) -> Option<Segment> {
+    log.active.filter(|active| active.end > log.start)
 }
 
 /// The destination of the records of one kind.
@@ -152,7 +164,7 @@ impl Source<'_> {
         log: &Log,
         out: &mut Output<'_, E>,
     ) -> Result<(), E> {
-        let mut segments = u64::from(log.active.is_some());
+        let mut segments = u64::from(exported_active(log).is_some());
         self.rows.scan(segments_from(log, log.start), |_, _| {
             segments += 1;
             true
@@ -174,33 +186,38 @@ impl Source<'_> {
         })
     }
 
-    /// The record of a segment, and the segment's index.
+    /// The index of a segment.
+    fn blocks(&self, segment: &Segment) -> Result<Vec<BlockRow>, StoreError> {
+        let blocks = self.rows.take(key::block(segment.file, 0).onwards(1), usize::MAX)?;
+        Ok(blocks.into_iter().map(|(_, row)| row).collect())
+    }
+
+    /// The record of a segment with these blocks.
     fn segment(
         &self,
         name: &str,
         log: &Log,
         segment: &Segment,
         is_closed: bool,
+        blocks: &[BlockRow],
         known: &BTreeSet<[u8; DIGEST_BYTES]>,
-    ) -> Result<(records::Segment, Vec<BlockRow>), StoreError> {
-        let blocks = self.rows.take(key::block(segment.file, 0).onwards(1), usize::MAX)?;
-        let blocks: Vec<BlockRow> = blocks.into_iter().map(|(_, row)| row).collect();
+    ) -> records::Segment {
         // The digest covers every field of the blocks' records, and the batches through their checksums.
         let mut hasher = Xxh3::new();
         hasher.update(&crate::encode(&(name, log.place.1, segment.end), Vec::new()));
-        for BlockRow { block, span } in &blocks {
+        for BlockRow { block, span } in blocks {
             let fields =
                 (block.bytes, block.checksum, span.start, span.end, span.first_wall_ms, span.last_wall_ms);
             hasher.update(&crate::encode(&fields, Vec::new()));
         }
         let digest = hasher.digest128().to_le_bytes();
         let age_ms = |at_ms: u64| self.clock_ms.saturating_sub(at_ms);
-        let record = records::Segment {
+        records::Segment {
             stream: name.to_owned(),
             partition: log.place.1,
             start: segment.start,
             end: segment.end,
-            bytes: segment.bytes,
+            bytes: blocks.iter().map(|row| u64::from(row.block.bytes)).sum(),
             digest: digest.to_vec(),
             is_closed,
             is_left_out: is_closed && known.contains(&digest),
@@ -209,8 +226,7 @@ impl Source<'_> {
             compacted_age_ms: segment.compacted_ms.map(age_ms),
             is_purged: segment.purged,
             last_block_age_ms: blocks.last().map_or(0, |last| age_ms(last.span.opened_ms)),
-        };
-        Ok((record, blocks))
+        }
     }
 
     fn aborted<E: From<StoreError>>(&self, name: &str, log: &Log, out: &mut Output<'_, E>) -> Result<(), E> {
@@ -314,20 +330,21 @@ fn send_blocks<E>(
     read: &dyn Fn(Block) -> Result<Vec<Bytes>, E>,
     emit: &mut dyn FnMut(Section) -> Result<(), E>,
 ) -> Result<(), E> {
-    let (mut content, mut count) = (Vec::new(), 0);
+    let (mut content, mut count, mut position) = (Vec::new(), 0, 0);
     for (number, BlockRow { block, span }) in (1..).zip(blocks) {
         let pieces = read(*block)?;
         let record = SegmentBlock {
             stream: segment.stream.clone(),
             partition: segment.partition,
             segment_end: segment.end,
-            position: block.position,
+            position,
             first_wall_ms: span.first_wall_ms,
             last_wall_ms: span.last_wall_ms,
             batches: if let [whole] = &pieces[..] { whole.clone() } else { pieces.concat().into() },
         };
         record.encode_length_delimited(&mut content).expect("a Vec takes all");
         count += 1;
+        position += u64::from(block.bytes);
         if content.len() >= BATCHES_BYTES || count == RECORDS_MAX || number == blocks.len() {
             emit(Section::of_content(Kind::Batches, std::mem::take(&mut content)))?;
             count = 0;
