@@ -15,12 +15,15 @@ impl Record {
     /// keeps an owner only if both have the same owner. A user who has a password or SCRAM verifiers keeps them.
     ///
     /// # Errors
-    /// `CONFLICT` for equal names without `merge`, or if two users would share a certificate name.
+    /// `CONFLICT` for equal names without `merge`, or if two users would share a certificate name. Also if a user
+    /// would lose the owner and keep a credential that the owner's administrators may know.
     /// `INVALID_ARGUMENT` if the result exceeds a limit.
     pub fn import(&mut self, other: Record, merge: bool) -> Result<(), Problem> {
         if !merge {
             self.check_names_differ(&other)?;
         }
+        let mut sides = [self.clone(), other.clone()];
+        sides.iter_mut().for_each(Record::settle_owners);
         let mut next = self.clone();
         for (name, role) in other.roles {
             let kept = next.roles.entry(name).or_insert_with(|| role.clone());
@@ -41,6 +44,18 @@ impl Record {
         }
         next.protected.extend(other.protected);
         next.settle_owners();
+        if let Some((user, owner)) = sides.iter().find_map(|side| next.exposed_user(side)) {
+            let (user, owner) = (quoted(user), quoted(owner));
+            return Err(Problem::not_applied(
+                ErrorCode::Conflict,
+                format!(
+                    "the user {user} would get rights outside the keyspace {owner}, whose administrators may know \
+                     the user's credentials"
+                ),
+                "remove one of the users or roles of equal name, with `quorate user remove`, `quorate role remove` \
+                 or `etcdctl user delete`",
+            ));
+        }
         next.encode()?;
         *self = next;
         Ok(())

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{ANONYMOUS, PERSONAL, ROOT, Record, Role, User, personal_role};
+use crate::{ANONYMOUS, PERSONAL, ROOT, Record, Role, User, Verifier, personal_role};
 
 /// The keyspaces in which a role has rights, or can get them from its owner's administrators.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,6 +30,15 @@ impl<'a> Reach<'a> {
 }
 
 impl Record {
+    /// A user who has left the owner in `earlier` with a credential of that time, and that owner. The keyspace's
+    /// administrators may know the credential, and would gain the user's new rights.
+    pub(crate) fn exposed_user<'a>(&self, earlier: &'a Record) -> Option<(&'a str, &'a str)> {
+        earlier.users.iter().find_map(|(name, old)| {
+            let (owner, new) = (old.owner.as_deref()?, self.users.get(name)?);
+            (new.owner != old.owner && share_credential(old, new)).then_some((name.as_str(), owner))
+        })
+    }
+
     /// Restores the invariant by removing owners. It also removes the names of missing roles from users, because
     /// anybody who created such a role would change those users' rights.
     pub(crate) fn settle_owners(&mut self) {
@@ -60,6 +69,16 @@ impl Record {
             }
         }
     }
+}
+
+fn share_credential(old: &User, new: &User) -> bool {
+    let is_kept = |old: &Option<Verifier>, new: &Option<Verifier>| {
+        old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| old.hash == new.hash)
+    };
+    is_kept(&old.password, &new.password)
+        || is_kept(&old.scram, &new.scram)
+        || old.tokens.values().any(|old| new.tokens.values().any(|new| old.digest == new.digest))
+        || !old.certificates.is_disjoint(&new.certificates)
 }
 
 /// Whether a user with these roles has rights only in the keyspace. Everybody has `anonymous`, so it does not count.

@@ -10,7 +10,8 @@ import argparse
 import json
 import re
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
@@ -25,7 +26,7 @@ import teams_guards
 import teams_load
 import teams_tools
 import teams_upgrade
-from cluster import Cluster
+from cluster import Cluster, wait_until
 from parts import WAIT_S, equal
 from rdkafka import EAGER, checked, refused, result, send
 
@@ -40,33 +41,32 @@ DAILY_USE = [
     "quorate user remove ann",
     "quorate audit --json",
 ]
-# The exit code of a conflict.
-LOCKS_OUT = 4
 SECURITY_PAGE = Path(__file__).resolve().parents[3] / "docs/operating/security.md"
 # The commands of that page that are meant to fail, with their exit codes.
 MANUAL_FAILURES = [
-    ("quorate access enable", LOCKS_OUT),
     ("quorate access check --user ann write --keyspace default --key bank/1", 1),
 ]
 
 
+@contextmanager
+def unused_cluster(binary: str, folder: str) -> Iterator[Cluster]:
+    """A ready cluster that has had no client. The usual wait reads the status, which `access enable` would list."""
+    with Cluster(binary, str(Path(folder, "data"))).start(wait_ready=False) as cluster:
+        wait_until("nodes ready", lambda: all(cluster.is_ready(node) for node in range(3)), 60)
+        yield cluster
+
+
 def commands(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A newcomer's commands on `quorate dev`, before and after access control is enforced."""
-    with Cluster(options.binary, str(Path(folder, "data"))).start() as cluster:
+    with unused_cluster(options.binary, folder) as cluster:
         shell = Shell(options.binary, folder, [f"http://127.0.0.1:{cluster.base + node}" for node in range(3)])
         shell.new_secret("admin.pw")
         shell.new_secret("ann.pw")
         for command in SETUP:
             shell.ok(command)
         shell.read_secret("admin.token")
-        # The commands above had no login, so their client is on the list.
-        listing = shell.run(ENABLE)
-        failed(listing, "127.0.0.1", "--reject-unknown")
-        equal(listing.returncode, LOCKS_OUT)
-        for command in DAILY_USE:
-            shell.ok(command)
-
-        shell.ok(f"{ENABLE} --reject-unknown")
+        # The commands above had no login, but they only manage users, so their client is not listed.
+        assert "export QUORATE_TOKEN_FILE" in shell.ok(f"{ENABLE} 2>&1")
         shell.fails(DAILY_USE[1], "--token-file")
         ann = "--user ann --password-file ann.pw"
         admin = {"QUORATE_TOKEN_FILE": "admin.token"}
@@ -80,7 +80,7 @@ def commands(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         shell.fails(f"quorate get shop/cart {ann}", "not valid")
         records = [json.loads(line) for line in shell.ok(audit, **admin).splitlines()]
         removals = [(each["user"], each["api"]) for each in records if each["resource"] == 'remove the user "ann"']
-        equal(removals, [(None, "http"), ("admin", "http")])
+        equal(removals, [("admin", "http")])
     shell.check_transcript()
     shell.check_no_secret("the log", "".join(cluster.stderr))
     return "the commands work as they are typed"
@@ -92,7 +92,7 @@ def manual(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     lines = [line for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) for line in block.splitlines()]
     table = page.split("| purpose |")[1].split("\n\n")[0].split("\n", 2)[2]
     lines += [f"quorate role grant example {grant}" for grant in re.findall("`(.*?)`", table)]
-    with Cluster(options.binary, str(Path(folder, "data"))).start() as cluster:
+    with unused_cluster(options.binary, folder) as cluster:
         shell = Shell(options.binary, folder, [f"http://127.0.0.1:{cluster.base + node}" for node in range(3)])
         output = shell.ok("".join(f"{line}\necho exit code $?\n" for line in lines))
     codes = map(int, re.findall(r"exit code (\d+)", output))
@@ -262,7 +262,9 @@ def administrator(options: argparse.Namespace, folder: str, _dice: Random) -> st
             failed(site.cli(boss, arguments))
         equal(site.admin("GET", "/v1/whoami")["revision"], before)
         # A user with a right outside the keyspace is no longer the administrator's to change.
-        succeeded(site.cli(site.owner, "user set clerk --no-owner --role root"))
+        failed(site.cli(site.owner, "user grant clerk root"), "--no-owner --password-file")
+        succeeded(site.cli(site.owner, "user set clerk --no-owner --role root --password-file new.pw"))
+        failed(site.cli(clerk, "get bank/key"), "not valid")
         failed(site.cli(boss, "user set clerk --password-file new.pw"))
         succeeded(site.cli(bank, "put bank/key unharmed"))
     return "a keyspace's administrator manages its users, and gains no other right"

@@ -10,7 +10,7 @@ use types::{ErrorCode, Problem, contract::check_name};
 
 use crate::{
     ANONYMOUS, Change, Need, Protected, RECORD_BYTES_MAX, ROOT, Record, Rights, STALE_S_MIN, USERS_MAX,
-    denial, encoding::check_size, invalid, words::quoted,
+    denial, denial::shell_word, encoding::check_size, invalid, words::quoted,
 };
 
 /// Limit of the names of users, roles, certificates and streams, and of the labels of tokens.
@@ -91,7 +91,8 @@ impl Actor<'_> {
 }
 
 impl Record {
-    /// Makes all changes in order, or none. A user or role that gets a right outside its owner loses the owner.
+    /// Makes all changes in order, or none. A user or role that gets a right outside its owner loses the owner. A
+    /// user can leave an owner only without the earlier credentials.
     ///
     /// # Errors
     /// `PERMISSION_DENIED` if the actor may not make a change, `CONFLICT` if a name is taken, and `INVALID_ARGUMENT`
@@ -100,10 +101,25 @@ impl Record {
         let mut next = self.clone();
         // The rules rely on the owners, and a restored record was not necessarily made by these rules.
         next.settle_owners();
+        let before = next.clone();
         for change in changes {
             next.apply_one(change, by)?;
         }
         next.settle_owners();
+        if let Some((user, owner)) = next.exposed_user(&before) {
+            return Err(invalid(
+                format!(
+                    "the user {} would leave the keyspace {}, whose administrators may know the user's credentials",
+                    quoted(user),
+                    quoted(owner)
+                ),
+                format!(
+                    "remove the user's tokens and certificate names, and then replace the password: \
+                     quorate user set {} --no-owner --password-file FILE",
+                    shell_word(user)
+                ),
+            ));
+        }
         if self.is_enforced && self.has_permanent_root() && !next.has_permanent_root() {
             return Err(invalid(
                 "the change would remove the last permanent credential with the role root",

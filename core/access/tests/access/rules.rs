@@ -36,6 +36,23 @@ fn an_administrator_manages_the_users_and_roles_of_the_keyspace() {
 }
 
 #[test]
+fn a_user_leaves_the_owner_only_without_the_earlier_credentials() {
+    let certificate = edit("cy", UserEdit::Certificates([(Api::Http, "cy".to_owned())].into()));
+    let mut record = two_teams();
+    as_ann(&mut record, &[add_user("cy", None)]).unwrap();
+    for credential in [password("cy", "known"), token("cy", "known", None, None), certificate] {
+        let mut record = record.clone();
+        as_ann(&mut record, &[credential]).unwrap();
+        for change in [give("cy", "root"), edit("cy", UserEdit::Owner(None))] {
+            let problem = as_root(&mut record, &[change]).unwrap_err();
+            assert!(problem.next_step.contains("quorate user set cy --no-owner"), "{problem:?}");
+        }
+    }
+    as_ann(&mut record, &[password("cy", "known")]).unwrap();
+    as_root(&mut record, &[give("cy", "root"), password("cy", "new")]).unwrap();
+}
+
+#[test]
 fn an_administrator_passes_the_own_limits_on() {
     let mut record = two_teams();
     let limits = Limits { requests_per_s: Some(100), ..Limits::default() };

@@ -65,6 +65,10 @@ fn equal_names_are_imported_only_by_a_merge() {
     assert!(problem.message.contains(r#"the user "ann""#) && problem.next_step.contains("--merge"));
     assert_eq!(record, two_teams());
 
+    let problem = record.import(other.clone(), true).unwrap_err();
+    assert!(problem.message.contains(r#"outside the keyspace "b""#), "{problem:?}");
+
+    other.users.get_mut("ann").unwrap().owner = None;
     record.import(other, true).unwrap();
     assert_eq!(record.users["admin"].password, two_teams().users["admin"].password);
     let imported = record.users["ann"].password.as_ref().unwrap();

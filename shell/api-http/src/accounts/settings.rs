@@ -37,7 +37,10 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `GET /v1/access`.
 async fn show(call: Call) -> Result<Json<AccessStatus>, HttpProblem> {
-    call.node.check(&[Need::Cluster(Action::Monitor)]).await?;
+    // A check would list the caller among the clients that `access enable` locks out.
+    if !call.node.may(&Need::Cluster(Action::Monitor)) {
+        call.node.check(&[Need::Cluster(Action::Monitor)]).await?;
+    }
     let record = call.node.users().await?;
     Ok(Json(AccessStatus {
         enforced: record.is_enforced,

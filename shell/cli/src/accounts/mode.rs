@@ -65,10 +65,10 @@ async fn enable(args: EnableAccess, json: bool) -> Result<(), Failure> {
     }
     say!("access control is enforced at all APIs");
     note_unconfirmed(&enabled.unconfirmed);
-    if std::env::var_os("QUORATE_TOKEN_FILE").is_none() && connection.credential.token_file.is_some() {
+    if std::env::var_os("QUORATE_TOKEN_FILE").is_none() {
         note(
             "every command now needs a login",
-            Some("repeat --token-file, or export QUORATE_TOKEN_FILE=FILE"),
+            Some("export QUORATE_TOKEN_FILE=FILE, or add --token-file FILE"),
         );
     }
     Ok(())

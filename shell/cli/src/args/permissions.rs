@@ -100,7 +100,8 @@ Examples:
 
 Log in as a user with the role root. The command imports etcd's and Kafka's users, the tokens file and the Redis
 password. If clients without a user made requests in the last 24 hours, the command lists them, changes nothing, and
-exits with 4. Your own earlier commands without a login count too. Afterwards, every command needs a login.")]
+exits with 4. Commands that only manage users, tokens and access do not count. Afterwards, every command needs a
+login: export QUORATE_TOKEN_FILE=FILE.")]
     Enable(EnableAccess),
     /// Show whether access control is enforced, with its warnings and the protected keyspaces and streams.
     Status(Connection),

@@ -10,7 +10,6 @@ const ANN: &str = "--user ann --password-file ann.crlf";
 #[tokio::test]
 async fn a_newcomer_secures_a_cluster() {
     let (cluster, _) = Cluster::single(1);
-    cluster.run(0, "put bank/1 secret-value").await;
     enable(&cluster).await;
     a_prefix_is_enough_for_its_keys(&cluster).await;
     a_denial_names_a_command_that_works(&cluster).await;
@@ -44,6 +43,10 @@ async fn enable(cluster: &Cluster) {
     cluster.write("admin.pw", "battery staple\n");
     cluster.run(0, "user add admin --role root --password-file admin.pw").await;
     create_token(cluster, "admin", &[]).await;
+    cluster.run(0, "access status").await;
+    let plan = cluster.run(0, &format!("access enable --dry-run {ADMIN}")).await;
+    assert!(plan.contains("locks out no recent client"), "{plan}");
+    cluster.run(0, "put bank/1 secret-value").await;
     assert!(cluster.run(4, &format!("access enable {ADMIN}")).await.contains("127.0.0.1"));
     cluster.run(0, &format!("access enable --reject-unknown {ADMIN}")).await;
     assert!(cluster.run(1, "get bank/1").await.contains("--token-file"));

@@ -180,8 +180,20 @@ impl Policies {
         if connection.api == Api::Etcd && self.etcd.readable()?.store.is_enabled() {
             return Ok(self.etcd.value.policy.anonymous());
         }
-        self.unknown.note(connection, now_ms);
         Ok(&self.root)
+    }
+
+    /// Like [`Policies::rights`], for a use of data or of the cluster. It lists a client that is `root` without a user.
+    pub(crate) fn rights_in_use(&self, caller: &Caller, now_ms: u64) -> Result<&Rights, Problem> {
+        let rights = self.rights(caller, now_ms)?;
+        if let Some(connection) = caller.connection()
+            && caller.login().is_none()
+            && std::ptr::eq(rights, &self.root)
+            && self.login_by_certificate(connection).is_none()
+        {
+            self.unknown.note(connection, now_ms);
+        }
+        Ok(rights)
     }
 
     /// The caller as the record's rules see it. A user of a realm is not the stored user of the same name.

@@ -85,6 +85,8 @@ async fn an_open_http_port_ignores_unknown_credentials_and_holds_stored_users_to
     ] {
         assert_eq!(is_root(&keeper, &caller, shown).await, expected);
     }
+    assert!(keeper.policies().unknown().recent(NodeId(0), keeper.now_ms()).is_empty());
+    keeper.policies().rights_in_use(&caller, keeper.now_ms()).unwrap();
     assert_eq!(keeper.policies().unknown().recent(NodeId(0), keeper.now_ms()).len(), 1);
     record.is_enforced = true;
     install(&keeper, RECORD_FACT, record.encode().unwrap());

@@ -60,7 +60,7 @@ impl Pass {
         };
         !is_special
             && self.gate.keeper.is_fresh(&self.caller, Strictness::Strict)
-            && self.with_rights(is_plain).unwrap_or(false)
+            && self.with_rights_in_use(is_plain).unwrap_or(false)
     }
 
     /// Admits a request that is not plain. It counts as `turns` requests for the user's limit.
@@ -72,6 +72,7 @@ impl Pass {
     ) -> Result<Clearance, Problem> {
         let (op, keyspace) = (&request.op, request.keyspace.as_str());
         let time_left = || deadline.saturating_duration_since(Instant::now());
+        let _ = self.with_rights_in_use(|_| ());
         // The limits come first, so that a rejected request costs little, and denied requests count too.
         let is_charged = !calls::is_keep_alive(op);
         if is_charged {

@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-use access::{Action, AuditLevel, Kind, Need, Rights};
+use access::{Action, Api, AuditLevel, Kind, Need, Rights};
 use host::{metrics::Metrics, run::NodeLink};
 use types::{ErrorCode, Problem};
 
@@ -125,6 +125,12 @@ impl Pass {
         self.gate.with_policies(|policies| policies.rights(&self.caller, now_ms).map(read))
     }
 
+    /// Like [`Pass::with_rights`], for a call by which `access enable` would list a client without a user.
+    fn with_rights_in_use<T>(&self, read: impl FnOnce(&Rights) -> T) -> Result<T, Problem> {
+        let now_ms = self.gate.keeper.now_ms();
+        self.gate.with_policies(|policies| policies.rights_in_use(&self.caller, now_ms).map(read))
+    }
+
     /// Whether the record gives the caller's rights, and not an API's own scheme.
     fn has_stored_rights(&self) -> bool {
         self.caller.stored_user().is_some()
@@ -169,6 +175,12 @@ impl Pass {
     ) -> Result<(), Problem> {
         if self.caller.is_server() {
             return Ok(());
+        }
+        // An operator without a user has to manage users before `access enable`, which must not list these calls.
+        let manages_users = self.caller.api() == Some(Api::Http)
+            && needs.iter().all(|need| matches!(need, Need::Known | Need::Root));
+        if !manages_users {
+            let _ = self.with_rights_in_use(|_| ());
         }
         let is_allowed = self.gate.keeper.is_fresh(&self.caller, strictness)
             && self.with_rights(|rights| needs.iter().all(|need| rights.allows(need))).unwrap_or(false);

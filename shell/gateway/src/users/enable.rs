@@ -30,7 +30,8 @@ impl NodeHandle {
     /// Makes the stored users the only way in, permanently. The caller must be a stored user with the role `root`.
     ///
     /// # Errors
-    /// `CONFLICT` if clients would be locked out, or if imported names exist, unless the options allow that.
+    /// `CONFLICT` if clients would be locked out, or if imported names exist, unless the options allow that. Also if
+    /// users change during the call.
     pub async fn enable_access(&self, options: EnableOptions) -> Result<Enabled, Problem> {
         let keeper = &self.running().keeper;
         self.pass().check(ACTION, &[Need::Root]).await?;
@@ -42,7 +43,17 @@ impl NodeHandle {
         let (reports, silent) = keeper.survey(SURVEY_TIME_LIMIT).await;
         let setups: Vec<&ApiSetup> = reports.iter().map(|report| &report.setup).collect();
         let imports = self.imports(&setups).await?;
-        let edit = |policies: &Policies| self.enforced(policies, &imports, options.merge);
+        // A change of the imported users renews the record, so the imports are current while its revision stays.
+        let edit = |current: &Policies| {
+            if current.revision() != policies.revision() && !current.record().is_enforced {
+                return Err(Problem::not_applied(
+                    ErrorCode::Conflict,
+                    "users or roles changed during the import",
+                    "repeat the command",
+                ));
+            }
+            self.enforced(current, &imports, options.merge)
+        };
         edit(&policies)?;
         let names: BTreeSet<&String> = imports.iter().flat_map(|record| record.users.keys()).collect();
         let planned = Enabled {

@@ -3,11 +3,12 @@
 use access::{Need, Record};
 use etcd::auth::Store;
 use node::{Fact, FactOp};
-use types::{ErrorCode, Problem};
+use types::{Applied, ErrorCode, Problem};
 
 use super::changes::{ATTEMPTS_MAX, PROOF_TIME_LIMIT};
 use crate::{
     access::{
+        RECORD_FACT,
         audit::{Event, Outcome},
         etcd_fact, etcd_store,
     },
@@ -72,6 +73,33 @@ impl NodeHandle {
         Ok(fact)
     }
 
+    /// Gives the record a new revision after a change of a realm, so that no import of the earlier realm can commit.
+    /// It fails if access control is enforced by now, since the import may have missed the change.
+    async fn renew_record(&self) -> Result<(), Problem> {
+        let keeper = &self.running().keeper;
+        let mut fact = keeper.ask(RECORD_FACT, FactOp::Get).await?;
+        if fact.revision == 0 {
+            return Ok(());
+        }
+        if !Record::decode(&fact.value)?.is_enforced {
+            match keeper.ask(RECORD_FACT, FactOp::Put { value: fact.value, revision: fact.revision }).await {
+                // Another change has given the record a new revision.
+                Err(problem) if problem.code == ErrorCode::Conflict => {
+                    fact = keeper.ask(RECORD_FACT, FactOp::Get).await?;
+                }
+                stored => return stored.map(drop),
+            }
+        }
+        if !Record::decode(&fact.value)?.is_enforced {
+            return Ok(());
+        }
+        Err(Problem::unknown(
+            ErrorCode::Unavailable,
+            "access control was enabled during this change, and its import may have missed the change",
+            "look for the change with `quorate user list`, and repeat it if it is missing",
+        ))
+    }
+
     /// Changes the fact of a realm by compare-and-set, after an audit record.
     pub(crate) async fn change_realm<T, E: From<Problem>>(
         &self,
@@ -92,8 +120,12 @@ impl NodeHandle {
             }
             match keeper.ask(name, FactOp::Put { value, revision: fact.revision }).await {
                 Ok(stored) => {
+                    let renewed = self.renew_record().await;
                     keeper.confirm(name, stored.revision, is_revocation).await;
-                    return Ok(result);
+                    let Err(problem) = renewed else { return Ok(result) };
+                    let problem = Problem { applied: Applied::Unknown, ..problem };
+                    audit.note(event.with_outcome(Outcome::of(&problem)));
+                    return Err(problem.into());
                 }
                 Err(problem) if problem.code == ErrorCode::Conflict && attempts < ATTEMPTS_MAX => {
                     attempts += 1

@@ -50,6 +50,7 @@ async fn enforce(node: &Running) -> Login<'_> {
     let anybody = Login(node, String::new());
     anybody.change(Method::POST, "/v1/users", json!({"name": "admin", "roles": ["root"]})).await;
     let admin = anybody.token("admin").await;
+    anybody.send(Method::GET, "/v1/status", Value::Null).await;
     let listed = admin.change(Method::POST, "/v1/access/enable", json!({"dry_run": true})).await;
     assert_eq!((&listed["enforced"], &listed["locked_out"][0]["api"]), (&json!(false), &json!("http")));
     problem(admin.send(Method::POST, "/v1/access/enable", json!({})).await, 409, "CONFLICT").await;
