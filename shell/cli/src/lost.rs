@@ -80,12 +80,6 @@ pub async fn listed(client: &Client) -> Result<Vec<(LostItem, Value)>, Failure> 
     }
 }
 
-/// Number of a keyspace's items. An item that stands for several writes counts as that many, and a bound as one.
-pub fn count_of(items: &[(LostItem, Value)], keyspace: &str) -> u64 {
-    let own = items.iter().filter(|(item, _)| item.keyspace == keyspace);
-    own.map(|(item, _)| if let Loss::More { writes, .. } = item.loss { writes } else { 1 }).sum()
-}
-
 fn print(items: &[LostItem]) {
     if items.is_empty() {
         say!("no writes are listed as lost");

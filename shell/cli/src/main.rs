@@ -34,6 +34,8 @@ mod pipeline;
 mod plan;
 mod provisional;
 mod recover;
+mod repository;
+mod rewind;
 mod server_command;
 mod server_log;
 mod status;
@@ -148,6 +150,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Pipeline(args) => erased(pipeline::run(args, json)).await,
         Command::Watch(args) => erased(watch::run(args, json)).await,
         Command::Compact(args) => erased(watch::compact(args, json)).await,
+        Command::Rewind(args) => erased(rewind::run(args, json)).await,
         Command::Defragment(args) => erased(defragment::run(&args.connection, json)).await,
         Command::LostWrites(args) => erased(lost::run(args, json)).await,
         Command::Node(args) => erased(nodes::run(args.command, json)).await,
@@ -164,6 +167,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Export(args) => erased(tree::export::run(args, given, json)).await,
         Command::Backup(args) => erased(backup::run(args, json)).await,
         Command::Restore(args) => erased(backup::restore(args, json)).await,
+        Command::Repository(args) => erased(repository::run(args.command, json)).await,
         Command::Migrate(args) => erased(migrate::run(args, json)).await,
         Command::Ledger(args) => erased(ledger::run(&args.connection, json)).await,
         Command::Mcp(args) => erased(mcp::run(args)).await,

@@ -2,35 +2,85 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use ::repository::BackupId;
+use clap::{Args, ValueEnum};
 
-use super::Connection;
+use super::{Connection, RepositoryAccess, units};
 
 const TIMEOUT_HELP: &str =
     "Give up a request after this many milliseconds, but not before a minute has passed";
 
+/// The place of a backup: a file, or a repository.
+#[derive(Clone, Debug, Args)]
+pub struct BackupLocation {
+    /// The file; `-` reads standard input
+    #[arg(required_unless_present = "from")]
+    pub file: Option<PathBuf>,
+    /// Read the newest backup of this repository: a directory, or s3://BUCKET/PATH
+    #[arg(long, value_name = "REPOSITORY", conflicts_with = "file")]
+    pub from: Option<String>,
+    /// Read the last backup that began at or before this time: 2026-03-01T12:00:00Z, or `2h ago`
+    #[arg(long, value_name = "TIME", value_parser = units::time_ms, requires = "from", conflicts_with = "file")]
+    pub at: Option<u64>,
+    /// Read this backup; `quorate repository list` shows the IDs
+    #[arg(long, value_name = "ID", requires = "from", conflicts_with_all = ["file", "at"])]
+    pub id: Option<BackupId>,
+    /// Decrypt the backup with a secret key from this file, as `age-keygen` writes it
+    #[arg(long, value_name = "FILE")]
+    pub identity: Option<PathBuf>,
+    /// Access to the repository.
+    #[command(flatten)]
+    pub access: RepositoryAccess,
+}
+
+/// The nodes that must confirm a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum BackupRead {
+    /// A majority confirms that no acknowledged write is missing
+    Strong,
+    /// One node sends its own copy, which may lack acknowledged writes
+    Eventual,
+}
+
 /// `quorate backup`.
 #[derive(Clone, Debug, Args)]
 #[command(
+    mut_arg("file", |file| file.required_unless_present("to").help("The file; `-` writes to standard output")),
+    mut_arg("from", |from| from.requires("check").help("With --check: verify the newest backup of this repository")),
+    mut_arg("identity", |identity| identity.requires("check")),
     mut_arg("keyspace", |keyspace| keyspace.default_value("").hide_default_value(true).help("Only this keyspace [default: all]")),
     mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP).hide_default_value(true)),
     after_help = "\
 Examples:
-  quorate backup cluster.qbk                       all keyspaces, while they are in use
+  quorate backup cluster.qbk                       all keyspaces, streams and users, while they are in use
   quorate backup orders.qbk --keyspace orders
   quorate backup - | ssh vault 'cat > cluster.qbk'
-  quorate backup --check cluster.qbk               verify a file, and list what is in it
+  quorate backup --to s3://backups/orders          store only the segments that the repository lacks
+  quorate backup last.qbk --read eventual          from the last running node
+  quorate backup last.qbk --data-dir node-0        from a stopped node
+  quorate backup --check cluster.qbk               verify a file, and list its contents
 
-The file gets its name when it is complete. It contains password hashes of the etcd API's users, and only its
-owner can read it. docs/operating/backup.md lists the contents of a backup.
-
-A backup contains no streams and no consumer groups. The command names the data that it omits."
+The file gets its name when it is complete. It contains password hashes, and only its owner can read it. The command
+names the data that it omits. docs/operating/backup.md lists the contents of a backup."
 )]
 pub struct Backup {
-    /// The file; `-` writes to standard output
-    pub file: PathBuf,
-    /// Verify this file instead, and list its contents. Needs no cluster
-    #[arg(long)]
+    /// The file to write, or the backup to verify.
+    #[command(flatten)]
+    pub location: BackupLocation,
+    /// Add the backup to this repository: a directory, or s3://BUCKET/PATH
+    #[arg(long, value_name = "REPOSITORY", conflicts_with_all = ["file", "from", "at", "id", "identity"])]
+    pub to: Option<String>,
+    /// Encrypt the backup for this public key of age. Repeat the option for several keys
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["from", "identity"])]
+    pub recipient: Vec<String>,
+    /// Whether the backup needs a majority [default: strong]
+    #[arg(long, value_enum, value_name = "LEVEL", conflicts_with_all = ["from", "identity"])]
+    pub read: Option<BackupRead>,
+    /// Read the data directory of a stopped node instead of a cluster. The directory is not changed
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["read", "from", "identity"])]
+    pub data_dir: Option<PathBuf>,
+    /// Verify a backup instead, and list its contents. Needs no cluster
+    #[arg(long, conflicts_with_all = ["to", "recipient", "read", "data_dir"])]
     pub check: bool,
     /// Connection to the cluster.
     #[command(flatten)]
@@ -46,21 +96,23 @@ pub struct Backup {
 Examples:
   quorate restore cluster.qbk                      into a new cluster, of any number of nodes
   quorate restore cluster.qbk --keyspace orders --as orders-monday
-  quorate restore cluster.qbk --dry-run            verify the file, and list what is in it
+  quorate restore --from /srv/backups --at '2h ago' --identity backup.key
+  quorate restore cluster.qbk --dry-run            verify the file, and list its contents
 
-The whole file is verified before anything is changed. Keyspaces that already have keys are rejected, unless --replace
-is given. To continue an interrupted restore, run the same command again."
+The whole backup is verified before anything is changed. Keyspaces that already have keys, or streams of the backup, are
+rejected unless --replace is given. To continue an interrupted restore, run the same command again."
 )]
 pub struct Restore {
-    /// The file; `-` reads standard input
-    pub file: PathBuf,
+    /// The backup.
+    #[command(flatten)]
+    pub location: BackupLocation,
     /// Restore the keyspace under this name
     #[arg(long = "as", value_name = "NAME", requires = "keyspace")]
     pub name: Option<String>,
-    /// Replace the keys and contracts of keyspaces with the same names. Their streams and consumer groups stay
+    /// Replace keys, contracts, streams, consumer groups and users. Streams and groups that the backup lacks stay
     #[arg(long)]
     pub replace: bool,
-    /// Verify the file and list its contents, but change nothing. Needs no cluster
+    /// Verify the backup and list its contents, but change nothing. Needs no cluster
     #[arg(long)]
     pub dry_run: bool,
     /// Connection to the cluster.

@@ -98,8 +98,10 @@ impl GivenOptions {
                 ignored.push(IgnoredOption { option, reason: reason.clone() });
             }
         }
-        let writes_in_bulk =
-            matches!(cli.command, Command::Import(_) | Command::Restore(_) | Command::Migrate(_));
+        let writes_in_bulk = matches!(
+            cli.command,
+            Command::Import(_) | Command::Restore(_) | Command::Migrate(_) | Command::Rewind(_)
+        );
         if writes_in_bulk && std::env::var_os(FENCE_VARIABLE).is_some() {
             let reason = "the command continues to write after the lock is lost".to_owned();
             ignored.push(IgnoredOption { option: FENCE_VARIABLE.to_owned(), reason });
@@ -184,6 +186,9 @@ impl GivenOptions {
             Command::Plan(args) if args.nodes.is_some() => rule(&HTTP, "a plan with --nodes asks no cluster"),
             Command::Backup(args) if args.check => {
                 [rule(&HTTP, only_file), rule(&KEYSPACE, "the command verifies the whole file")].concat()
+            }
+            Command::Backup(args) if args.data_dir.is_some() => {
+                rule(&HTTP, "with --data-dir, the command asks no cluster")
             }
             Command::Restore(args) if args.dry_run => {
                 [rule(&HTTP, only_file), rule(&["replace"], only_file)].concat()

@@ -23,6 +23,8 @@ mod permissions;
 mod plan;
 pub mod provisional;
 mod recover;
+mod repository;
+mod rewind;
 pub mod stream;
 mod style;
 mod txn;
@@ -34,7 +36,7 @@ mod watch;
 
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
 
-pub use backup::{Backup, Restore};
+pub use backup::{Backup, BackupLocation, BackupRead, Restore};
 pub use bench::{Bench, BenchCommand, Failover, Target, Workload};
 pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun};
 pub use check::Check;
@@ -65,6 +67,10 @@ pub use node::{
 pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleCommand, RoleGrant, SetRole};
 pub use plan::Plan;
 pub use recover::{RecoverArgs, RecoverCommand};
+pub use repository::{
+    CheckRepository, PruneRepository, RepositoryAccess, RepositoryArgs, RepositoryCommand, RepositoryLocation,
+};
+pub use rewind::Rewind;
 pub use txn::{Pipeline, Txn};
 pub use upgrade::{UpgradeArgs, UpgradeCommand};
 pub use users::{CreateToken, Named, OfUser, SetUser, TokenCommand, UserCommand, UserFields, UserRoles};
@@ -134,6 +140,8 @@ pub enum Command {
     Watch(Watch),
     /// Compact a keyspace's history up to a revision.
     Compact(Compact),
+    /// Give keys their values of an earlier time or revision, as new writes.
+    Rewind(Rewind),
     /// Return the space of deleted keys to the nodes' file systems.
     #[command(after_help = "\
 Examples:
@@ -169,10 +177,12 @@ space until their history is compacted: see `quorate compact`.")]
     Import(Import),
     /// Write a stored directory tree back to disk, or export the keyspace as a snapshot for etcd.
     Export(Export),
-    /// Write keyspaces to one file while they are in use: keys, leases, contracts, users.
+    /// Save keys, streams and users to a file or a repository, while they are in use.
     Backup(Backup),
     /// Restore a backup, into this or another cluster.
     Restore(Restore),
+    /// List, check and prune the backups in a directory or in S3.
+    Repository(RepositoryArgs),
     /// Migrate from a running etcd: copy its keys and leases, follow its changes, cut over.
     Migrate(Migrate),
     /// Show every node: role, term, commit and applied index, lag.

@@ -1,138 +1,157 @@
-//! Verifies a backup file, and lists its contents.
+//! Verifies a backup, and lists its contents.
 
-use std::{
-    fs::File,
-    io::{self, Read},
-    path::Path,
+use std::collections::{BTreeMap, BTreeSet};
+
+use backup::{
+    Contents, Kind, LocatedSection, ShardContent,
+    stream_records::{GroupRecord, StreamCounts, StreamRecord},
 };
-
-use backup::{Contents, LocatedSection, Sections};
 use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::omissions;
-use crate::{failure::Failure, output::say};
+use super::{caveats::Caveats, input::Input};
+use crate::{failure::Failure, output::say, provisional::words::counted, tree::progress::Progress};
 
-/// Size of one read.
-const PIECE_BYTES: usize = 1024 * 1024;
-
-/// A backup file that is being read.
-pub struct Input {
-    name: String,
-    file: File,
-    sections: Sections,
-    piece: Vec<u8>,
+/// A backup that was read to its end without an error.
+#[derive(Default)]
+pub struct VerifiedBackup {
+    /// The backup's format.
+    pub format: u32,
+    /// The backup's totals.
+    pub contents: Contents,
+    /// Further facts about each keyspace, by its name.
+    pub details: BTreeMap<String, KeyspaceDetails>,
+    /// Whether the backup has sections of the whole cluster.
+    pub has_cluster_state: bool,
 }
 
-impl Input {
-    /// Opens a file. Standard input is first copied to a temporary file, since a backup is read twice.
-    ///
-    /// # Errors
-    /// If it cannot be read.
-    pub fn open(path: &Path) -> Result<Input, Failure> {
-        let name =
-            if path.as_os_str() == "-" { "standard input".to_owned() } else { path.display().to_string() };
-        let opened = if path.as_os_str() == "-" {
-            tempfile::tempfile().and_then(|mut file| {
-                io::copy(&mut io::stdin().lock(), &mut file)?;
-                Ok(file)
-            })
-        } else {
-            File::open(path)
+/// The facts about a keyspace's backup that a restore needs before it begins.
+#[derive(Default)]
+pub struct KeyspaceDetails {
+    /// Names of the streams.
+    pub streams: BTreeSet<String>,
+    /// Names of the consumer groups.
+    pub groups: BTreeSet<String>,
+    /// The newest format of a section.
+    pub format: u32,
+    /// Size of all sections in bytes.
+    pub bytes: u64,
+}
+
+impl VerifiedBackup {
+    /// Adds a section that the totals have accepted.
+    fn add(&mut self, LocatedSection { section, bytes, .. }: &LocatedSection) {
+        self.has_cluster_state |= section.kind().is_cluster();
+        let Some(keyspace) = self.contents.keyspaces.last().filter(|_| !self.contents.is_whole()) else {
+            return;
         };
-        let file = opened.map_err(|error| unreadable(&name, &error))?;
-        Input::again(name, file)
-    }
-
-    fn again(name: String, mut file: File) -> Result<Input, Failure> {
-        io::Seek::rewind(&mut file).map_err(|error| unreadable(&name, &error))?;
-        Ok(Input { name, file, sections: Sections::of_file(), piece: vec![0; PIECE_BYTES] })
-    }
-
-    /// The same file from the beginning.
-    ///
-    /// # Errors
-    /// If it cannot be read.
-    pub fn rewound(self) -> Result<Input, Failure> {
-        Input::again(self.name, self.file)
-    }
-
-    /// The next section; `None` after the last.
-    ///
-    /// # Errors
-    /// If the file cannot be read, or the rest is not a complete backup.
-    pub fn take(&mut self) -> Result<Option<LocatedSection>, Failure> {
-        loop {
-            if let Some(found) = self.sections.take().map_err(|damage| self.refused(&damage))? {
-                return Ok(Some(found));
+        let details = self.details.entry(keyspace.name.clone()).or_default();
+        details.format = details.format.max(section.kind().format());
+        details.bytes += bytes.len() as u64;
+        match section.kind() {
+            Kind::Streams => {
+                details.streams.extend(section.records::<StreamRecord>().flatten().map(|stream| stream.name));
             }
-            let bytes = self.file.read(&mut self.piece).map_err(|error| unreadable(&self.name, &error))?;
-            if bytes == 0 {
-                self.sections.finish().map_err(|damage| self.refused(&damage))?;
-                return Ok(None);
+            Kind::Groups => {
+                details.groups.extend(section.records::<GroupRecord>().flatten().map(|group| group.name));
             }
-            self.sections.push(&self.piece[..bytes]);
+            _ => {}
         }
-    }
-
-    /// Reads and verifies the whole file.
-    ///
-    /// # Errors
-    /// If it is not a complete backup. The error names the position.
-    pub fn verify(&mut self) -> Result<Contents, Failure> {
-        let mut contents = Contents::default();
-        while let Some(found) = self.take()? {
-            contents.take(&found).map_err(|damage| self.refused(&damage))?;
-        }
-        Ok(contents)
-    }
-
-    fn refused(&self, damage: &backup::Damage) -> Failure {
-        Failure::error(format!("{} cannot be restored: {damage}", self.name))
-            .next("nothing was changed; use another backup, or copy this one again")
     }
 }
 
-fn unreadable(name: &str, error: &io::Error) -> Failure {
-    Failure::error(format!("cannot read {name}: {error}")).next("name a file that `quorate backup` wrote")
-}
-
-/// Verifies a file, and lists its contents.
+/// Reads and verifies a whole backup.
 ///
 /// # Errors
-/// If it is not a complete backup.
-pub fn run(path: &Path, json: bool) -> Result<(), Failure> {
-    let mut input = Input::open(path)?;
-    let contents = input.verify()?;
-    print(&input, &contents, json);
-    Ok(())
+/// If it is not a complete backup. The error names the position.
+pub async fn verify(input: &Input, is_quiet: bool) -> Result<VerifiedBackup, Failure> {
+    let (mut reader, mut verified) = (input.sections()?, VerifiedBackup::default());
+    let progress = Progress::of_bytes("verify", input.bytes, is_quiet);
+    let read = async {
+        while let Some(found) = reader.take().await? {
+            verified.contents.take(&found).map_err(|damage| input.refused(&damage))?;
+            verified.add(&found);
+            progress.add_bytes(found.bytes.len() as u64);
+        }
+        Ok::<(), Failure>(())
+    };
+    let read = read.await;
+    progress.finish();
+    read.map(|()| VerifiedBackup { format: reader.format().unwrap_or_default(), ..verified })
 }
 
-/// Lists the contents of a verified file.
-pub fn print(input: &Input, contents: &Contents, json: bool) {
-    let start = contents.start.clone().unwrap_or_default();
+/// The sum of one count of the streams of all shards.
+pub fn stream_total(contents: &Contents, count: fn(&StreamCounts) -> u64) -> u64 {
+    let shards = contents.keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
+    shards.map(|shard| count(&shard.streams)).sum()
+}
+
+/// Lists the contents of a verified backup.
+pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
+    let VerifiedBackup { contents, format, .. } = verified;
+    let (start, caveats) = (contents.start.clone().unwrap_or_default(), Caveats::of(contents, None));
+    let cluster = contents.cluster;
     if json {
         let keyspaces = contents.keyspaces.iter().map(|keyspace| {
-            let shards = keyspace.shards.iter().map(|shard| {
-                json!({
-                    "shard": shard.shard, "revision": shard.revision, "keys": shard.keys, "bytes": shard.bytes,
-                    "leases": shard.leases, "idempotency_keys": shard.once,
-                })
-            });
             json!({
                 "name": keyspace.name, "contract": keyspace.contract, "nodes": keyspace.nodes, "users": keyspace.users,
-                "shards": shards.collect::<Vec<_>>(),
+                "shards": keyspace.shards.iter().map(shard_json).collect::<Vec<_>>(),
             })
         });
         let keyspaces: Vec<_> = keyspaces.collect();
-        let event = json!({
-            "event": "verified", "wall_ms": start.wall_ms, "release": start.release, "keyspaces": keyspaces,
-            "omitted": omissions::json(&start),
+        let cluster = json!({
+            "users": cluster.users, "roles": cluster.roles, "protections": cluster.protections,
+            "kafka_users": cluster.kafka_users, "lost_writes": cluster.lost_writes, "is_enforced": cluster.is_enforced,
         });
-        say!("{event}");
+        let event = json!({
+            "event": "verified", "format": format, "wall_ms": start.wall_ms, "release": start.release,
+            "keyspaces": keyspaces, "cluster": cluster,
+        });
+        say!("{}", caveats.added_to(event));
         return;
     }
+    say!("{}", table(contents));
+    let size = HumanBytes(contents.bytes() + stream_total(contents, |streams| streams.bytes));
+    let (keys, streams) =
+        (contents.keys(), counted(stream_total(contents, |streams| streams.streams), "stream"));
+    say!(
+        "\n{} is a complete backup, written by release {}: {keys} keys, {streams}, {size}",
+        input.name,
+        start.release
+    );
+    let states = || contents.keyspaces.iter().flat_map(|keyspace| &keyspace.shards).map(|shard| shard.state);
+    let others: [(u64, &str); 9] = [
+        (states().map(|state| state.reservations).sum(), "reservation"),
+        (states().map(|state| state.pending_writes).sum(), "pending write"),
+        (states().map(|state| state.differences).sum(), "difference"),
+        (states().map(|state| state.superseded_writes).sum(), "superseded write"),
+        (cluster.lost_writes, "lost write"),
+        (cluster.users, "user"),
+        (cluster.roles, "role"),
+        (cluster.protections, "protection"),
+        (cluster.kafka_users, "Kafka user"),
+    ];
+    let others = others.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun));
+    if let Some(list) = others.reduce(|list, next| format!("{list}, {next}")) {
+        say!("the backup also has {list}");
+    }
+    caveats.print();
+}
+
+fn shard_json(shard: &ShardContent) -> Value {
+    let (streams, state) = (shard.streams, shard.state);
+    json!({
+        "shard": shard.shard, "revision": shard.revision, "keys": shard.keys, "bytes": shard.bytes,
+        "leases": shard.leases, "idempotency_keys": shard.once, "streams": streams.streams,
+        "segments": streams.segments, "stream_bytes": streams.bytes, "groups": streams.groups,
+        "producers": streams.producers, "open_transactions": streams.open_transactions,
+        "reservations": state.reservations, "pending_writes": state.pending_writes, "held_writes": state.held_writes,
+        "differences": state.differences, "superseded_writes": state.superseded_writes,
+    })
+}
+
+fn table(contents: &Contents) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     table.set_header([
@@ -144,6 +163,8 @@ pub fn print(input: &Input, contents: &Contents, json: bool) {
         "SIZE",
         "LEASES",
         "IDEMPOTENCY KEYS",
+        "STREAMS",
+        "GROUPS",
     ]);
     for keyspace in &contents.keyspaces {
         for shard in &keyspace.shards {
@@ -153,15 +174,13 @@ pub fn print(input: &Input, contents: &Contents, json: bool) {
                 shard.shard.to_string(),
                 if shard.revision == 0 { String::new() } else { shard.revision.to_string() },
                 shard.keys.to_string(),
-                HumanBytes(shard.bytes).to_string(),
+                HumanBytes(shard.bytes + shard.streams.bytes).to_string(),
                 shard.leases.to_string(),
                 shard.once.to_string(),
+                shard.streams.streams.to_string(),
+                shard.streams.groups.to_string(),
             ]);
         }
     }
-    say!("{table}");
-    let (keys, size) = (contents.keys(), HumanBytes(contents.bytes()));
-    say!("\n{} is a complete backup, written by release {}: {keys} keys, {size}", input.name, start.release);
-    say!("{}", omissions::ALWAYS_OMITTED);
-    omissions::print(&start);
+    table
 }

@@ -1,122 +1,236 @@
-//! Output of a backup: standard output, or a file that gets its final name once it is complete.
+//! A backup that is being written to a file or a repository. Each section is verified before it is written.
 
 use std::{
-    io::{self, IsTerminal, Seek, SeekFrom, Write},
-    path::{Path, PathBuf},
+    io::{self, IsTerminal},
+    path::PathBuf,
 };
 
-use backup::{End, Kind, Section, preamble};
-use tempfile::NamedTempFile;
-use xxhash_rust::xxh3::Xxh3;
+use ::repository::{Committed, Recipients, Repository, Summary, Writer};
+use backup::{
+    Contents, Damage, Kind, LocatedSection, Row, Section, Start, preamble_of,
+    stream_records::{DIGEST_BYTES, Segment},
+};
 
-use crate::failure::Failure;
+use super::file::{BackupFile, FilePosition};
+use crate::{args::Backup, failure::Failure, tree::progress::Progress};
 
-/// A file or standard output, to which a backup is written.
-pub struct Output {
-    path: PathBuf,
-    /// The temporary file; `None` for standard output.
-    file: Option<NamedTempFile>,
-    written: Mark,
+/// The place to which a backup is written.
+pub enum Destination {
+    /// Standard output.
+    Stdout,
+    /// A file.
+    File(PathBuf),
+    /// A repository.
+    Repository(Repository),
 }
 
-/// A position in an output.
-#[derive(Clone)]
-pub struct Mark {
-    bytes: u64,
-    sections: u64,
-    digest: Xxh3,
-}
-
-impl Output {
-    /// Begins an output. An existing file with the final name is replaced only when the new one is complete.
+impl Destination {
+    /// The destination that a command line names.
     ///
     /// # Errors
-    /// If nothing can be written there.
-    pub fn create(path: &Path) -> Result<Output, Failure> {
-        let directory = match path.parent() {
-            Some(directory) if !directory.as_os_str().is_empty() => directory,
-            _ => Path::new("."),
-        };
-        let is_stdout = path.as_os_str() == "-";
-        if is_stdout && io::stdout().is_terminal() {
-            return Err(Failure::usage("a backup is binary, and standard output is a terminal")
-                .next("name a file, or redirect the output"));
+    /// If it cannot take a backup.
+    pub fn of(args: &Backup) -> Result<Destination, Failure> {
+        match (&args.to, &args.location.file) {
+            (Some(to), _) => Ok(Destination::Repository(args.location.access.open(to, true)?)),
+            (None, Some(path)) if path.as_os_str() != "-" => Ok(Destination::File(path.clone())),
+            _ if io::stdout().is_terminal() => {
+                Err(Failure::usage("a backup is binary, and standard output is a terminal")
+                    .next("name a file, or redirect the output"))
+            }
+            _ => Ok(Destination::Stdout),
         }
-        // Readable only by its owner, since it may contain secrets.
-        let file = (!is_stdout).then(|| NamedTempFile::new_in(directory)).transpose();
-        let file = file.map_err(|error| unwritable(path, &error))?;
-        let written = Mark { bytes: 0, sections: 0, digest: Xxh3::new() };
-        Ok(Output { path: path.to_owned(), file, written })
     }
 
-    /// Writes the beginning of the file.
+    /// The destination's name in messages.
+    pub fn name(&self) -> String {
+        match self {
+            Destination::Stdout => "-".to_owned(),
+            Destination::File(path) => path.display().to_string(),
+            Destination::Repository(repository) => repository.to_string(),
+        }
+    }
+}
+
+/// Reasons why a section was not added.
+pub enum SectionFailure {
+    /// The section is invalid, so another source may succeed.
+    Invalid(Damage),
+    /// The destination failed.
+    Destination(Failure),
+}
+
+impl From<SectionFailure> for Failure {
+    fn from(failure: SectionFailure) -> Failure {
+        match failure {
+            SectionFailure::Invalid(damage) => {
+                Failure::error(format!("the data for the backup is invalid: {}", damage.reason))
+                    .next("take the backup from another node")
+            }
+            SectionFailure::Destination(failure) => failure,
+        }
+    }
+}
+
+/// An unfinished backup. It ends with [`Output::finish`] or [`Output::abort`].
+pub struct Output<'a> {
+    sink: Sink,
+    contents: Contents,
+    progress: &'a Progress,
+    is_spoiled: bool,
+}
+
+enum Sink {
+    File(Box<BackupFile>),
+    Repository(Box<Writer>),
+}
+
+/// A position between two shards.
+pub struct Mark {
+    contents: Contents,
+    position: SinkPosition,
+}
+
+enum SinkPosition {
+    File(Box<FilePosition>),
+    Repository(::repository::Mark),
+}
+
+/// A complete backup.
+pub struct WrittenBackup {
+    /// Size of the stored backup in bytes.
+    pub bytes: u64,
+    /// Its entry, if it is in a repository.
+    pub committed: Option<Committed>,
+}
+
+impl<'a> Output<'a> {
+    /// Begins a backup. Its first section must be `start`.
     ///
     /// # Errors
-    /// If it cannot be written.
-    pub fn begin(&mut self, start: &Section) -> Result<(), Failure> {
-        self.write(&preamble())?;
-        self.section(&start.encode())
+    /// If nothing can be written to the destination.
+    pub async fn begin(
+        destination: &Destination,
+        recipients: &Recipients,
+        format: u32,
+        start: &Start,
+        progress: &'a Progress,
+    ) -> Result<Output<'a>, Failure> {
+        let preamble = preamble_of(format);
+        let file =
+            |path| BackupFile::create(path, recipients, &preamble).map(|file| Sink::File(Box::new(file)));
+        let (sink, contents) = match destination {
+            Destination::Stdout => (file(None)?, Contents::default()),
+            Destination::File(path) => (file(Some(path.as_path()))?, Contents::default()),
+            Destination::Repository(repository) => {
+                let writer = repository.begin(start.wall_ms, recipients.clone(), &preamble).await?;
+                (Sink::Repository(Box::new(writer)), Contents::of_increment())
+            }
+        };
+        Ok(Output { sink, contents, progress, is_spoiled: false })
     }
 
-    /// Writes a section.
+    /// Totals of the sections so far.
+    pub fn contents(&self) -> &Contents {
+        &self.contents
+    }
+
+    /// Digests of the closed segments that the destination already has, the newest first.
+    pub fn known_segments(&self) -> &[[u8; DIGEST_BYTES]] {
+        match &self.sink {
+            Sink::File(_) => &[],
+            Sink::Repository(writer) => writer.known_segments(),
+        }
+    }
+
+    /// Whether a rewind has failed, so that the backup cannot be completed.
+    pub fn is_spoiled(&self) -> bool {
+        self.is_spoiled
+    }
+
+    /// Encodes and adds a section.
     ///
     /// # Errors
-    /// If it cannot be written.
-    pub fn section(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.written.sections += 1;
-        self.write(bytes)
+    /// If the section is invalid here, or cannot be written.
+    pub async fn add(&mut self, section: Section) -> Result<(), SectionFailure> {
+        self.add_encoded(&LocatedSection { bytes: section.encode().into(), section, offset: 0 }).await
     }
 
-    /// The current position.
+    /// Adds a section as it was received.
+    ///
+    /// # Errors
+    /// If the section is invalid here, or cannot be written.
+    pub async fn add_encoded(&mut self, found: &LocatedSection) -> Result<(), SectionFailure> {
+        self.contents.take(found).map_err(SectionFailure::Invalid)?;
+        if found.section.kind() == Kind::Rows {
+            self.progress.add_paths(found.section.records::<Row>().count() as u64);
+        }
+        self.progress.add_bytes(found.bytes.len() as u64);
+        let written = match &mut self.sink {
+            Sink::File(file) => file.section(&found.bytes),
+            Sink::Repository(writer) => store(writer, found).await.map_err(Failure::from),
+        };
+        written.map_err(SectionFailure::Destination)
+    }
+
+    /// The current position, which must be between two shards.
     pub fn mark(&self) -> Mark {
-        self.written.clone()
+        let position = match &self.sink {
+            Sink::File(file) => SinkPosition::File(Box::new(file.position())),
+            Sink::Repository(writer) => SinkPosition::Repository(writer.mark()),
+        };
+        Mark { contents: self.contents.clone(), position }
     }
 
-    /// Returns to a position, if possible: data on standard output cannot be withdrawn.
+    /// Withdraws the sections after a position, or else spoils the backup.
     ///
     /// # Errors
     /// If the file cannot be truncated.
-    pub fn rewind(&mut self, mark: &Mark) -> Result<bool, Failure> {
-        if let Some(file) = &mut self.file {
-            let file = file.as_file_mut();
-            let cut = file.set_len(mark.bytes).and_then(|()| file.seek(SeekFrom::Start(mark.bytes)));
-            cut.map_err(|error| unwritable(&self.path, &error))?;
-        } else if self.written.bytes != mark.bytes {
-            return Ok(false);
+    pub fn rewind(&mut self, mark: &Mark) -> Result<(), Failure> {
+        match (&mut self.sink, &mark.position) {
+            (Sink::File(file), SinkPosition::File(position)) => self.is_spoiled |= !file.rewind(position)?,
+            (Sink::Repository(writer), SinkPosition::Repository(position)) => writer.rewind(position),
+            _ => unreachable!("a mark is used with its own output"),
         }
-        self.written = mark.clone();
-        Ok(true)
+        self.contents.clone_from(&mark.contents);
+        Ok(())
     }
 
-    /// Writes the end, and gives the file its final name. Returns its size.
+    /// Completes the backup. A repository lists it with this summary.
     ///
     /// # Errors
     /// If it cannot be written.
-    pub fn finish(mut self) -> Result<u64, Failure> {
-        let digest = self.written.digest.digest128().to_le_bytes().to_vec();
-        let end = End { sections: self.written.sections, digest };
-        self.write(&Section::of(Kind::End, &end).encode())?;
-        if let Some(file) = self.file.take() {
-            let named = file.as_file().sync_all().and_then(|()| Ok(file.persist(&self.path)?));
-            named.map_err(|error| unwritable(&self.path, &error))?;
-        } else {
-            io::stdout().flush()?;
+    pub async fn finish(self, summary: Summary) -> Result<WrittenBackup, Failure> {
+        match self.sink {
+            Sink::File(file) => Ok(WrittenBackup { bytes: file.finish()?, committed: None }),
+            Sink::Repository(writer) => {
+                let committed = writer.commit(summary).await?;
+                Ok(WrittenBackup { bytes: committed.bytes, committed: Some(committed) })
+            }
         }
-        Ok(self.written.bytes)
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        match &mut self.file {
-            Some(file) => file.write_all(bytes).map_err(|error| unwritable(&self.path, &error))?,
-            None => io::stdout().write_all(bytes)?,
+    /// Gives the backup up, and deletes its data.
+    pub async fn abort(self) {
+        if let Sink::Repository(writer) = self.sink {
+            writer.abort().await;
         }
-        self.written.digest.update(bytes);
-        self.written.bytes += bytes.len() as u64;
-        Ok(())
     }
 }
 
-fn unwritable(path: &Path, error: &io::Error) -> Failure {
-    Failure::error(format!("cannot write {}: {error}", path.display()))
-        .next("free disk space, or name another file")
+/// Adds a verified section to a repository, which keeps the batches of each closed segment apart.
+async fn store(writer: &mut Writer, found: &LocatedSection) -> Result<(), ::repository::Error> {
+    let segment = match found.section.kind() {
+        Kind::Batches => return writer.batches(&found.bytes).await,
+        Kind::Segment => found.section.record::<Segment>().expect("the section was verified"),
+        _ => return writer.section(&found.bytes).await,
+    };
+    let digest: [u8; DIGEST_BYTES] = segment.digest[..].try_into().expect("the digest was verified");
+    if segment.is_left_out {
+        // A reader gets the batches from the repository.
+        let whole = Section::of(Kind::Segment, &Segment { is_left_out: false, ..segment });
+        writer.section(&whole.encode()).await?;
+        return writer.reuse_segment(digest).await;
+    }
+    writer.section(&found.bytes).await?;
+    if segment.is_closed { writer.begin_segment(digest).await } else { Ok(()) }
 }

@@ -1,40 +1,72 @@
-//! Copies shards from the nodes into the backup file. If a node fails in the middle of a shard, another node sends
-//! it.
+//! Copies shards from the nodes into a backup. If a node fails in the middle of a shard, another node sends it.
 
 use std::{
     collections::BTreeSet,
+    mem,
     time::{Duration, Instant},
 };
 
-use backup::{Contents, Kind, LocatedSection, Row, Section, SectionBuilder, Sections, Shard, ShardEnd};
+use backup::{
+    Kind, LocatedSection, Row, Section, SectionBuilder, SectionError, Sections, Shard, ShardEnd,
+    state_records::PendingWrites,
+};
+use bytes::Bytes;
 use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use quorate::{
-    Client,
+    BackupOptions, Client,
+    api::{backup::KNOWN_SEGMENTS_MAX, nodes::Node},
     wire::{AttemptError, Endpoint},
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use types::contract::Replication;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{PATIENCE, output::Output, voters::Voters};
+use super::{
+    PATIENCE,
+    output::{Output, SectionFailure},
+    voters::Voters,
+};
 use crate::{
     client::{CallError, is_temporary, over, pause},
     failure::Failure,
-    status,
-    tree::progress::Progress,
 };
 
 /// Silence after which a connection counts as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
-
 /// Number of times that the copy of a Paxos shard may begin because its acceptors have changed.
 const ROUNDS_MAX: u32 = 5;
+/// Maximum size of a response that is held in memory.
+const HELD_BYTES_MAX: usize = 1 << 30;
 
 /// Copies shards from the nodes.
-pub struct ShardCopier<'a> {
-    client: &'a Client,
-    progress: &'a Progress,
-    /// The given endpoints, then the other nodes that these know.
+pub struct ShardCopier {
+    client: Client,
+    /// The nodes, in the order in which they are asked.
     endpoints: Vec<Endpoint>,
+    format: u32,
+    is_eventual: bool,
+}
+
+/// A shard to copy.
+#[derive(Clone, Copy)]
+pub struct ShardRequest<'a> {
+    /// The keyspace's name.
+    pub keyspace: &'a str,
+    /// The shard's number.
+    pub shard: u32,
+    /// The provisional writes that the nodes had before the copy began.
+    pub pending: &'a PendingWrites,
+}
+
+/// The hashes of a Paxos shard's keys, each of which is written only once.
+struct PaxosKeys<'a> {
+    /// The keys of earlier parts.
+    written: &'a BTreeSet<u128>,
+    /// The keys of this part.
+    added: BTreeSet<u128>,
+    /// Totals of this part.
+    sum: ShardEnd,
 }
 
 /// Reason why a node did not send a shard completely.
@@ -45,255 +77,339 @@ enum ShardError {
     Here(Failure),
 }
 
-impl From<Failure> for ShardError {
-    fn from(failure: Failure) -> ShardError {
-        ShardError::Here(failure)
+impl From<AttemptError> for ShardError {
+    fn from(error: AttemptError) -> ShardError {
+        ShardError::Node(error)
     }
 }
 
-fn lost(reason: impl Into<String>) -> ShardError {
-    ShardError::Node(AttemptError::Lost { reason: reason.into() })
+impl From<SectionError> for ShardError {
+    fn from(error: SectionError) -> ShardError {
+        ShardError::Node(lost(error.to_string()))
+    }
 }
 
-impl<'a> ShardCopier<'a> {
-    /// Copies from the nodes of a client, and from those that they know, since a single node may have no replica of
-    /// a keyspace.
-    pub async fn new(client: &'a Client, progress: &'a Progress) -> ShardCopier<'a> {
-        let mut copier = ShardCopier { client, progress, endpoints: client.endpoints().to_vec() };
-        for endpoint in client.endpoints() {
-            let Ok(report) = status::ask_one(client, endpoint).await else { continue };
-            copier.learn(
-                endpoint.is_https(),
-                report.status.members.iter().filter_map(|member| member.http.as_ref()),
-            );
-            break;
+impl From<SectionFailure> for ShardError {
+    fn from(failure: SectionFailure) -> ShardError {
+        match failure {
+            SectionFailure::Invalid(damage) => ShardError::Node(lost(damage.to_string())),
+            SectionFailure::Destination(failure) => ShardError::Here(failure),
         }
-        copier
+    }
+}
+
+fn lost(reason: impl Into<String>) -> AttemptError {
+    AttemptError::Lost { reason: reason.into() }
+}
+
+/// The endpoint that a node announces, with the scheme of the client's endpoints.
+pub fn address_of(client: &Client, node: &Node) -> Option<Endpoint> {
+    let scheme = if client.endpoints().iter().any(Endpoint::is_https) { "https" } else { "http" };
+    format!("{scheme}://{}", node.http.as_ref()?).parse().ok()
+}
+
+/// The sections of a response.
+struct SectionStream {
+    body: Incoming,
+    sections: Sections,
+}
+
+impl SectionStream {
+    fn of(body: Incoming) -> SectionStream {
+        SectionStream { body, sections: Sections::of_part() }
     }
 
-    fn learn<'b>(&mut self, is_https: bool, addresses: impl Iterator<Item = &'b String>) {
-        let scheme = if is_https { "https" } else { "http" };
-        for endpoint in
-            addresses.filter_map(|address| format!("{scheme}://{address}").parse::<Endpoint>().ok())
-        {
-            if !self.endpoints.iter().any(|known| known.to_string() == endpoint.to_string()) {
-                self.endpoints.push(endpoint);
+    async fn take(&mut self) -> Result<Option<LocatedSection>, AttemptError> {
+        loop {
+            if let Some(found) = self.sections.take().map_err(|damage| lost(damage.to_string()))? {
+                return Ok(Some(found));
+            }
+            let Some(frame) =
+                timeout(SILENCE_MAX, self.body.frame()).await.map_err(|_| lost("it went silent"))?
+            else {
+                return self.sections.finish().map(|()| None).map_err(|_| lost("it ended within a section"));
+            };
+            if let Ok(data) = frame.map_err(|error| lost(error.to_string()))?.into_data() {
+                self.sections.push(&data);
+            }
+        }
+    }
+}
+
+/// Reads all sections of a short response.
+///
+/// # Errors
+/// If the request has failed, or the response is incomplete or too long.
+pub async fn read_all(response: Result<Incoming, AttemptError>) -> Result<Vec<Section>, AttemptError> {
+    let (mut stream, mut sections, mut bytes) = (SectionStream::of(response?), Vec::new(), 0);
+    while let Some(LocatedSection { section, .. }) = stream.take().await? {
+        bytes += section.content_bytes();
+        if bytes > HELD_BYTES_MAX {
+            return Err(lost(format!("the response exceeds {HELD_BYTES_MAX} bytes")));
+        }
+        sections.push(section);
+    }
+    Ok(sections)
+}
+
+/// The attempts of one request, which go to each node in turn.
+struct Attempts {
+    began: Instant,
+    failed: usize,
+}
+
+impl Attempts {
+    fn new() -> Attempts {
+        Attempts { began: Instant::now(), failed: 0 }
+    }
+
+    /// Counts a failure of the first endpoint, and moves that endpoint to the end. Fails if no further attempt follows.
+    async fn fail(&mut self, endpoints: &mut [Endpoint], error: AttemptError) -> Result<(), Failure> {
+        self.failed += 1;
+        let is_late = self.failed >= endpoints.len() && self.began.elapsed() > PATIENCE;
+        if is_late || !is_temporary(&error) {
+            return Err(CallError::of_read_at(&endpoints[0], error).into());
+        }
+        endpoints.rotate_left(1);
+        if self.failed.is_multiple_of(endpoints.len()) {
+            sleep(pause((self.failed / endpoints.len()) as u32)).await;
+        }
+        Ok(())
+    }
+}
+
+impl ShardCopier {
+    /// Copies sections of this format from these nodes. With `is_eventual`, each node sends its own copy.
+    pub fn new(client: Client, endpoints: Vec<Endpoint>, format: u32, is_eventual: bool) -> ShardCopier {
+        ShardCopier { client, endpoints, format, is_eventual }
+    }
+
+    /// Reads the sections of the whole cluster; `None` if the caller lacks the permission.
+    ///
+    /// # Errors
+    /// If no node sends them.
+    pub async fn cluster_state(&mut self) -> Result<Option<Vec<Section>>, Failure> {
+        let mut attempts = Attempts::new();
+        loop {
+            match read_all(self.client.back_up_cluster(&self.endpoints[0], self.is_eventual).await).await {
+                Ok(sections) => return Ok(Some(sections)),
+                // An anonymous caller may still read the keyspaces.
+                Err(AttemptError::Problem(problem))
+                    if matches!(&*problem.code, "PERMISSION_DENIED" | "UNAUTHENTICATED") =>
+                {
+                    return Ok(None);
+                }
+                Err(error) => attempts.fail(&mut self.endpoints, error).await?,
             }
         }
     }
 
-    /// Waits until the voters do not change, and copies only from them from now on.
+    /// Writes a shard.
     ///
     /// # Errors
-    /// If the voters cannot be read, or keep changing, or the address of no voter is known.
-    pub async fn use_voters(&mut self) -> Result<Voters, Failure> {
-        let voters = Voters::settled(&over(self.client, &self.endpoints)).await?;
-        if !voters.have_changed {
-            return Ok(voters);
+    /// If too few nodes send it completely, or the output fails.
+    pub async fn copy(
+        &mut self,
+        request: ShardRequest<'_>,
+        replication: Replication,
+        output: &mut Output<'_>,
+    ) -> Result<(), Failure> {
+        match replication {
+            Replication::Paxos if !self.is_eventual => self.of_majority(request, output).await,
+            Replication::Leaderless if !self.is_eventual => {
+                // A learner's copy may be incomplete.
+                let voters = self.voters().await?;
+                self.of_any(request, Some(&voters), output).await
+            }
+            _ => self.of_any(request, None, output).await,
         }
-        let is_https = self.endpoints.iter().any(Endpoint::is_https);
-        self.learn(is_https, voters.nodes.iter().filter_map(|voter| voter.http.as_ref()));
-        let mut answers = status::ask(self.client, &self.endpoints).await.into_iter();
-        self.endpoints.retain(|_| {
-            answers.next().and_then(Result::ok).is_none_or(|report| voters.contains(report.status.node))
-        });
-        if self.endpoints.is_empty() {
-            return Err(Failure::error("no endpoint is a voter, and the voters' addresses are unknown")
-                .next("name the voters with --endpoints; `quorate node list` shows them"));
+    }
+
+    /// Waits until the voters do not change, and learns their addresses.
+    async fn voters(&mut self) -> Result<Voters, Failure> {
+        let voters = Voters::settled(&over(&self.client, &self.endpoints)).await?;
+        for endpoint in voters.nodes.iter().filter_map(|voter| address_of(&self.client, voter)) {
+            if !self.endpoints.contains(&endpoint) {
+                self.endpoints.push(endpoint);
+            }
         }
         Ok(voters)
     }
 
-    /// Writes a shard from any node that has it. That node is asked first for the next shard.
-    ///
-    /// # Errors
-    /// If no node sends it completely.
-    pub async fn of_any(
+    /// Writes a shard from any node that has it, or from any of the `voters`. That node is asked first for the next
+    /// shard.
+    async fn of_any(
         &mut self,
-        keyspace: &str,
-        shard: u32,
-        output: &mut Output,
-        contents: &mut Contents,
+        request: ShardRequest<'_>,
+        voters: Option<&Voters>,
+        output: &mut Output<'_>,
     ) -> Result<(), Failure> {
-        let (mark, before, began, mut at) = (output.mark(), contents.clone(), Instant::now(), 0);
+        let (mark, mut attempts) = (output.mark(), Attempts::new());
+        let is_wanted = |node: u64| voters.is_none_or(|voters| voters.contains(node));
         loop {
-            let place = at % self.endpoints.len();
-            let endpoint = &self.endpoints[place];
-            let error = match self.part(endpoint, keyspace, shard, output, contents, None).await {
-                Ok(_) => {
-                    self.endpoints.rotate_left(place);
-                    return Ok(());
-                }
+            let error = match self.part(&self.endpoints[0], request, &is_wanted, None, output).await {
+                Ok(Some(_)) => return Ok(()),
+                Ok(None) => lost("the node is not a voter"),
                 Err(ShardError::Here(failure)) => return Err(failure),
                 Err(ShardError::Node(error)) => error,
             };
-            at += 1;
-            let may_resume = output.rewind(&mark)?;
-            contents.clone_from(&before);
-            if !may_resume {
-                let what =
-                    format!("{endpoint} stopped before the end, and the output cannot be rewound: {error}");
-                return Err(Failure::error(what)
-                    .next("run the command again; the incomplete output cannot be restored"));
+            output.rewind(&mark)?;
+            if output.is_spoiled() {
+                return Err(self.spoiled(0, &error));
             }
-            if !is_temporary(&error) || at >= self.endpoints.len() && began.elapsed() > PATIENCE {
-                return Err(CallError::of_read_at(endpoint, error).into());
-            }
-            if at.is_multiple_of(self.endpoints.len()) {
-                tokio::time::sleep(pause((at / self.endpoints.len()) as u32)).await;
-            }
+            attempts.fail(&mut self.endpoints, error).await.map_err(|failure| {
+                let ShardRequest { keyspace, shard, .. } = request;
+                let message =
+                    format!("no node sent shard {shard} of keyspace {keyspace}: {}", failure.message);
+                Failure { message, ..failure }
+            })?;
         }
     }
 
     /// Writes a shard of a Paxos keyspace: each key that any node of a majority has. These include every
     /// acknowledged key. If the acceptors change meanwhile, the copy begins again with the new acceptors, and adds the
     /// keys that it lacks.
-    ///
-    /// # Errors
-    /// If no majority sends its keys.
-    pub async fn of_majority(
+    async fn of_majority(
         &mut self,
-        keyspace: &str,
-        shard: u32,
-        output: &mut Output,
-        contents: &mut Contents,
+        request: ShardRequest<'_>,
+        output: &mut Output<'_>,
     ) -> Result<(), Failure> {
-        let (mut keys, mut voters) = (BTreeSet::new(), self.use_voters().await?);
+        let (mut keys, mut voters) = (BTreeSet::new(), self.voters().await?);
         for _ in 0..ROUNDS_MAX {
-            let outcome = self.of_acceptors(keyspace, shard, &voters, &mut keys, output, contents).await?;
-            let before = std::mem::replace(&mut voters, self.use_voters().await?);
+            let outcome = self.of_acceptors(request, &voters, &mut keys, output).await?;
+            let before = mem::replace(&mut voters, self.voters().await?);
             if voters.equal(&before) {
                 return outcome.map_or(Ok(()), Err);
             }
         }
-        let message =
-            format!("the nodes of keyspace {keyspace:?} changed {ROUNDS_MAX} times during its backup");
+        let message = format!(
+            "the nodes of keyspace {:?} changed {ROUNDS_MAX} times during its backup",
+            request.keyspace
+        );
         Err(Failure::error(message).next("run `quorate node list --wait`, and repeat this command"))
     }
 
     /// Writes the keys of a majority of these voters, except those in `keys`. Returns the failure to report if too few
     /// voters responded; the output is then intact.
     async fn of_acceptors(
-        &self,
-        keyspace: &str,
-        shard: u32,
+        &mut self,
+        request: ShardRequest<'_>,
         voters: &Voters,
         keys: &mut BTreeSet<u128>,
-        output: &mut Output,
-        contents: &mut Contents,
+        output: &mut Output<'_>,
     ) -> Result<Option<Failure>, Failure> {
-        let (mut asked, mut last, mut is_intact) = (BTreeSet::new(), None, true);
-        for endpoint in &self.endpoints {
-            let (mark, before, known) = (output.mark(), contents.clone(), keys.clone());
-            match self.part(endpoint, keyspace, shard, output, contents, Some(&mut *keys)).await {
-                Ok(head) if voters.contains(head.node) && asked.insert(head.node) => {
-                    if asked.len() > voters.nodes.len() / 2 {
+        let (mut read, mut last) = (BTreeSet::new(), None);
+        for (place, endpoint) in self.endpoints.clone().iter().enumerate() {
+            let mark = output.mark();
+            let is_wanted = |node: u64| voters.contains(node) && !read.contains(&node);
+            let mut part = PaxosKeys { written: keys, added: BTreeSet::new(), sum: ShardEnd::default() };
+            let sent = self.part(endpoint, request, &is_wanted, Some(&mut part), output).await;
+            let mut added = part.added;
+            match sent {
+                Ok(Some(node)) => {
+                    keys.append(&mut added);
+                    read.insert(node);
+                    if read.len() > voters.nodes.len() / 2 {
                         return Ok(None);
                     }
-                    continue;
                 }
-                Ok(_) => {}
+                Ok(None) => {}
                 Err(ShardError::Here(failure)) => return Err(failure),
                 Err(ShardError::Node(error)) => {
-                    last = Some(Failure::from(CallError::of_read_at(endpoint, error)))
+                    output.rewind(&mark)?;
+                    if output.is_spoiled() {
+                        return Err(self.spoiled(place, &error));
+                    }
+                    last = Some(Failure::from(CallError::of_read_at(endpoint, error)));
                 }
             }
-            *keys = known;
-            contents.clone_from(&before);
-            is_intact = output.rewind(&mark)?;
-            if !is_intact {
-                break;
-            }
         }
-        let what = format!(
-            "a backup of keyspace {keyspace:?} needs a majority of its nodes, and only {} of them sent their data{}",
-            asked.len(),
+        let message = format!(
+            "a backup of keyspace {:?} needs a majority of its nodes, and only {} of them sent their data{}",
+            request.keyspace,
+            read.len(),
             last.map_or_else(String::new, |last| format!(" ({last})"))
         );
-        let failure = Failure::error(what)
-            .next("name the other nodes with --endpoints, or wait until a majority responds");
-        if is_intact { Ok(Some(failure)) } else { Err(failure) }
+        let step =
+            "name the other nodes with --endpoints, wait until a majority responds, or use --read eventual";
+        Ok(Some(Failure::error(message).next(step)))
     }
 
-    /// Writes the part of a shard that one node sends. With `known`, keys that are already in it are omitted.
+    /// The failure after the endpoint at this place has spoiled the output. Another backup asks that endpoint last.
+    fn spoiled(&mut self, place: usize, error: &AttemptError) -> Failure {
+        let endpoint = &self.endpoints[place];
+        let message = format!("{endpoint} stopped before the end, and the output cannot be rewound: {error}");
+        self.endpoints[place..].rotate_left(1);
+        Failure::error(message).next("run the command again; the incomplete output cannot be restored")
+    }
+
+    /// Writes the part of a shard that one node sends, and returns the node's number. Writes nothing, and returns
+    /// `None`, if the node is not wanted.
     async fn part(
         &self,
         endpoint: &Endpoint,
-        keyspace: &str,
-        shard: u32,
-        output: &mut Output,
-        contents: &mut Contents,
-        mut known: Option<&mut BTreeSet<u128>>,
-    ) -> Result<Shard, ShardError> {
-        let mut body =
-            self.client.keyspace(keyspace).back_up(endpoint, shard).await.map_err(ShardError::Node)?;
-        let (mut sections, mut head, mut sum) = (Sections::of_part(), None, ShardEnd::default());
-        loop {
-            let frame = match timeout(SILENCE_MAX, body.frame()).await {
-                Ok(Some(Ok(frame))) => frame,
-                Ok(Some(Err(error))) => return Err(lost(error.to_string())),
-                Ok(None) => break,
-                Err(_) => return Err(lost("it went silent")),
-            };
-            let Ok(data) = frame.into_data() else { continue };
-            sections.push(&data);
-            while let Some(mut found) = sections.take().map_err(|damage| lost(damage.to_string()))? {
-                match found.section.kind() {
-                    Kind::Shard => head = found.section.record().ok(),
-                    Kind::Rows if known.is_some() => {
-                        let known = known.as_mut().expect("it was just there");
-                        let rest = without(&found.section, known, &mut sum)
-                            .map_err(|error| lost(error.to_string()))?;
-                        for section in rest {
-                            let bytes = section.encode().into();
-                            self.take(LocatedSection { section, bytes, ..found.clone() }, output, contents)?;
-                        }
-                        continue;
+        request: ShardRequest<'_>,
+        is_wanted: &dyn Fn(u64) -> bool,
+        mut paxos: Option<&mut PaxosKeys<'_>>,
+        output: &mut Output<'_>,
+    ) -> Result<Option<u64>, ShardError> {
+        let known = if self.format > 1 { output.known_segments() } else { &[] };
+        let known_segments =
+            Bytes::copy_from_slice(known[..known.len().min(KNOWN_SEGMENTS_MAX)].as_flattened());
+        let options = BackupOptions { format: self.format, is_eventual: self.is_eventual, known_segments };
+        let keyspace = self.client.keyspace(request.keyspace);
+        let mut stream = SectionStream::of(keyspace.back_up_with(endpoint, request.shard, &options).await?);
+        let (mut node, mut pending) = (None, request.pending.clone());
+        while let Some(found) = stream.take().await? {
+            // The sections that are written instead of the node's section.
+            let replaced = match (found.section.kind(), &mut paxos) {
+                (Kind::Shard, _) => {
+                    let head: Shard = found.section.record()?;
+                    if node.is_none() && !is_wanted(head.node) {
+                        return Ok(None);
                     }
-                    Kind::ShardEnd if known.is_some() => {
-                        let section = Section::of(Kind::ShardEnd, &sum);
-                        found = LocatedSection { bytes: section.encode().into(), section, ..found };
-                    }
-                    _ => {}
+                    node = Some(head.node);
+                    None
                 }
-                self.take(found, output, contents)?;
+                (Kind::Rows, Some(keys)) => Some(keys.new_rows(&found.section)?),
+                (Kind::ShardEnd, Some(keys)) => Some(vec![Section::of(Kind::ShardEnd, &keys.sum)]),
+                (Kind::Writers, _) => pending.add(&found.section).map(|()| None)?,
+                (Kind::Pending, _) => pending.add(&found.section).map(|()| Some(Vec::new()))?,
+                (Kind::ProvisionalEnd, _) => {
+                    let mut sections = mem::take(&mut pending).into_sections();
+                    sections.push(found.section.clone());
+                    Some(sections)
+                }
+                _ => None,
+            };
+            let Some(sections) = replaced else {
+                output.add_encoded(&found).await?;
+                continue;
+            };
+            for section in sections {
+                output.add(section).await?;
             }
         }
-        match head {
-            Some(head) if contents.is_whole() && sections.finish().is_ok() => Ok(head),
-            _ => Err(lost("it ended before the end of the shard")),
+        if node.is_none() || !output.contents().is_whole() {
+            return Err(lost("it ended before the end of the shard").into());
         }
-    }
-
-    fn take(
-        &self,
-        found: LocatedSection,
-        output: &mut Output,
-        contents: &mut Contents,
-    ) -> Result<(), ShardError> {
-        contents.take(&found).map_err(|damage| lost(damage.to_string()))?;
-        if found.section.kind() == Kind::Rows {
-            self.progress.add_paths(found.section.records::<Row>().count() as u64);
-            self.progress.add_bytes(found.bytes.len() as u64);
-        }
-        Ok(output.section(&found.bytes)?)
+        Ok(node)
     }
 }
 
-/// The rows whose keys are new.
-fn without(
-    section: &Section,
-    known: &mut BTreeSet<u128>,
-    sum: &mut ShardEnd,
-) -> Result<Vec<Section>, backup::SectionError> {
-    let (mut filling, mut sections) = (SectionBuilder::new(Kind::Rows), Vec::new());
-    for row in section.records::<Row>() {
-        let row = row?;
-        if known.insert(xxh3_128(&row.key)) {
-            sum.count(&row);
-            sections.extend(filling.push(&row));
+impl PaxosKeys<'_> {
+    /// The rows whose keys are new.
+    fn new_rows(&mut self, section: &Section) -> Result<Vec<Section>, SectionError> {
+        let (mut filling, mut sections) = (SectionBuilder::new(Kind::Rows), Vec::new());
+        for row in section.records::<Row>() {
+            let row = row?;
+            let hash = xxh3_128(&row.key);
+            if !self.written.contains(&hash) && self.added.insert(hash) {
+                self.sum.count(&row);
+                sections.extend(filling.push(&row));
+            }
         }
+        sections.extend(filling.finish());
+        Ok(sections)
     }
-    sections.extend(filling.finish());
-    Ok(sections)
 }

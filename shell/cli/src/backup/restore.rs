@@ -1,44 +1,56 @@
-//! `quorate restore`: the file is verified, then every keyspace is prepared, then the sections are sent.
+//! `quorate restore`: the backup is verified, then every keyspace is prepared, then the sections are sent.
 
 use std::time::Instant;
 
-use backup::{Contents, KeyspaceContent, Kind, Row, Shard};
+use backup::{Kind, LocatedSection, Row, Shard};
+use bytes::Bytes;
 use serde_json::json;
-use tokio::{signal, task::JoinSet};
+use tokio::task::JoinSet;
 
 use super::{
     PATIENCE,
-    check::{self, Input},
-    omissions,
+    caveats::{CLUSTER_STATE_NOUNS, Caveats},
+    check::{self, VerifiedBackup},
+    input::Input,
+    interruption::Interruption,
+    prepare::{KeyspaceRestore, prepare},
     target::Target,
 };
 use crate::{
     args::Restore,
     failure::{Failure, note},
     output::say,
+    provisional::words::{command, counted},
     tree::progress::Progress,
 };
 
-/// Sections of rows that are sent concurrently, since their order is irrelevant.
-const AT_ONCE: usize = 8;
-
-/// A keyspace that is being restored, with its progress.
-struct KeyspaceRestore<'a> {
-    content: &'a KeyspaceContent,
-    /// Its name in the target cluster.
-    name: String,
-    keys: u64,
-    /// Keys whose values exceed a limit, each with the reason.
-    skipped: Vec<String>,
+/// Sections that may be under way together. Any other section is sent alone, after all earlier sections.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Window {
+    /// Rows, whose order is irrelevant.
+    Rows,
+    /// Segments and their batches. They start in the backup's order, and the nodes keep that order.
+    Batches,
 }
 
-impl KeyspaceRestore<'_> {
-    fn all_keys(&self) -> u64 {
-        self.content.shards.iter().map(|shard| shard.keys).sum()
+impl Window {
+    fn of(kind: Kind) -> Option<Window> {
+        match kind {
+            Kind::Rows => Some(Window::Rows),
+            Kind::Segment | Kind::Batches => Some(Window::Batches),
+            _ => None,
+        }
+    }
+
+    fn sections_max(self) -> usize {
+        match self {
+            Window::Rows => 8,
+            Window::Batches => 4,
+        }
     }
 }
 
-/// Result of one section of rows.
+/// Result of a section that was sent concurrently.
 struct SectionResult {
     /// Position of its keyspace among the chosen keyspaces.
     place: usize,
@@ -47,52 +59,66 @@ struct SectionResult {
     skipped: Vec<String>,
 }
 
+/// The sections of a backup on their way into the cluster.
+struct Transfer<'a> {
+    target: &'a Target,
+    chosen: &'a [KeyspaceRestore<'a>],
+    args: &'a Restore,
+    under_way: JoinSet<Result<SectionResult, Failure>>,
+    /// Number of restored keys of each chosen keyspace.
+    keys: Vec<u64>,
+    /// Keys whose values exceed a limit, each with the reason.
+    skipped: Vec<String>,
+    /// Sentences for the user.
+    notes: Vec<String>,
+    /// Whether the keyspaces have all their sections.
+    is_ending: bool,
+}
+
 /// Runs `quorate restore`.
 ///
 /// # Errors
-/// If the file is not a complete backup, a keyspace has other data, a value exceeds a limit, or the cluster does not
+/// If the backup is not complete, a keyspace has other data, a value exceeds a limit, or the cluster does not
 /// respond. The error says what was restored.
 pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
     let started = Instant::now();
-    let mut input = Input::open(&args.file)?;
-    let contents = input.verify()?;
-    let mut chosen = choose(&contents, &args)?;
+    let input = Input::open(&args.location).await?;
+    let verified = check::verify(&input, json).await?;
+    let chosen = choose(&verified, &args)?;
     if args.dry_run {
-        check::print(&input, &contents, json);
+        check::print(&input, &verified, json);
         return Ok(());
     }
     let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
-    let mut start = contents.start.clone().unwrap_or_default();
-    if let Some(only) = args.connection.named_keyspace() {
-        start.omissions.retain(|omission| omission.keyspace == only);
+    let only = args.connection.named_keyspace();
+    let id = verified.contents.start.as_ref().map(|start| start.id.clone()).unwrap_or_default();
+    let target = Target::new(client, &id, args.replace);
+    let mut notes = prepare(&target, &chosen, verified.has_cluster_state && only.is_none()).await?;
+    if verified.has_cluster_state && only.is_some() {
+        notes.push(format!("{CLUSTER_STATE_NOUNS} were not restored, since --keyspace selects one keyspace"));
     }
-    let target = Target::new(client, &start.id, args.replace);
-    let wanted: Vec<_> = chosen.iter().map(|chosen| (chosen.content, chosen.name.as_str())).collect();
-    let mut notes = target.prepare(&wanted).await?;
-    if args.name.is_some() && chosen.iter().any(|chosen| chosen.content.users) {
-        notes.push(
-            "the users of the etcd API were not restored, since --as gives the keyspace another name".into(),
-        );
-    }
+    let caveats = Caveats::of(&verified.contents, only);
     if !json {
-        omissions::print(&start);
+        caveats.print();
     }
-    let progress =
-        Progress::counting("restore", "keys", Some(chosen.iter().map(KeyspaceRestore::all_keys).sum()), json);
-    let sent = tokio::select! {
-        sent = send(input.rewound()?, &target, &mut chosen, args.name.is_none(), &progress) => sent,
-        _ = signal::ctrl_c() => Err(Failure::error("interrupted")),
+    let mut transfer = Transfer {
+        target: &target,
+        chosen: &chosen,
+        args: &args,
+        under_way: JoinSet::new(),
+        keys: vec![0; chosen.len()],
+        skipped: Vec::new(),
+        notes,
+        is_ending: false,
     };
+    let progress =
+        Progress::of_bytes("restore", chosen.iter().map(|chosen| chosen.details.bytes).sum(), json);
+    let sent = Interruption::listen()?.guard(transfer.send(&input, &progress)).await;
     progress.finish();
-    notes.extend(sent.map_err(|failure| stopped(failure, &chosen))?);
-    for chosen in &chosen {
-        target.finish(&chosen.name).await.map_err(|failure| stopped(failure, &[]))?;
-    }
-    let (keyspaces, keys) = (chosen.len(), chosen.iter().map(|chosen| chosen.keys).sum::<u64>());
-    let skipped = chosen
-        .iter()
-        .flat_map(|chosen| chosen.skipped.iter().map(|key| format!("keyspace {}, key {key}", chosen.name)));
-    let skipped: Vec<String> = skipped.collect();
+    sent.map_err(|failure| transfer.stopped(failure))?;
+    let Transfer { keys, skipped, mut notes, .. } = transfer;
+    let keys: u64 = keys.iter().sum();
+    notes.extend(chosen.iter().flat_map(provisional_notes));
     if !skipped.is_empty() {
         let lines = [&skipped[..], &notes].concat().join("\n  ");
         let message = format!(
@@ -104,94 +130,166 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         ));
     }
     let seconds = started.elapsed().as_secs_f64();
+    let streams: u64 = chosen.iter().map(|chosen| chosen.details.streams.len() as u64).sum();
+    let groups: u64 = chosen.iter().map(|chosen| chosen.details.groups.len() as u64).sum();
     if json {
-        let names: Vec<&str> = chosen.iter().map(|chosen| chosen.name.as_str()).collect();
-        say!(
-            "{}",
-            json!({
-                "event": "restored", "keyspaces": names, "keys": keys, "notes": notes, "seconds": seconds,
-                "omitted": omissions::json(&start),
-            })
-        );
+        let names: Vec<&str> = chosen.iter().map(|chosen| chosen.name).collect();
+        let event = json!({
+            "event": "restored", "keyspaces": names, "keys": keys, "streams": streams, "groups": groups,
+            "notes": notes, "seconds": seconds,
+        });
+        say!("{}", caveats.added_to(event));
     } else {
         notes.iter().for_each(|text| note(text, None));
-        say!("restored {keyspaces} keyspaces with {keys} keys in {seconds:.1} s");
-        say!("{}", omissions::ALWAYS_OMITTED);
+        let (keyspaces, streams) = (chosen.len(), counted(streams, "stream"));
+        say!("restored {keyspaces} keyspaces with {keys} keys and {streams} in {seconds:.1} s");
     }
     Ok(())
 }
 
-fn choose<'a>(contents: &'a Contents, args: &Restore) -> Result<Vec<KeyspaceRestore<'a>>, Failure> {
-    let only = &args.connection.keyspace;
-    let wanted = contents.keyspaces.iter().filter(|content| only.is_empty() || content.name == *only);
-    let named = |content: &'a KeyspaceContent| {
-        let name = args.name.clone().unwrap_or_else(|| content.name.clone());
-        KeyspaceRestore { content, name, keys: 0, skipped: Vec::new() }
-    };
-    let chosen: Vec<_> = wanted.map(named).collect();
+fn choose<'a>(verified: &'a VerifiedBackup, args: &'a Restore) -> Result<Vec<KeyspaceRestore<'a>>, Failure> {
+    let (only, all) = (&args.connection.keyspace, &verified.contents.keyspaces);
+    let wanted = all.iter().filter(|content| only.is_empty() || content.name == *only);
+    let chosen = wanted.map(|content| KeyspaceRestore {
+        content,
+        details: &verified.details[&content.name],
+        name: args.name.as_deref().unwrap_or(&content.name),
+    });
+    let chosen: Vec<_> = chosen.collect();
     if chosen.is_empty() {
-        let names: Vec<&str> = contents.keyspaces.iter().map(|content| content.name.as_str()).collect();
+        let names: Vec<&str> = all.iter().map(|content| content.name.as_str()).collect();
         return Err(Failure::error(format!("the backup has no keyspace {only:?}"))
             .next(format!("it has: {}", names.join(", "))));
     }
     Ok(chosen)
 }
 
-/// Sends all sections of the chosen keyspaces. Returns notes for the user.
-async fn send(
-    mut input: Input,
-    target: &Target,
-    chosen: &mut [KeyspaceRestore<'_>],
-    users: bool,
-    progress: &Progress,
-) -> Result<Vec<String>, Failure> {
-    let (mut at, mut notes) = (None, Vec::new());
-    let mut under_way = JoinSet::<Result<SectionResult, Failure>>::new();
-    loop {
-        let found = input.take()?;
-        let kind = found.as_ref().map(|found| found.section.kind());
-        // Sections of rows are sent concurrently. Any other section is sent after all earlier ones.
-        while under_way.len() >= AT_ONCE || kind != Some(Kind::Rows) && !under_way.is_empty() {
-            let done =
-                under_way.join_next().await.expect("some are under way").expect("sending does not panic");
-            let SectionResult { place, keys, skipped } = done?;
-            chosen[place].keys += keys.saturating_sub(skipped.len() as u64);
-            chosen[place].skipped.extend(skipped);
-            progress.add_paths(keys);
-        }
-        let Some(found) = found else { return Ok(notes) };
-        if found.section.kind() == Kind::Shard {
-            let head: Shard = found.section.record().map_err(|error| Failure::error(error.to_string()))?;
-            let place = chosen.iter().position(|chosen| chosen.content.name == head.keyspace);
-            at = place.map(|place| (place, head.shard));
-        }
-        let Some((place, shard)) = at else { continue };
-        let name = &chosen[place].name;
-        match found.section.kind() {
-            Kind::Start | Kind::End => {}
-            Kind::Users if !users => {}
-            Kind::Users => notes.extend(target.users(name, found.bytes).await?),
-            Kind::Rows => {
-                progress.add_bytes(found.bytes.len() as u64);
-                let keys = found.section.records::<Row>().count() as u64;
-                let (target, name) = (target.clone(), name.clone());
-                under_way.spawn(async move {
-                    Ok(SectionResult { place, keys, skipped: target.rows(&name, shard, found.bytes).await? })
-                });
-            }
-            _ => target.section(name, shard, found.bytes).await?,
-        }
+/// Describes the effect of a restore on a keyspace's reservations and pending writes.
+fn provisional_notes(KeyspaceRestore { content, name, .. }: &KeyspaceRestore<'_>) -> Vec<String> {
+    let reservations: u64 = content.shards.iter().map(|shard| shard.state.reservations).sum();
+    let pending: u64 = content.shards.iter().map(|shard| shard.state.pending_writes).sum();
+    let mut notes = Vec::new();
+    if reservations > 0 {
+        let reservations = counted(reservations, "reservation");
+        notes.push(format!(
+            "keyspace {name}: the unspent amounts of {reservations} were returned to their counters"
+        ));
     }
+    if pending > 0 {
+        let (writes, list) = (counted(pending, "pending write"), command(name, "differences"));
+        notes.push(format!(
+            "keyspace {name}: the restore reconciled {writes}; {list} lists refused and held writes"
+        ));
+    }
+    notes
 }
 
-/// Adds the progress so far to a failure.
-fn stopped(failure: Failure, chosen: &[KeyspaceRestore<'_>]) -> Failure {
-    let states = chosen.iter().map(|chosen| match (chosen.keys, chosen.all_keys()) {
-        (keys, all) if keys < all => format!("{} has at least {keys} of {all} keys", chosen.name),
-        _ => format!("{} has all keys", chosen.name),
-    });
-    let states: Vec<String> = states.collect();
-    let done = if states.is_empty() { "all keys are restored".to_owned() } else { states.join(", ") };
-    Failure { message: format!("the restore stopped: {}; {done}", failure.message), ..failure }
-        .next("run the same command again, without --replace: it continues")
+impl Transfer<'_> {
+    /// Restores the chosen keyspaces, and then the state of the whole cluster.
+    async fn send(&mut self, input: &Input, progress: &Progress) -> Result<(), Failure> {
+        let (mut reader, mut at, mut window) = (input.sections()?, None, None);
+        let mut cluster_state = Vec::new();
+        while let Some(found) = reader.take().await? {
+            let kind = found.section.kind();
+            let next = Window::of(kind);
+            self.settle(next.filter(|_| next == window).map_or(0, |same| same.sections_max() - 1)).await?;
+            window = next;
+            if kind == Kind::Shard {
+                let head: Shard =
+                    found.section.record().map_err(|error| Failure::error(error.to_string()))?;
+                let place = self.chosen.iter().position(|chosen| chosen.content.name == head.keyspace);
+                at = place.map(|place| (place, head.shard));
+            }
+            if kind.is_cluster() && self.args.connection.named_keyspace().is_none() {
+                cluster_state.push((kind, found.bytes));
+            } else if let Some((place, shard)) = at {
+                progress.add_bytes(found.bytes.len() as u64);
+                self.send_section(place, shard, found).await?;
+            }
+            if kind == Kind::ShardEnd {
+                at = None;
+            }
+        }
+        self.settle(0).await?;
+        self.is_ending = true;
+        for chosen in self.chosen {
+            self.target.finish(chosen.name).await?;
+        }
+        self.send_cluster_state(cluster_state).await
+    }
+
+    async fn send_section(&mut self, place: usize, shard: u32, found: LocatedSection) -> Result<(), Failure> {
+        let (name, kind) = (self.chosen[place].name, found.section.kind());
+        if Window::of(kind).is_some() {
+            let keys = if kind == Kind::Rows { found.section.records::<Row>().count() as u64 } else { 0 };
+            let (target, name, bytes) = (self.target.clone(), name.to_owned(), found.bytes);
+            self.under_way.spawn(async move {
+                Ok(SectionResult { place, keys, skipped: target.section(&name, shard, bytes).await? })
+            });
+        } else if kind != Kind::Users {
+            let skipped = self.target.section(name, shard, found.bytes).await?;
+            self.notes.extend(skipped.iter().map(|data| format!("keyspace {name}: not restored: {data}")));
+        } else if self.args.name.is_some() {
+            let reason = "--as gives the keyspace another name";
+            self.notes.push(format!("the users of the etcd API were not restored, since {reason}"));
+        } else {
+            self.notes.extend(self.target.etcd_users(name, found.bytes).await?);
+        }
+        Ok(())
+    }
+
+    /// Sends the sections of the whole cluster. The users are last, since they may end the caller's credential.
+    async fn send_cluster_state(&mut self, mut sections: Vec<(Kind, Bytes)>) -> Result<(), Failure> {
+        sections.sort_by_key(|(kind, _)| *kind == Kind::Access);
+        for (_, bytes) in sections {
+            let Some(skipped) = self.target.cluster_section(bytes).await? else {
+                self.notes.push(format!(
+                    "{CLUSTER_STATE_NOUNS} were not restored, since only `root` restores them"
+                ));
+                break;
+            };
+            self.notes.extend(skipped.iter().map(|data| format!("not restored: {data}")));
+        }
+        Ok(())
+    }
+
+    /// Waits until at most this many sections are under way.
+    async fn settle(&mut self, remaining: usize) -> Result<(), Failure> {
+        while self.under_way.len() > remaining
+            && let Some(done) = self.under_way.join_next().await
+        {
+            let SectionResult { place, keys, skipped } = done.expect("sending does not panic")?;
+            self.keys[place] += keys.saturating_sub(skipped.len() as u64);
+            let name = self.chosen[place].name;
+            self.skipped.extend(skipped.iter().map(|key| format!("keyspace {name}, key {key}")));
+        }
+        Ok(())
+    }
+
+    /// Adds the progress so far to a failure.
+    fn stopped(&self, failure: Failure) -> Failure {
+        let states = self.chosen.iter().zip(&self.keys).map(|(chosen, keys)| {
+            let (name, all) =
+                (chosen.name, chosen.content.shards.iter().map(|shard| shard.keys).sum::<u64>());
+            if *keys < all {
+                format!("{name} has at least {keys} of {all} keys")
+            } else {
+                format!("{name} has all keys")
+            }
+        });
+        let (done, step) = if self.is_ending {
+            let done = "all keys are restored, but streams and users may be missing".to_owned();
+            (done, "run the same command again, with --replace")
+        } else {
+            (
+                states.collect::<Vec<_>>().join(", "),
+                "run the same command again, without --replace: it continues",
+            )
+        };
+        // A stream of the backup that exists is replaced only at the end, and only with --replace.
+        let replaces_streams =
+            self.args.replace && self.chosen.iter().any(|it| !it.details.streams.is_empty());
+        let step = if replaces_streams { "run the same command again" } else { step };
+        Failure { message: format!("the restore stopped: {}; {done}", failure.message), ..failure }.next(step)
+    }
 }

@@ -22,8 +22,6 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 pub struct Voters {
     /// The voters, by their numbers.
     pub nodes: Vec<Node>,
-    /// Whether the cluster's nodes have ever changed.
-    pub have_changed: bool,
 }
 
 impl Voters {
@@ -38,7 +36,7 @@ impl Voters {
             listed.nodes.retain(|node| node.membership == Membership::Voter);
             // While data moves, all voters are changing. A single voter may only be waiting for its successor.
             if listed.nodes.iter().any(|voter| !voter.changing) {
-                return Ok(Voters { nodes: listed.nodes, have_changed: listed.revision > 0 });
+                return Ok(Voters { nodes: listed.nodes });
             }
             if began.elapsed() > PATIENCE {
                 return Err(Failure::new(

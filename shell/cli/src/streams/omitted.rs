@@ -1,4 +1,4 @@
-//! The streams that a backup or an export does not contain.
+//! The streams that an export does not contain.
 
 use std::collections::BTreeMap;
 
@@ -33,11 +33,6 @@ impl OmittedStreams {
         }
         found.retain(|_, names| !names.is_empty());
         Ok(OmittedStreams(found))
-    }
-
-    /// The streams of one keyspace.
-    pub fn names(&self, keyspace: &str) -> &[String] {
-        self.0.get(keyspace).map_or(&[], Vec::as_slice)
     }
 
     /// Prints a note about an export for each keyspace with streams.

@@ -23,6 +23,8 @@ pub struct Progress {
     doing: &'static str,
     /// Name of the counted things in messages.
     unit: &'static str,
+    /// The number of all bytes, if the bar shows bytes.
+    bytes_total: Option<u64>,
     lines: bool,
     last_line: Mutex<Instant>,
     /// Number of paths done.
@@ -59,6 +61,7 @@ impl Progress {
             bar,
             doing,
             unit,
+            bytes_total: None,
             lines: !quiet && !terminal,
             last_line: Mutex::new(Instant::now()),
             paths: AtomicU64::new(0),
@@ -66,10 +69,22 @@ impl Progress {
         }
     }
 
+    /// Shows the progress towards a number of bytes. `quiet` shows nothing.
+    pub fn of_bytes(doing: &'static str, bytes: u64, quiet: bool) -> Progress {
+        let progress = Progress::counting(doing, "", Some(bytes), quiet);
+        let template = "{prefix} [{bar:30}] {bytes}/{total_bytes}  {elapsed} (left {eta})";
+        let style = ProgressStyle::with_template(template).expect("a valid template");
+        progress.bar.set_style(style.progress_chars("=> "));
+        Progress { bytes_total: Some(bytes), ..progress }
+    }
+
     /// Counts bytes of a path.
     pub fn add_bytes(&self, bytes: u64) {
         let bytes = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        self.bar.set_message(HumanBytes(bytes).to_string());
+        match self.bytes_total {
+            Some(total) => self.bar.set_position(bytes.min(total)),
+            None => self.bar.set_message(HumanBytes(bytes).to_string()),
+        }
         self.line();
     }
 
@@ -107,7 +122,11 @@ impl Progress {
         if last.elapsed() >= LINE_EVERY {
             *last = Instant::now();
             let (paths, bytes) = (self.paths.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed));
-            tell!("{}: {paths} {}, {}", self.doing, self.unit, HumanBytes(bytes));
+            let done = match self.bytes_total {
+                Some(total) => format!("{} of {}", HumanBytes(bytes), HumanBytes(total)),
+                None => format!("{paths} {}, {}", self.unit, HumanBytes(bytes)),
+            };
+            tell!("{}: {done}", self.doing);
         }
     }
 }

@@ -89,7 +89,13 @@ async fn jobs_need_only_their_action(cluster: &Cluster) {
     }
     cluster.run(0, "status --token-file monitor.token").await;
     let backup = cluster.json(0, "backup all.qbk --token-file backup.token").await;
-    assert_eq!(backup["streams_omitted"]["default"][0], "orders");
+    assert!(backup["streams"] == 1 && backup["is_reported"] == true, "{backup}");
+    for grant in ["operate", "admin --keyspace copy"] {
+        cluster.run(0, &format!("role grant backup {grant} {ADMIN}")).await;
+    }
+    let restore = "restore all.qbk --keyspace default --replace --token-file backup.token";
+    assert_eq!(cluster.json(1, restore).await["error"]["code"], "PERMISSION_DENIED");
+    cluster.run(0, &format!("{restore} --as copy")).await;
 }
 
 async fn protections_hold_for_root(cluster: &Cluster) {

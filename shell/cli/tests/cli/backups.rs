@@ -1,11 +1,14 @@
-//! The data that a backup lacks: both commands name it, and a restore keeps it.
+//! `quorate backup` and `quorate restore`: files, repositories, encryption, and backups without a majority.
 
 use serde_json::json;
 
 use crate::cluster::Cluster;
 
+const IDENTITY: &str = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
+const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
+
 #[tokio::test]
-async fn a_restore_keeps_and_names_the_data_that_the_backup_lacks() {
+async fn a_restore_brings_everything_back_and_keeps_the_data_that_the_backup_lacks() {
     let (cluster, _) = Cluster::single(1);
     for line in [
         "keyspace create shop",
@@ -15,46 +18,94 @@ async fn a_restore_keeps_and_names_the_data_that_the_backup_lacks() {
         "keyspace create feed --replication leaderless --on-partition accept --ack leader --read causal",
         "put price 10 --keyspace shop",
         "put old 1 --keyspace wide",
+        "value incr pen 100 --keyspace stock",
+        "value reserve pen --node 0 --amount 30 --keyspace stock",
         "stream create orders --keyspace shop",
         "stream put orders first --keyspace shop",
         "stream read orders --group billing --keyspace shop",
+        "stream put orders second --keyspace shop",
     ] {
         cluster.run(0, line).await;
     }
     cluster.write("password", "secret\n");
     cluster.run(0, "kafka user add app --password-file password").await;
-    omissions_are_named(&cluster).await;
-    streams_and_offsets_stay(&cluster).await;
-    a_keyspace_with_streams_is_never_created_again(&cluster).await;
+    only_a_whole_backup_is_reported(&cluster).await;
+    a_new_cluster_gets_everything(&cluster).await;
+    streams_of_the_backup_are_replaced_and_others_stay(&cluster).await;
+    a_keyspace_with_other_streams_is_never_created_again(&cluster).await;
+    a_protection_stops_the_restore_before_any_deletion(&cluster).await;
+    encrypted_backups_need_their_key(&cluster).await;
+    a_repository_selects_backups(&cluster).await;
     an_unfinished_restore_is_not_continued(&cluster).await;
 }
 
-async fn omissions_are_named(cluster: &Cluster) {
-    let omitted = json!([
-        {"keyspace": "shop", "kind": "stream", "count": 1, "names": ["orders"]},
-        {"keyspace": "shop", "kind": "consumer_group", "count": 1, "names": ["billing"]},
-        {"keyspace": "stock", "kind": "reservation", "count": null, "names": []},
-        {"keyspace": null, "kind": "kafka_user", "count": 1, "names": ["app"]},
-    ]);
-    for line in ["backup all.qbk", "backup --check all.qbk"] {
-        assert_eq!(cluster.json(0, line).await["omitted"], omitted);
-        assert!(cluster.run(0, line).await.contains("not contain the 1 Kafka user (app)"));
+#[tokio::test]
+async fn the_last_node_gives_a_backup_that_says_what_it_may_lack() {
+    let mut cluster = Cluster::new();
+    cluster.start(&[0, 1, 2]);
+    cluster.run(0, "put account 100 --ack all").await;
+    cluster.kill(&[1, 2]).await;
+    cluster.endpoints.truncate(1);
+    cluster.until("get account --read eventual", "100").await;
+    let running = cluster.json(0, "backup running.qbk --read eventual").await;
+    assert_eq!(running["is_reported"], false);
+    assert_eq!(running["may_lack"][0]["keyspace"], "default");
+    cluster.run(1, "backup stopped.qbk --data-dir node-0").await;
+    cluster.kill(&[0]).await;
+    cluster.run(0, "backup stopped.qbk --data-dir node-0").await;
+    let (new, _) = Cluster::single(2);
+    for (file, source) in [("running.qbk", "from node 0 alone"), ("stopped.qbk", "from stopped node 0 alone")]
+    {
+        assert!(cluster.run(0, &format!("backup --check {file}")).await.contains(source));
+        std::fs::copy(cluster.path(file), new.path(file)).unwrap();
+        assert!(new.run(0, &format!("restore {file} --replace")).await.contains(source));
+        assert_eq!(new.run(0, "get account").await, "100");
     }
-    let copied = cluster.run(0, "restore all.qbk --keyspace shop --as copy").await;
-    assert!(
-        copied.contains("not contain the 1 stream of keyspace shop (orders)") && !copied.contains("Kafka")
-    );
 }
 
-async fn streams_and_offsets_stay(cluster: &Cluster) {
-    for line in ["put price wrong", "put later 1", "stream put orders second"] {
+async fn only_a_whole_backup_is_reported(cluster: &Cluster) {
+    let client = quorate::Client::new(&cluster.endpoints).unwrap();
+    let part = cluster.json(0, "backup shop.qbk --keyspace shop").await;
+    assert_eq!(
+        part["omitted"],
+        json!([{"keyspace": null, "kind": "cluster_state", "count": null, "names": []}])
+    );
+    assert!(cluster.run(0, "backup --check shop.qbk").await.contains("not contain the cluster's users"));
+    assert_eq!(client.last_backup().await.unwrap().completed_ms, None);
+    for line in ["backup all.qbk", "backup --check all.qbk"] {
+        let event = cluster.json(0, line).await;
+        assert_eq!((&event["omitted"], &event["may_lack"]), (&json!([]), &json!([])));
+        assert!(cluster.run(0, line).await.contains("the audit log"));
+    }
+    assert!(client.last_backup().await.unwrap().completed_ms.is_some());
+}
+
+async fn a_new_cluster_gets_everything(cluster: &Cluster) {
+    let (new, _) = Cluster::single(2);
+    std::fs::copy(cluster.path("all.qbk"), new.path("all.qbk")).unwrap();
+    assert!(new.run(0, "restore all.qbk").await.contains("1 reservation"));
+    assert_eq!(new.run(0, "get pen --keyspace stock").await.trim(), "100");
+    assert_eq!(new.run(0, "stream read orders --values --group billing --keyspace shop").await, "second\n");
+    assert!(new.run(0, "kafka user list").await.contains("app"));
+}
+
+async fn streams_of_the_backup_are_replaced_and_others_stay(cluster: &Cluster) {
+    for line in [
+        "put price wrong",
+        "put later 1",
+        "stream put orders third",
+        "stream read orders --group billing",
+        "stream create returns",
+        "stream put returns kept",
+    ] {
         cluster.run(0, &format!("{line} --keyspace shop")).await;
     }
     cluster.run(0, "keyspace alter shop --history-ttl-s 60").await;
-    let text = cluster.run(0, "restore all.qbk --replace").await;
-    assert!(text.contains("shop keeps its 1 stream (orders) and 1 consumer group (billing)"));
+    assert!(cluster.run(4, "restore shop.qbk").await.contains("already has 1 stream (orders)"));
+    assert!(cluster.run(0, "restore all.qbk --replace").await.contains("shop keeps its 1 stream (returns)"));
     assert_eq!(cluster.run(0, "list --values --keyspace shop").await, "price\t10\n");
     assert_eq!(cluster.json(0, "keyspace show shop").await["contract"]["history_ttl_s"], 3_600);
+    assert_eq!(cluster.run(0, "stream read returns --values --keyspace shop").await, "kept\n");
     assert_eq!(cluster.run(0, "stream read orders --values --keyspace shop").await, "first\nsecond\n");
     assert_eq!(
         cluster.run(0, "stream read orders --values --keyspace shop --group billing").await,
@@ -62,14 +113,61 @@ async fn streams_and_offsets_stay(cluster: &Cluster) {
     );
 }
 
-async fn a_keyspace_with_streams_is_never_created_again(cluster: &Cluster) {
+async fn a_keyspace_with_other_streams_is_never_created_again(cluster: &Cluster) {
     let refused = cluster.run(1, "restore all.qbk --keyspace wide --as shop --replace").await;
-    assert!(refused.contains("`shards`") && refused.contains("would delete 1 stream (orders)"));
+    assert!(refused.contains("`shards`") && refused.contains("would delete 2 streams (orders, returns)"));
     assert_eq!(cluster.run(0, "list --keyspace shop").await, "price\n");
 }
 
+async fn a_protection_stops_the_restore_before_any_deletion(cluster: &Cluster) {
+    cluster.run(0, "put witness 1").await;
+    for (command, name) in [("keyspace", "wide"), ("stream", "orders --keyspace shop")] {
+        cluster.run(0, &format!("{command} protect {name}")).await;
+        assert_eq!(cluster.json(1, "restore all.qbk --replace").await["error"]["code"], "PROTECTED");
+        assert_eq!(cluster.run(0, "list").await, "witness\n");
+        cluster.run(0, &format!("{command} unprotect {name}")).await;
+    }
+    cluster.run(0, "delete witness").await;
+}
+
+async fn encrypted_backups_need_their_key(cluster: &Cluster) {
+    cluster.write("backup.key", IDENTITY);
+    cluster.run(0, &format!("backup secret.qbk --keyspace shop --recipient {RECIPIENT}")).await;
+    let restore = "restore secret.qbk --keyspace shop --as secret";
+    assert!(cluster.run(1, restore).await.contains("--identity"));
+    let whole = std::fs::read(cluster.path("secret.qbk")).unwrap();
+    std::fs::write(cluster.path("secret.qbk"), &whole[..whole.len() - 1]).unwrap();
+    assert!(
+        cluster.run(1, &format!("{restore} --identity backup.key")).await.contains("truncated or damaged")
+    );
+    assert!(!cluster.run(0, "keyspace list").await.contains("secret"));
+    std::fs::write(cluster.path("secret.qbk"), whole).unwrap();
+    cluster.run(0, &format!("{restore} --identity backup.key")).await;
+    assert_eq!(cluster.run(0, "get price --keyspace secret").await, "10");
+}
+
+async fn a_repository_selects_backups(cluster: &Cluster) {
+    let first = cluster.json(0, "backup --to vault").await;
+    cluster.run(0, "put price 11 --keyspace shop").await;
+    cluster.run(0, "backup --to vault").await;
+    let by_id = format!("--from vault --id {}", first["repository"]["id"].as_str().unwrap());
+    for (selection, price) in [("--from vault", "11"), (&*by_id, "10")] {
+        cluster.run(0, &format!("backup --check {selection}")).await;
+        cluster.run(0, &format!("restore {selection} --keyspace shop --as copy --replace")).await;
+        assert_eq!(cluster.run(0, "get price --keyspace copy").await, price);
+        assert_eq!(cluster.run(0, "stream read orders --values --keyspace copy").await, "first\nsecond\n");
+    }
+    cluster.run(1, "restore --from vault --at 2001-01-01T00:00:00Z --dry-run").await;
+    for line in ["backup", "backup all.qbk --to vault", "backup --from vault", "restore all.qbk --at 1h"] {
+        cluster.run(2, line).await;
+    }
+}
+
 async fn an_unfinished_restore_is_not_continued(cluster: &Cluster) {
-    cluster.run(0, "keyspace delete copy --yes").await;
+    // Existing streams of the backup would stop the restore before it begins.
+    for keyspace in ["copy", "secret", "shop"] {
+        cluster.run(0, &format!("keyspace delete {keyspace} --yes")).await;
+    }
     cluster.run(0, "put kept 1").await;
     cluster.run(0, "backup newer.qbk").await;
     cluster.run(0, "delete kept").await;

@@ -109,8 +109,7 @@ async fn backups(cluster: &Cluster) {
     cluster.run(0, "keyspace create registers --replication paxos").await;
     let put = "stream put odd again --idempotency-key refill";
     cluster.run(0, put).await;
-    let omitted = json!({"default": ["odd", "orders"]});
-    assert_eq!(cluster.json(0, "backup all.qbk").await["streams_omitted"], omitted);
+    assert_eq!(cluster.json(0, "backup all.qbk").await["streams_omitted"], json!({}));
     assert!(
         cluster
             .run(0, "export tree")
@@ -122,9 +121,10 @@ async fn backups(cluster: &Cluster) {
     assert!(cluster.run(1, "restore all.qbk --keyspace default --as events").await.contains("has streams"));
     cluster.run(0, "stream show kept --keyspace events").await;
 
-    // A restored idempotency key would acknowledge a record that the backup does not contain.
+    // The restored idempotency key keeps a retry from appending the restored record again.
     cluster.run(0, "restore all.qbk --keyspace default --as copy").await;
-    cluster.run(0, "stream create odd --keyspace copy").await;
     cluster.run(0, &format!("{put} --keyspace copy")).await;
-    assert_eq!(cluster.run(0, "stream read odd --values --keyspace copy").await, "again\n");
+    let records = cluster.run(0, "stream read odd --values").await;
+    assert!(records.ends_with("again\n"));
+    assert_eq!(cluster.run(0, "stream read odd --values --keyspace copy").await, records);
 }

@@ -1,0 +1,141 @@
+//! The data that a backup lacks, or may lack. The backup records it, so all commands name it in the same words.
+
+use backup::{Contents, Omission, Start, inventory};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::{
+    failure::note,
+    provisional::words::counted,
+    streams::{NAMES_MAX, name_list},
+};
+
+/// The kind of omission for all data outside of keyspaces.
+pub const CLUSTER_STATE: &str = "cluster_state";
+/// The data outside of keyspaces, for messages.
+pub const CLUSTER_STATE_NOUNS: &str = "the cluster's users, roles, protections, Kafka users and lost writes";
+
+/// An omission whose items were not counted. `keyspace` is empty for data of the whole cluster.
+pub fn uncounted(keyspace: &str, kind: &str) -> Omission {
+    Omission { keyspace: keyspace.to_owned(), kind: kind.to_owned(), count: None, names: Vec::new() }
+}
+
+/// An omission of these items; `None` if there are no items.
+pub fn named(keyspace: &str, kind: &str, names: &[String]) -> Option<Omission> {
+    let (count, first) = (Some(names.len() as u64), names.iter().take(NAMES_MAX).cloned().collect());
+    (!names.is_empty()).then(|| Omission { count, names: first, ..uncounted(keyspace, kind) })
+}
+
+/// A shard that was read without a majority.
+#[derive(Serialize)]
+struct ShardRisk {
+    keyspace: String,
+    shard: u32,
+    reason: String,
+}
+
+/// Everything that the reader of a backup must know about its gaps.
+pub struct Caveats {
+    start: Start,
+    risks: Vec<ShardRisk>,
+    open_transactions: u64,
+}
+
+impl Caveats {
+    /// The caveats of a whole backup, or of one of its keyspaces.
+    pub fn of(contents: &Contents, only: Option<&str>) -> Caveats {
+        let is_chosen = |keyspace: &str| only.is_none_or(|only| only == keyspace);
+        let mut start = contents.start.clone().unwrap_or_default();
+        start.omissions.retain(|omission| is_chosen(&omission.keyspace));
+        let mut caveats = Caveats { start, risks: Vec::new(), open_transactions: 0 };
+        for keyspace in contents.keyspaces.iter().filter(|keyspace| is_chosen(&keyspace.name)) {
+            for shard in &keyspace.shards {
+                caveats.open_transactions += shard.streams.open_transactions;
+                caveats.risks.extend(shard.local.map(|local| ShardRisk {
+                    keyspace: keyspace.name.clone(),
+                    shard: shard.shard,
+                    reason: local.risk(shard.node, keyspace.contract.replication),
+                }));
+            }
+        }
+        caveats
+    }
+
+    /// Whether a shard was read without a majority.
+    pub fn may_lack_writes(&self) -> bool {
+        !self.risks.is_empty()
+    }
+
+    /// Whether the backup has all data that a backup can have.
+    pub fn is_complete(&self) -> bool {
+        self.start.lists_omissions && self.start.omissions.is_empty() && self.risks.is_empty()
+    }
+
+    /// Adds the caveats to a JSON object. `omitted` is null if the backup does not list its omissions.
+    pub fn added_to(&self, mut event: Value) -> Value {
+        let omitted = self.start.omissions.iter().map(|Omission { keyspace, kind, count, names }| {
+            let keyspace = Some(keyspace).filter(|name| !name.is_empty());
+            json!({"keyspace": keyspace, "kind": kind, "count": count, "names": names})
+        });
+        event["omitted"] = if self.start.lists_omissions { omitted.collect() } else { Value::Null };
+        event["may_lack"] = json!(self.risks);
+        event["never_included"] =
+            inventory::left_out().map(|(name, reason)| json!({"name": name, "reason": reason})).collect();
+        event
+    }
+
+    /// Prints a note for each caveat.
+    pub fn print(&self) {
+        let never: Vec<&str> = inventory::left_out().map(|(name, _)| name).collect();
+        note(&format!("no backup contains: {}", never.join("; ")), None);
+        if !self.start.lists_omissions {
+            let message = format!(
+                "the backup contains no streams, consumer groups, Kafka users or provisional writes; release {} \
+                 did not record whether the cluster had any",
+                self.start.release
+            );
+            note(&message, None);
+        }
+        for omission in &self.start.omissions {
+            note(&format!("the backup does not contain {}", described(omission)), None);
+        }
+        for alike in self.risks.chunk_by(|a, b| (&a.keyspace, &a.reason) == (&b.keyspace, &b.reason)) {
+            note(&format!("keyspace {} may lack writes: {}", alike[0].keyspace, alike[0].reason), None);
+        }
+        if self.open_transactions > 0 {
+            let transactions = counted(self.open_transactions, "open transaction");
+            note(&format!("a restore aborts the backup's {transactions}"), None);
+        }
+    }
+}
+
+fn described(Omission { keyspace, kind, count, names }: &Omission) -> String {
+    if kind == CLUSTER_STATE {
+        return CLUSTER_STATE_NOUNS.to_owned();
+    }
+    let noun = kind.replace('_', " ");
+    let mut data =
+        count.map_or_else(|| format!("any {noun}s"), |count| format!("the {}", counted(count, &noun)));
+    if !keyspace.is_empty() {
+        data += &format!(" of keyspace {keyspace}");
+    }
+    match count {
+        _ if names.is_empty() => data,
+        Some(count) => format!("{data} ({})", name_list(names, *count)),
+        None => format!("{data} on {}", name_list(names, 0)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_omission_names_its_items_or_its_nodes() {
+        let streams = named("shop", "stream", &["orders".to_owned()]).unwrap();
+        assert_eq!(described(&streams), "the 1 stream of keyspace shop (orders)");
+        let pending = Omission { names: vec!["node 2".to_owned()], ..uncounted("stock", "pending_write") };
+        assert_eq!(described(&pending), "any pending writes of keyspace stock on node 2");
+        assert!(named("shop", "stream", &[]).is_none());
+    }
+}

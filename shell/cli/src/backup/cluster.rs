@@ -1,0 +1,256 @@
+//! A running cluster as the source of a backup: its nodes, and the data that is read before the first shard.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use backup::{FORMAT, Omission, Section, state_records::PendingWrites};
+use quorate::{
+    Client, Read,
+    api::nodes::{Membership, Node},
+    wire::{AttemptError, Endpoint},
+};
+use tokio::{task::JoinSet, time::timeout};
+use types::contract::{OnPartition, Replication, Values};
+
+use super::{
+    ExistingKeyspace,
+    caveats::{self, CLUSTER_STATE},
+    keyspaces,
+    output::Output,
+    parts::{ShardCopier, ShardRequest, address_of, read_all},
+    selected,
+};
+use crate::{
+    client::{Call, only},
+    failure::{Exit, Failure},
+    streams::{group_names, stream_names},
+};
+
+/// Time limit of a request without which the backup can continue.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The selected data of a running cluster.
+pub struct ClusterSource {
+    /// The format that all responding nodes can send.
+    pub format: u32,
+    /// The data that the backup will lack.
+    pub omissions: Vec<Omission>,
+    /// Names of the streams that the backup will lack, by keyspace.
+    pub streams_omitted: BTreeMap<String, Vec<String>>,
+    client: Client,
+    copier: ShardCopier,
+    keyspaces: Vec<ExistingKeyspace>,
+    /// The provisional writes of all nodes, by keyspace and shard.
+    pending: BTreeMap<(String, u32), PendingWrites>,
+    /// The sections of the whole cluster.
+    cluster_state: Vec<Section>,
+}
+
+/// The nodes of a cluster, as far as they are known.
+struct Survey {
+    /// The members; `None` if no node has listed them.
+    members: Option<Vec<Node>>,
+    /// The given endpoints, then the other nodes. Those that did not respond are last.
+    endpoints: Vec<Endpoint>,
+    /// Number of the endpoints that responded.
+    responding: usize,
+    /// Whether a node runs a release that sends only format 1.
+    has_old_node: bool,
+}
+
+impl ClusterSource {
+    /// Prepares a backup of all keyspaces, or `only` of one. With `is_eventual`, it needs no majority.
+    ///
+    /// # Errors
+    /// If the cluster does not respond, or lacks the keyspace.
+    pub async fn open(
+        client: Client,
+        only: Option<&str>,
+        is_eventual: bool,
+    ) -> Result<ClusterSource, Failure> {
+        let (known, _) = keyspaces(&client, is_eventual).await.map_err(|failure| {
+            if is_eventual || failure.exit != Exit::Unavailable || failure.code.is_none() {
+                return failure;
+            }
+            failure.next("wait for a majority, or save one node's copy with --read eventual")
+        })?;
+        let keyspaces = selected(known, only)?;
+        let survey = Survey::of(&client).await;
+        let format = if survey.has_old_node && !is_eventual { 1 } else { FORMAT };
+        let mut source = ClusterSource {
+            format,
+            omissions: Vec::new(),
+            streams_omitted: BTreeMap::new(),
+            copier: ShardCopier::new(client.clone(), survey.endpoints.clone(), format, is_eventual),
+            client,
+            keyspaces,
+            pending: BTreeMap::new(),
+            cluster_state: Vec::new(),
+        };
+        if format == 1 {
+            source.list_beyond_format_1().await?;
+        } else {
+            source.read_pending(&survey).await;
+        }
+        let cluster_state =
+            if format > 1 && only.is_none() { source.copier.cluster_state().await? } else { None };
+        match cluster_state {
+            Some(sections) => source.cluster_state = sections,
+            None => source.list_users().await,
+        }
+        Ok(source)
+    }
+
+    /// Writes all data.
+    ///
+    /// # Errors
+    /// If no node sends a shard, or the output fails.
+    pub async fn copy(&mut self, output: &mut Output<'_>) -> Result<(), Failure> {
+        let none = PendingWrites::default();
+        for ExistingKeyspace { name, contract } in &self.keyspaces {
+            for shard in 0..contract.shards {
+                let pending = self.pending.get(&(name.clone(), shard)).unwrap_or(&none);
+                let request = ShardRequest { keyspace: name, shard, pending };
+                self.copier.copy(request, contract.replication, output).await?;
+            }
+        }
+        for section in &self.cluster_state {
+            output.add(section.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells the cluster that a complete backup has ended.
+    ///
+    /// # Errors
+    /// If the cluster does not record that.
+    pub async fn report(&self) -> Result<(), Failure> {
+        self.client.report_backup().deadline(2 * PROBE_TIMEOUT).send().await?;
+        Ok(())
+    }
+
+    /// Reads every node's provisional writes. This precedes the shards, so a write that is reconciled meanwhile is in
+    /// its shard.
+    async fn read_pending(&mut self, survey: &Survey) {
+        let degrades = |keyspace: &&ExistingKeyspace| keyspace.contract.on_partition == OnPartition::Degrade;
+        if !self.keyspaces.iter().any(|keyspace| degrades(&keyspace)) {
+            return;
+        }
+        let nodes = survey.identified(&self.client).await;
+        for ExistingKeyspace { name, contract } in self.keyspaces.iter().filter(degrades) {
+            let (keyspace, mut read) = (self.client.keyspace(name), BTreeSet::new());
+            'nodes: for (node, endpoint) in &nodes {
+                for shard in 0..contract.shards {
+                    let sections = read_all(keyspace.back_up_pending(endpoint, shard).await).await;
+                    let pending = self.pending.entry((name.clone(), shard)).or_default();
+                    if !sections.is_ok_and(|sections| sections.iter().all(|found| pending.add(found).is_ok()))
+                    {
+                        continue 'nodes;
+                    }
+                }
+                read.insert(*node);
+            }
+            let missed = survey.members.iter().flatten().filter(|member| !read.contains(&member.node));
+            let mut names: Vec<String> = missed.map(|member| format!("node {}", member.node)).collect();
+            names.extend(survey.members.is_none().then(|| "unknown nodes".to_owned()));
+            if !names.is_empty() {
+                self.omissions.push(Omission { names, ..caveats::uncounted(name, "pending_write") });
+            }
+        }
+    }
+
+    /// Lists the data of the keyspaces that format 1 cannot hold.
+    async fn list_beyond_format_1(&mut self) -> Result<(), Failure> {
+        for ExistingKeyspace { name, contract } in &self.keyspaces {
+            let streams = stream_names(&self.client, name).await?;
+            self.omissions.extend(caveats::named(name, "stream", &streams));
+            self.omissions.extend(caveats::named(
+                name,
+                "consumer_group",
+                &group_names(&self.client, name).await?,
+            ));
+            if !streams.is_empty() {
+                self.streams_omitted.insert(name.clone(), streams);
+            }
+            let degrades = contract.on_partition == OnPartition::Degrade;
+            let kinds = [
+                ("pending_write", degrades),
+                ("difference", degrades),
+                ("reservation", degrades && contract.values == Values::Counter),
+                ("superseded_write", contract.replication == Replication::Leaderless),
+            ];
+            let possible = kinds.into_iter().filter(|(_, is_possible)| *is_possible);
+            self.omissions.extend(possible.map(|(kind, _)| caveats::uncounted(name, kind)));
+        }
+        Ok(())
+    }
+
+    /// Lists the users that a backup without the cluster's state lacks. Only a caller with `backup` gets those of the
+    /// etcd API.
+    async fn list_users(&mut self) {
+        self.omissions.push(caveats::uncounted("", CLUSTER_STATE));
+        let Ok(caller) = self.client.whoami().deadline(PROBE_TIMEOUT).send().await else { return };
+        if !caller.root && !caller.enforced && caller.grants.iter().all(|grant| grant.action != "backup") {
+            let users = self.keyspaces.iter().map(|keyspace| caveats::uncounted(&keyspace.name, "etcd_user"));
+            self.omissions.extend(users);
+        }
+    }
+}
+
+impl Survey {
+    /// Finds the nodes, since a single node may have no replica of a keyspace. No request needs `monitor`.
+    async fn of(client: &Client) -> Survey {
+        let listed = client.nodes().deadline(PROBE_TIMEOUT).send().await.ok();
+        let members: Option<Vec<Node>> = listed.map(|listed| {
+            listed
+                .into_result()
+                .nodes
+                .into_iter()
+                .filter(|node| node.membership != Membership::Invited)
+                .collect()
+        });
+        let mut endpoints = client.endpoints().to_vec();
+        for endpoint in members.iter().flatten().filter_map(|member| address_of(client, member)) {
+            if !endpoints.contains(&endpoint) {
+                endpoints.push(endpoint);
+            }
+        }
+        let mut probes = JoinSet::new();
+        for (place, endpoint) in endpoints.into_iter().enumerate() {
+            let client = client.clone();
+            probes.spawn(async move {
+                let answer = client.transport().open(&endpoint, "/v1/backup/last", &[], PROBE_TIMEOUT).await;
+                // Releases that send only format 1 lack this path.
+                let (is_silent, is_old) = match answer {
+                    Ok(_) => (false, false),
+                    Err(AttemptError::Problem(problem)) => (false, problem.code == "INVALID_ARGUMENT"),
+                    Err(_) => (true, false),
+                };
+                (is_silent, place, is_old, endpoint)
+            });
+        }
+        let mut probed = probes.join_all().await;
+        probed.sort_by_key(|(is_silent, place, ..)| (*is_silent, *place));
+        Survey {
+            members,
+            responding: probed.iter().filter(|(is_silent, ..)| !is_silent).count(),
+            has_old_node: probed.iter().any(|(_, _, is_old, _)| *is_old),
+            endpoints: probed.into_iter().map(|(.., endpoint)| endpoint).collect(),
+        }
+    }
+
+    /// One endpoint of each responding node, by the node's number. A node's announced address may be unreachable here,
+    /// so each node is asked for its number.
+    async fn identified(&self, client: &Client) -> BTreeMap<u64, Endpoint> {
+        let mut nodes = BTreeMap::new();
+        for endpoint in &self.endpoints[..self.responding] {
+            let call = only(client, endpoint).keyspaces().read(Read::Eventual);
+            if let Ok(Ok(listed)) = timeout(PROBE_TIMEOUT, call.send()).await {
+                nodes.entry(listed.into_result().receipt.served_by).or_insert_with(|| endpoint.clone());
+            }
+        }
+        nodes
+    }
+}

@@ -1,0 +1,162 @@
+//! A backup as a source of sections that can be read several times, from a file or a repository.
+
+use std::{
+    fs::File,
+    io::{self, BufReader, Read, Seek},
+    path::Path,
+};
+
+use ::repository::{ENCRYPTED_PREFIX_BYTES, Identities, Reader, Selector, StoredBackup, is_encrypted};
+use backup::{Damage, LocatedSection, Sections};
+
+use crate::{args::BackupLocation, failure::Failure};
+
+/// Size of one read from a file.
+const READ_BYTES: usize = 1024 * 1024;
+
+/// An opened backup.
+pub struct Input {
+    /// Name of the backup in messages.
+    pub name: String,
+    /// Size of the stored backup in bytes.
+    pub bytes: u64,
+    storage: Storage,
+    identities: Identities,
+}
+
+enum Storage {
+    File(File),
+    Repository(Box<StoredBackup>),
+}
+
+/// One pass over the sections of a backup.
+pub struct SectionReader<'a> {
+    input: &'a Input,
+    chunks: Chunks<'a>,
+    sections: Sections,
+}
+
+enum Chunks<'a> {
+    /// The decrypted file, and a buffer for one read.
+    File(Box<dyn Read + 'a>, Vec<u8>),
+    Repository(Box<Reader>),
+}
+
+impl Input {
+    /// Opens a backup. Standard input is first copied to a temporary file.
+    ///
+    /// # Errors
+    /// If the backup or the identities cannot be read.
+    pub async fn open(location: &BackupLocation) -> Result<Input, Failure> {
+        let identities = location.identity.as_deref().map(Identities::read).transpose()?.unwrap_or_default();
+        let Some(from) = &location.from else {
+            let path = location.file.as_deref().expect("the command line names a file or a repository");
+            let is_stdin = path.as_os_str() == "-";
+            let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
+            let (file, bytes) = open_file(path, is_stdin).map_err(|error| unreadable(&name, &error))?;
+            return Ok(Input { name, bytes, storage: Storage::File(file), identities });
+        };
+        let selector = match (&location.id, location.at) {
+            (Some(id), _) => Selector::Id(id.clone()),
+            (None, Some(wall_ms)) => Selector::At(wall_ms),
+            (None, None) => Selector::Newest,
+        };
+        let repository = location.access.open(from, false)?;
+        let stored = repository.select(&selector).await?;
+        let info = stored.info();
+        let name = format!("backup {} in {repository}", info.id);
+        Ok(Input { name, bytes: info.bytes, storage: Storage::Repository(Box::new(stored)), identities })
+    }
+
+    /// Begins a pass. An earlier pass must have ended.
+    ///
+    /// # Errors
+    /// If the backup cannot be read, or no identity decrypts it.
+    pub fn sections(&self) -> Result<SectionReader<'_>, Failure> {
+        let chunks = match &self.storage {
+            Storage::File(file) => {
+                let is_encrypted = rewind(file).map_err(|error| unreadable(&self.name, &error))?;
+                let plain: Box<dyn Read + '_> = if is_encrypted {
+                    Box::new(self.identities.decrypt(BufReader::with_capacity(READ_BYTES, file))?)
+                } else {
+                    Box::new(file)
+                };
+                Chunks::File(plain, vec![0; READ_BYTES])
+            }
+            Storage::Repository(stored) => Chunks::Repository(Box::new(stored.reader(&self.identities)?)),
+        };
+        Ok(SectionReader { input: self, chunks, sections: Sections::of_file() })
+    }
+
+    /// The failure for a damaged backup.
+    pub fn refused(&self, damage: &Damage) -> Failure {
+        Failure::error(format!("{} cannot be restored: {damage}", self.name))
+            .next("nothing was changed; use another backup, or copy this one again")
+    }
+}
+
+impl SectionReader<'_> {
+    /// The next section; `None` after the last.
+    ///
+    /// # Errors
+    /// If the backup cannot be read, or its rest is not complete.
+    pub async fn take(&mut self) -> Result<Option<LocatedSection>, Failure> {
+        loop {
+            if let Some(found) = self.sections.take().map_err(|damage| self.input.refused(&damage))? {
+                return Ok(Some(found));
+            }
+            if !self.read().await? {
+                self.sections.finish().map_err(|damage| self.input.refused(&damage))?;
+                return Ok(None);
+            }
+        }
+    }
+
+    /// The backup's format, once a section was read.
+    pub fn format(&self) -> Option<u32> {
+        self.sections.format()
+    }
+
+    /// Passes the next bytes to the decoder. Returns false at the end.
+    async fn read(&mut self) -> Result<bool, Failure> {
+        match &mut self.chunks {
+            Chunks::File(file, buffer) => {
+                let bytes = file.read(buffer).map_err(|error| unreadable(&self.input.name, &error))?;
+                self.sections.push(&buffer[..bytes]);
+                Ok(bytes > 0)
+            }
+            Chunks::Repository(reader) => {
+                let Some(chunk) = reader.next().await? else { return Ok(false) };
+                self.sections.push(&chunk);
+                Ok(true)
+            }
+        }
+    }
+}
+
+fn open_file(path: &Path, is_stdin: bool) -> io::Result<(File, u64)> {
+    let mut file = if is_stdin { tempfile::tempfile()? } else { File::open(path)? };
+    let bytes = if is_stdin { io::copy(&mut io::stdin().lock(), &mut file)? } else { file.metadata()?.len() };
+    Ok((file, bytes))
+}
+
+/// Moves to the beginning of a file. Returns whether the file is encrypted.
+fn rewind(mut file: &File) -> io::Result<bool> {
+    let mut first = Vec::new();
+    file.rewind()?;
+    file.take(ENCRYPTED_PREFIX_BYTES as u64).read_to_end(&mut first)?;
+    file.rewind()?;
+    Ok(is_encrypted(&first))
+}
+
+fn unreadable(name: &str, error: &io::Error) -> Failure {
+    match error.kind() {
+        // Only decryption reports these kinds.
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+            Failure::error(format!("{name} cannot be restored: it is truncated or damaged ({error})"))
+                .next("nothing was changed; use another backup, or copy this one again")
+        }
+        _ => Failure::error(format!("cannot read {name}: {error}"))
+            .next("name a file that `quorate backup` wrote"),
+    }
+}

@@ -1,0 +1,33 @@
+//! SIGINT and SIGTERM as errors, so that a command can clean up and say how far it came.
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::failure::Failure;
+
+/// A listener for both signals. The default value leaves the signals their usual effect.
+#[derive(Default)]
+pub struct Interruption(Option<(Signal, Signal)>);
+
+impl Interruption {
+    /// Begins to listen. From now on, the signals no longer end the process.
+    ///
+    /// # Errors
+    /// If the operating system refuses.
+    pub fn listen() -> Result<Interruption, Failure> {
+        Ok(Interruption(Some((signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?))))
+    }
+
+    /// Runs `work` until it ends, or a signal has arrived.
+    ///
+    /// # Errors
+    /// If `work` fails, or is interrupted.
+    pub async fn guard<T>(&mut self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let Some((interrupt, terminate)) = &mut self.0 else { return work.await };
+        tokio::select! {
+            biased;
+            _ = interrupt.recv() => Err(Failure::error("interrupted")),
+            _ = terminate.recv() => Err(Failure::error("terminated")),
+            result = work => result,
+        }
+    }
+}

@@ -1,0 +1,355 @@
+//! Prepares a cluster for a restore.
+//!
+//! Guarantee: versions, permissions, protections and existing data are checked for all keyspaces before any data is
+//! deleted. A stream or consumer group that the backup lacks is never deleted.
+
+use std::time::Duration;
+
+use backup::KeyspaceContent;
+use quorate::{
+    Client,
+    api::access::{EVERY_KEYSPACE, Identity, Protection},
+};
+use server::config::KEYSPACE_DEFAULT;
+use tokio::time::{sleep, timeout};
+use types::{Contract, ErrorCode, versions};
+
+use super::{check::KeyspaceDetails, keyspaces, target::Target};
+use crate::{
+    client::{Call, only},
+    failure::{Exit, Failure},
+    provisional::words::counted,
+    streams::{group_names, name_list, stream_names},
+    upgrade,
+};
+
+/// Time for the nodes to learn of a cluster version that was just raised.
+const LAG_PAUSE: Duration = Duration::from_secs(1);
+
+/// A keyspace of a backup that is to be restored.
+#[derive(Clone, Copy)]
+pub struct KeyspaceRestore<'a> {
+    /// The keyspace's totals in the backup.
+    pub content: &'a KeyspaceContent,
+    /// The keyspace's streams and groups in the backup.
+    pub details: &'a KeyspaceDetails,
+    /// The keyspace's name in the target cluster.
+    pub name: &'a str,
+}
+
+/// A keyspace of the backup, compared with the cluster.
+struct KeyspacePlan<'a> {
+    wanted: KeyspaceRestore<'a>,
+    /// The contract for this cluster.
+    contract: Contract,
+    exists: bool,
+    /// Whether the keyspace exists with this contract.
+    has_contract: bool,
+    /// A field that differs and cannot be changed.
+    fixed_field: Option<String>,
+    /// A description of the keyspace's streams and groups that stay.
+    kept: Option<String>,
+}
+
+/// The caller's permissions, and the cluster's protections.
+#[derive(Default)]
+struct Restrictions {
+    /// The caller, unless it is `root` or has no name. The nodes check every request in any case.
+    user: Option<Identity>,
+    protections: Vec<Protection>,
+}
+
+/// Leaves each keyspace without keys, except those of an interrupted restore, and with its contract from the backup.
+/// Returns a note for each keyspace that keeps streams or groups.
+///
+/// # Errors
+/// If a check fails, or the cluster rejects a contract. The error says which keyspaces were changed.
+pub async fn prepare(
+    target: &Target,
+    wanted: &[KeyspaceRestore<'_>],
+    has_cluster_state: bool,
+) -> Result<Vec<String>, Failure> {
+    let client = target.client();
+    let (known, nodes) = keyspaces(client, false).await?;
+    check_version(client, wanted, has_cluster_state).await?;
+    let restrictions = Restrictions::of(client).await?;
+    let mut plans = Vec::new();
+    for wanted in wanted {
+        let contract = fitted(wanted.content, nodes);
+        let old =
+            known.iter().find(|keyspace| keyspace.name == wanted.name).map(|keyspace| keyspace.contract);
+        let fixed = old.and_then(|old| old.refuses_change(&contract.resolved(nodes)));
+        let mut plan = KeyspacePlan {
+            wanted: *wanted,
+            contract,
+            exists: old.is_some(),
+            has_contract: old == Some(contract.resolved(nodes)),
+            fixed_field: fixed.map(|(field, _)| field.to_string()),
+            kept: None,
+        };
+        restrictions.check(&plan, target.replaces())?;
+        if plan.exists {
+            plan.check_streams(client, target.replaces()).await?;
+        }
+        plans.push(plan);
+    }
+    for KeyspacePlan { wanted, .. } in plans.iter().filter(|plan| plan.exists && !target.replaces()) {
+        target.begin(wanted.content, wanted.name).await.map_err(|failure| Failure {
+            message: format!("nothing was restored: {}", failure.message),
+            ..failure
+        })?;
+    }
+    plans.retain(|plan| target.replaces() || !plan.has_contract);
+    // Only an attempt shows whether a keyspace can be deleted, so those that must be deleted come first.
+    plans.sort_by_key(|plan| (plan.fixed_field.is_none(), plan.wanted.name != KEYSPACE_DEFAULT));
+    let mut prepared = Vec::new();
+    for plan in &plans {
+        plan.carry_out(target, restrictions.allows("operate", None), &mut prepared).await?;
+    }
+    let note = |plan: &KeyspacePlan<'_>| {
+        let (name, kept) = (plan.wanted.name, plan.kept.as_ref()?);
+        Some(format!("keyspace {name} keeps its {kept}, which the backup lacks; they were not rolled back"))
+    };
+    Ok(plans.iter().filter_map(note).collect())
+}
+
+impl<'a> KeyspacePlan<'a> {
+    /// Finds the existing streams and groups that stay, and fails if the restore cannot keep them.
+    async fn check_streams(&mut self, client: &Client, replaces: bool) -> Result<(), Failure> {
+        let KeyspaceRestore { details, name, .. } = self.wanted;
+        let streams = stream_names(client, name).await?;
+        let (common, streams): (Vec<_>, Vec<_>) =
+            streams.into_iter().partition(|it| details.streams.contains(it));
+        if !replaces && let Some(common) = listed("stream", &common) {
+            let message = format!("nothing was restored: keyspace {name} already has {common} of the backup");
+            let failure = coded(Exit::Conflict, ErrorCode::Conflict, message);
+            return Err(
+                failure.next("restore under another name with --as, or replace the streams with --replace")
+            );
+        }
+        let mut groups = group_names(client, name).await?;
+        groups.retain(|group| !replaces || !details.groups.contains(group));
+        let lists = [listed("stream", &streams), listed("consumer group", &groups)];
+        self.kept = lists.into_iter().flatten().reduce(|streams, groups| format!("{streams} and {groups}"));
+        let Some(kept) = &self.kept else { return Ok(()) };
+        if let Some(field) = &self.fixed_field {
+            return Err(unalterable(name, field, &format!("its deletion would delete {kept}"), &[]));
+        }
+        if replaces || self.has_contract {
+            return Ok(());
+        }
+        let message = format!(
+            "nothing was restored: keyspace {name} has streams, and another contract than in the backup"
+        );
+        Err(Failure::error(message).next(
+            "restore it under another name with --as, or add --replace, which replaces its keys and its contract, and \
+             keeps the streams that the backup lacks",
+        ))
+    }
+
+    /// Deletes or empties the keyspace, and gives it the backup's contract.
+    async fn carry_out(
+        &self,
+        target: &Target,
+        may_delete: bool,
+        prepared: &mut Vec<&'a str>,
+    ) -> Result<(), Failure> {
+        let KeyspaceRestore { content, name, .. } = self.wanted;
+        let stays = self.exists && !(may_delete && self.kept.is_none() && target.delete(name).await?);
+        if stays {
+            if let Some(field) = &self.fixed_field {
+                if !target.replaces() {
+                    // The check for other data has begun a restore.
+                    target.finish(name).await?;
+                }
+                return Err(unalterable(
+                    name,
+                    field,
+                    "the nodes' configuration prevents its deletion",
+                    prepared,
+                ));
+            }
+            target.empty(content, name).await.map_err(|failure| {
+                let message = format!("keyspace {name} may have lost some of its keys: {}", failure.message);
+                Failure { message, ..failure }.next("run the same command again")
+            })?;
+        }
+        prepared.push(name);
+        if stays && self.has_contract {
+            return Ok(());
+        }
+        target.create(name, &self.contract).await.map_err(|failure| {
+            let state = state_of(prepared);
+            let message =
+                format!("the keyspace {name} cannot be created with its contract: {failure}; {state}");
+            Failure { message, ..failure }
+        })
+    }
+}
+
+impl Restrictions {
+    async fn of(client: &Client) -> Result<Restrictions, Failure> {
+        let caller = match client.whoami().send().await.map_err(Failure::from) {
+            // Release 0.2.0 has neither users nor protections.
+            Err(failure) if failure.is_unsupported() => return Ok(Restrictions::default()),
+            caller => caller?.into_result(),
+        };
+        if caller.revision == 0 {
+            return Ok(Restrictions::default());
+        }
+        let protections = client.protections().send().await?.into_result().protections;
+        Ok(Restrictions {
+            user: Some(caller).filter(|caller| !caller.root && caller.user.is_some()),
+            protections,
+        })
+    }
+
+    fn allows(&self, action: &str, keyspace: Option<&str>) -> bool {
+        self.user.as_ref().is_none_or(|user| {
+            let mut grants = user.grants.iter().filter(|grant| grant.action == action);
+            grants.any(|grant| [keyspace, Some(EVERY_KEYSPACE)].contains(&grant.keyspace.as_deref()))
+        })
+    }
+
+    /// Fails if the caller may not restore a keyspace, or if the restore would remove protected data.
+    fn check(&self, plan: &KeyspacePlan<'_>, replaces: bool) -> Result<(), Failure> {
+        let KeyspaceRestore { details, name, .. } = plan.wanted;
+        let missing = if !self.allows("admin", Some(name)) {
+            Some(format!("admin --keyspace {name}"))
+        } else {
+            (!plan.has_contract && !self.allows("operate", None)).then(|| "operate".to_owned())
+        };
+        if let Some(grant) = missing {
+            let message =
+                format!("nothing was changed: the restore of keyspace {name} needs the grant `{grant}`");
+            let failure = coded(Exit::Error, ErrorCode::PermissionDenied, message);
+            return Err(failure.next(format!("an administrator can run `quorate role grant ROLE {grant}`")));
+        }
+        if !plan.exists || !replaces && plan.has_contract {
+            return Ok(());
+        }
+        for protection in self.protections.iter().filter(|protection| protection.keyspace == name) {
+            let (subject, command) = match &protection.stream {
+                None => (format!("keyspace {name}"), format!("keyspace unprotect {name}")),
+                Some(stream) if details.streams.contains(stream) => (
+                    format!("stream {stream} of keyspace {name}"),
+                    format!("stream unprotect {stream} --keyspace {name}"),
+                ),
+                Some(_) => continue,
+            };
+            let message =
+                format!("nothing was changed: the restore would replace {subject}, which is protected");
+            let step = format!("restore under another name with --as, or run `quorate {command}`");
+            return Err(coded(Exit::Error, ErrorCode::Protected, message).next(step));
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the cluster's version does not allow a contract or a section of the backup.
+async fn check_version(
+    client: &Client,
+    wanted: &[KeyspaceRestore<'_>],
+    has_cluster_state: bool,
+) -> Result<(), Failure> {
+    let needs = wanted.iter().map(|KeyspaceRestore { content, details, name }| {
+        let of_sections = if details.format > 1 { versions::SEVENTH } else { versions::FIRST };
+        let of_contract = content.contract.cluster_version().max(content.contract.restore_version());
+        (of_contract.max(of_sections), format!("keyspace {name}"))
+    });
+    let of_cluster = has_cluster_state.then(|| (versions::SEVENTH, "the restore of users".to_owned()));
+    let Some((needed, subject)) = needs.chain(of_cluster).max() else { return Ok(()) };
+    let mut version = cluster_version(client).await?;
+    if version < needed {
+        // A node that lags reports an old version. The version is never lowered, so the highest report counts.
+        sleep(LAG_PAUSE).await;
+        for endpoint in client.endpoints() {
+            if let Ok(Ok(reported)) = timeout(LAG_PAUSE, cluster_version(&only(client, endpoint))).await {
+                version = version.max(reported);
+            }
+        }
+    }
+    if version >= needed {
+        return Ok(());
+    }
+    let message = format!(
+        "nothing was changed: {subject} needs cluster version {needed}, and the cluster is at {version}"
+    );
+    let failure = coded(Exit::Error, ErrorCode::UnsupportedVersion, message);
+    Err(failure.next("finalize the upgrade with `quorate upgrade finalize`, then restore again"))
+}
+
+/// The cluster's version. Every user may list the nodes, but the status of upgrades needs `monitor`. A cluster with
+/// users has at least the seventh version.
+async fn cluster_version(client: &Client) -> Result<u32, Failure> {
+    let listed = client.nodes().send().await.ok();
+    let listed = listed.and_then(|listed| listed.nodes.iter().filter_map(|node| node.cluster_version).max());
+    if let Some(version) = listed.filter(|version| *version >= versions::SEVENTH) {
+        return Ok(version);
+    }
+    match upgrade::ask(client, Client::upgrade).await {
+        Err(failure) if failure.code.as_deref() == Some("PERMISSION_DENIED") => Ok(versions::SEVENTH),
+        status => Ok(status?.cluster_version),
+    }
+}
+
+fn coded(exit: Exit, code: ErrorCode, message: String) -> Failure {
+    Failure { code: Some(code.name().to_owned()), ..Failure::new(exit, message) }
+}
+
+/// Counts and names items; `None` if there are no items.
+fn listed(noun: &str, names: &[String]) -> Option<String> {
+    let count = names.len() as u64;
+    (count > 0).then(|| format!("{} ({})", counted(count, noun), name_list(names, count)))
+}
+
+/// Failure for a keyspace that can neither be deleted nor get the backup's value of `field`.
+fn unalterable(name: &str, field: &str, obstacle: &str, prepared: &[&str]) -> Failure {
+    let message = format!(
+        "keyspace {name} differs from the backup in `{field}`, which cannot be changed, and {obstacle}; {}",
+        state_of(prepared)
+    );
+    Failure::error(message).next("restore it under another name with --keyspace and --as")
+}
+
+/// Describes the cluster after a preparation that failed.
+fn state_of(prepared: &[&str]) -> String {
+    match prepared {
+        [] => "no keys were changed".to_owned(),
+        names => format!(
+            "nothing was restored, and these keyspaces are now empty or deleted: {}",
+            names.join(", ")
+        ),
+    }
+}
+
+/// The contract for a cluster with this many nodes: a keyspace that was on every node is on every node again.
+fn fitted(content: &KeyspaceContent, nodes: u32) -> Contract {
+    let replicas = content.contract.replicas.filter(|replicas| *replicas < content.nodes);
+    Contract { replicas: replicas.map(|replicas| replicas.min(nodes)), ..content.contract }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_keyspace_is_on_as_many_nodes_as_it_can_be() {
+        let content = |replicas, nodes| KeyspaceContent {
+            name: "a".to_owned(),
+            contract: Contract { replicas: Some(replicas), ..Contract::default() },
+            nodes,
+            users: false,
+            shards: Vec::new(),
+        };
+        for (replicas, nodes, new, expected) in
+            [(3, 3, 1, None), (3, 3, 5, None), (1, 1, 3, None), (2, 5, 3, Some(2)), (3, 5, 2, Some(2))]
+        {
+            assert_eq!(
+                fitted(&content(replicas, nodes), new).replicas,
+                expected,
+                "{replicas} of {nodes} to {new}"
+            );
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Takes a backup: copies a source to a destination, and reports the result.
+
+use std::{
+    collections::BTreeMap,
+    time::{Instant, SystemTime, UNIX_EPOCH},
+};
+
+use ::repository::{Recipients, Summary};
+use backup::{Contents, FORMAT, Kind, Section, Start};
+use indicatif::HumanBytes;
+use serde_json::json;
+
+use super::{
+    PATIENCE,
+    caveats::Caveats,
+    check::stream_total,
+    cluster::ClusterSource,
+    interruption::Interruption,
+    output::{Destination, Output, WrittenBackup},
+    stopped::StoppedSource,
+};
+use crate::{
+    args::{Backup, BackupRead},
+    failure::{Failure, note},
+    output::{say, tell},
+    provisional::words::counted,
+    tree::progress::Progress,
+};
+
+/// Number of times that an encrypted file is begun. Such a file cannot be rewound when a node fails.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// The origin of a backup's data.
+enum Source {
+    Cluster(Box<ClusterSource>),
+    Stopped(Box<StoppedSource>),
+}
+
+/// A backup that is ready to be copied.
+struct BackupJob<'a> {
+    source: Source,
+    destination: Destination,
+    recipients: Recipients,
+    format: u32,
+    start: Start,
+    /// The only keyspace of the backup.
+    only: Option<&'a str>,
+}
+
+/// Takes a backup.
+///
+/// # Errors
+/// If the data cannot be read, or the backup cannot be written.
+pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
+    let started = Instant::now();
+    let mut job = BackupJob::open(&args).await?;
+    let progress = Progress::counting("backup", "keys", None, json);
+    let written = job.write(&progress).await;
+    progress.finish();
+    let (contents, written) = written?;
+    let caveats = Caveats::of(&contents, None);
+    let (report, streams_omitted) = match &job.source {
+        Source::Cluster(source) if caveats.is_complete() => (Some(source.report().await), BTreeMap::new()),
+        Source::Cluster(source) => (None, source.streams_omitted.clone()),
+        Source::Stopped(_) => (None, BTreeMap::new()),
+    };
+    let (seconds, name) = (started.elapsed().as_secs_f64(), job.destination.name());
+    let (keyspaces, keys) = (contents.keyspaces.len(), contents.keys());
+    let streams = stream_total(&contents, |streams| streams.streams);
+    let is_stdout = matches!(job.destination, Destination::Stdout);
+    if json {
+        let repository = written.committed.map(|stored| {
+            json!({
+                "id": stored.id, "bytes": stored.bytes, "new_bytes": stored.new_bytes,
+                "new_segments": stored.new_segments, "reused_segments": stored.reused_segments,
+            })
+        });
+        let stream_bytes = stream_total(&contents, |streams| streams.bytes);
+        let groups = stream_total(&contents, |streams| streams.groups);
+        let (is_encrypted, is_reported) = (!job.recipients.is_empty(), matches!(report, Some(Ok(()))));
+        let event = caveats.added_to(json!({
+            "event": "backed_up", "file": name, "format": job.format, "keyspaces": keyspaces, "keys": keys,
+            "bytes": contents.bytes(), "streams": streams, "stream_bytes": stream_bytes, "groups": groups,
+            "file_bytes": written.bytes, "seconds": seconds, "is_encrypted": is_encrypted,
+            "is_reported": is_reported, "repository": repository, "streams_omitted": streams_omitted,
+        }));
+        if is_stdout {
+            tell!("{event}");
+        } else {
+            say!("{event}");
+        }
+        return Ok(());
+    }
+    caveats.print();
+    if job.format < FORMAT {
+        note(
+            "a node runs an earlier release, so the backup has format 1",
+            Some("upgrade all nodes for a complete backup"),
+        );
+    }
+    if let Some(Err(failure)) = report {
+        note(&format!("the backup is complete, but the cluster's metric does not show it: {failure}"), None);
+    }
+    if !is_stdout {
+        let (streams, size) = (counted(streams, "stream"), HumanBytes(written.bytes));
+        say!(
+            "backed up {keyspaces} keyspaces with {keys} keys and {streams} to {name} ({size}) in {seconds:.1} s"
+        );
+    }
+    if let Some(stored) = written.committed {
+        let (added, reused) = (HumanBytes(stored.new_bytes), counted(stored.reused_segments, "segment"));
+        say!("backup {} added {added}, and shares {reused} with earlier backups", stored.id);
+    }
+    Ok(())
+}
+
+impl<'a> BackupJob<'a> {
+    async fn open(args: &'a Backup) -> Result<BackupJob<'a>, Failure> {
+        let recipients = Recipients::parse(&args.recipient)?;
+        let destination = Destination::of(args)?;
+        let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let only = args.connection.named_keyspace();
+        let (format, omissions, source) = if let Some(path) = &args.data_dir {
+            let source = StoppedSource::open(path, only)?;
+            (FORMAT, source.omissions(), Source::Stopped(Box::new(source)))
+        } else {
+            let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
+            let source = ClusterSource::open(client, only, args.read == Some(BackupRead::Eventual)).await?;
+            (source.format, source.omissions.clone(), Source::Cluster(Box::new(source)))
+        };
+        let id = std::iter::repeat_with(|| fastrand::u8(..)).take(16).collect();
+        let release = env!("CARGO_PKG_VERSION").to_owned();
+        let start = Start { id, wall_ms, release, omissions, lists_omissions: true };
+        Ok(BackupJob { source, destination, recipients, format, start, only })
+    }
+
+    /// Writes the backup. After a failure, its data is removed from the destination.
+    async fn write(&mut self, progress: &Progress) -> Result<(Contents, WrittenBackup), Failure> {
+        // Standard output needs no cleanup, and a write to it may block for ever.
+        let is_stdout = matches!(self.destination, Destination::Stdout);
+        let mut interruption = if is_stdout { Interruption::default() } else { Interruption::listen()? };
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let begin =
+                Output::begin(&self.destination, &self.recipients, self.format, &self.start, progress);
+            let mut output = interruption.guard(begin).await?;
+            if let Err(failure) = self.copy(&mut output, &mut interruption).await {
+                let begins_again = output.is_spoiled() && !is_stdout && attempts < ATTEMPTS_MAX;
+                output.abort().await;
+                if begins_again {
+                    continue;
+                }
+                return Err(failure);
+            }
+            let contents = output.contents().clone();
+            let summary = Summary {
+                keyspace: self.only.map(str::to_owned),
+                may_lack_writes: Caveats::of(&contents, None).may_lack_writes(),
+                keyspaces: contents.keyspaces.len() as u64,
+                keys: contents.keys(),
+                streams: stream_total(&contents, |streams| streams.streams),
+            };
+            return Ok((contents, output.finish(summary).await?));
+        }
+    }
+
+    async fn copy(
+        &mut self,
+        output: &mut Output<'_>,
+        interruption: &mut Interruption,
+    ) -> Result<(), Failure> {
+        output.add(Section::of(Kind::Start, &self.start)).await?;
+        match &mut self.source {
+            Source::Cluster(source) => interruption.guard(source.copy(output)).await,
+            Source::Stopped(source) => source.copy(output, interruption),
+        }
+    }
+}
