@@ -84,7 +84,7 @@ async fn a_new_cluster_gets_everything(cluster: &Cluster) {
     let (new, _) = Cluster::single(2);
     std::fs::copy(cluster.path("all.qbk"), new.path("all.qbk")).unwrap();
     assert!(new.run(0, "restore all.qbk").await.contains("1 reservation"));
-    assert_eq!(new.run(0, "get pen --keyspace stock").await.trim(), "100");
+    assert_eq!(new.run(0, "value show pen --keyspace stock").await.trim(), "100");
     assert_eq!(new.run(0, "stream read orders --values --group billing --keyspace shop").await, "second\n");
     assert!(new.run(0, "kafka user list").await.contains("app"));
 }
