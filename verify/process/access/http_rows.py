@@ -7,6 +7,8 @@ from permissions import (
     ADMIN,
     ADMIN_OR_OPERATE,
     AUDIT,
+    BACKUP,
+    BACKUP_OR_MONITOR,
     COPY,
     GROUP,
     KEY,
@@ -105,6 +107,8 @@ DRY, PEER = "dry_run: true", "peer: 127.0.0.1:$port"
 EVENTS, FENCE = "Accept: text/event-stream", f"Quorate-Fence: {LOCK}:$fence"
 READ_AGAIN = "{grant: [{action: read, keyspace: default, prefix: shop/}]}"
 READ_FOREIGN = f"{{grant: [{{action: read, keyspace: {FOREIGN}}}]}}"
+# `quoted` adds two quotes, which complete the 16 bytes of a digest.
+UNKNOWN_DIGEST = "x" * 14
 OWNED, UNOWNED = "of the keyspace", "without an owner"
 
 ROWS = [
@@ -119,6 +123,11 @@ ROWS = [
     row("POST ~/pipeline", READ_LINK, READ_LINKED, body=PIPELINE, reads=True),
     row("POST /v1/batch", READ_KEY, body=BATCH, reads=True, case="each request by itself, such as a read of a key"),
     row("GET ~/backup", COPY),
+    row("GET ~/backup?format=2&read=eventual", COPY, case="without a majority"),
+    row("POST ~/backup?format=2", COPY, body=UNKNOWN_DIGEST),
+    row("GET ~/backup/pending keyspace=counts", copy_of("counts")),
+    row("GET ~/revision?at_ms=1", VISIBLE),
+    row("GET ~/rewind?prefix=shop/&to=1", READ_RANGE, reads=True),
     # Transactions.
     txn("a compare", COMPARE, READ_KEY),
     txn("`get`", "then: [{get: {key: shop/a}}]", READ_KEY, reads=True),
@@ -137,6 +146,7 @@ ROWS = [
     row("PUT ~/keys/{key}?lease=a1", WRITE_KEY, WRITE_LEASED, body="new", case="with a lease"),
     row("POST ~/values/{key}", WRITE_KEY, body=SET, case="`set`"),
     row("POST ~/values/{key} keyspace=counts", READ_COUNT, WRITE_COUNT, body=INCREMENT, case="`increment`"),
+    row("POST ~/rewind", READ_KEY, WRITE_KEY, body="{to: 1, from: 2, keys: [shop/a]}", case="for each key"),
     row("DELETE ~/keys/{key}", WRITE_KEY),
     # Leases, locks and elections.
     row("POST ~/leases", LEASES, body="{ttl_ms: 600000}"),
@@ -248,6 +258,11 @@ ROWS = [
     row("POST /v1/nodes/{node}/promote", OPERATE, body=f"{{{DRY}}}"),
     row("POST /v1/nodes/{node}/remove", OPERATE, body=f"{{{DRY}}}", error="400"),
     row("POST /v1/nodes/{node}/replace", OPERATE, body=f"{{{DRY}, new_disk: true}}", error="400"),
+    row("GET /v1/backup", BACKUP),
+    row("GET /v1/backup?read=eventual", BACKUP, case="without a majority"),
+    row("PUT /v1/backup/last", BACKUP),
+    row("GET /v1/backup/last", BACKUP_OR_MONITOR),
+    row("POST /v1/restore", ROOT, body="damaged", error="422"),
     row("POST /v1/defragment", OPERATE),
     row("GET /v1/upgrade", MONITOR),
     row("PUT /v1/upgrade/hold", OPERATE),

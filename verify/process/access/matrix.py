@@ -132,7 +132,7 @@ class Trial:
             yield "lists no foreign name for root"
         # The first call may have removed what the sample names, so these calls can fail for another reason.
         for roles in others:
-            if (reply := self._send(row, self._logins[roles])).is_denial or not reply.data:
+            if (reply := self._send(row, self._logins[roles])).is_denial or (reply.error and not reply.data):
                 yield f"denied {describe(roles)}: {reply.error} {reply.data[:300]!r}"
 
     def _groups(self) -> list[dict[str, object]]:

@@ -104,6 +104,12 @@ VISIBLE = Permission(
 )
 COPY = copy_of("default")
 MONITOR, AUDIT, OPERATE = map(of_cluster, ("monitor", "audit", "operate"))
+BACKUP = of_cluster("backup")
+BACKUP_OR_MONITOR = Permission(
+    "`backup` or `monitor`",
+    BACKUP.sufficient + MONITOR.sufficient,
+    ((grant("admin", "*"), *elsewhere("backup", "monitor")),),
+)
 ADMIN = Permission("`admin`", ((grant("admin", "default"),),), (all_names("default"), elsewhere()))
 ADMIN_OR_OPERATE = Permission(
     "`admin` or `operate`", ADMIN.sufficient + OPERATE.sufficient, (all_names("default"), elsewhere("operate"))
