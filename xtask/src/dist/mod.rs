@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: a tarball for any Linux, and a Debian package with a systemd unit. Needs `tar` and `dpkg-deb`.
+//! `cargo xtask dist`: a tarball for any Linux, and a Debian package with systemd units. Needs `tar` and `dpkg-deb`.
 
 mod bolt;
 pub mod build;
@@ -10,8 +10,11 @@ use std::{
 };
 
 /// File of the package, and its place in the file tree of the machine.
-const FILES: [(&str, &str, u32); 4] = [
+const FILES: [(&str, &str, u32); 7] = [
     ("packaging/quorate.service", "usr/lib/systemd/system/quorate.service", 0o644),
+    ("packaging/quorate-backup.service", "usr/lib/systemd/system/quorate-backup.service", 0o644),
+    ("packaging/quorate-backup.timer", "usr/lib/systemd/system/quorate-backup.timer", 0o644),
+    ("packaging/backup.env", "usr/share/quorate/backup.env", 0o644),
     ("packaging/sysusers.conf", "usr/lib/sysusers.d/quorate.conf", 0o644),
     ("README.md", "usr/share/doc/quorate/README.md", 0o644),
     ("LICENSE", "usr/share/doc/quorate/copyright", 0o644),
