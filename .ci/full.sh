@@ -1,7 +1,8 @@
 # The steps that the full tier adds to the gate.
 
 # These steps measure time or use all processors. The full tier runs them last, with nothing beside them.
-on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join revocation access_bugs fuzz)
+on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join large_backup revocation
+    access_bugs fuzz)
 
 # The commits of the releases 0.1.0 and 0.2.0.
 releases=(b7708da 66cad2e)
@@ -75,6 +76,7 @@ step_packages() {
     target/debug/xtask dist "$quorate"
     dpkg-deb --extract target/dist/*.deb target/dist/unpacked
     target/dist/unpacked/usr/bin/quorate version
+    ls target/dist/unpacked/usr/{lib/systemd/system/quorate-backup.{service,timer},share/quorate/backup.env}
 }
 
 step failover "imports while leaders are killed, and failover time" quorate mount
@@ -268,6 +270,18 @@ step_topology() {
 step large_join "a node copies a large stream in bounded memory, and is killed meanwhile" quorate
 step_large_join() {
     process topology_streams
+}
+
+step backups "consumers continue after a restore; S3, damaged backups, users, the last node, rewinds" \
+    quorate python-client kafka-libraries etcdctl rclone mount zstd
+step_backups() {
+    provide_release "$fixed_release"
+    with_old_release backups/backups
+}
+
+step large_backup "a large backup, its restore and a large rewind in bounded memory" quorate python-client
+step_large_backup() {
+    process_in_venv backups/large
 }
 
 # `fuzz_target FILE` runs the target with this source file. It prints libFuzzer's summary, or the report of a finding.

@@ -22,6 +22,7 @@ PAIRS = 16
 LARGE, LARGE_BYTES, AT_ONCE = 1_000, 8_000, 50
 LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
 COUNTERS = 5_000
+APPEND_ONCE = "put orders second --idempotency-key order-2"
 END_OF_YEAR_9999 = "253402300799"
 
 
@@ -115,6 +116,8 @@ def fill(cluster, dice):
     ask(cluster, "PUT", path("default", "charged"), "100", once)
     lease = ask(cluster, "POST", "/v1/keyspaces/default/leases", json.dumps({"ttl_ms": 3_600_000}))["id"]
     ask(cluster, "PUT", path("default", "leased") + f"?lease={lease}", "x")
+    for line in "create orders", "put orders first", "read orders --group billing", APPEND_ONCE:
+        cluster.cli("stream", *line.split())
     status, said = etcd(cluster, "auth/user/add", {"name": "ann", "password": "secret"})
     assert status == 200, said
     return lease
@@ -156,6 +159,9 @@ def compare(cluster, expected, lease, acknowledged):
     # The repeated request gets the first response, and changes nothing.
     again = ask(cluster, "PUT", path("default", "charged"), "100", {"Idempotency-Key": '"charge-1"'})
     assert again["receipt"]["deduplicated"], again
+    cluster.cli("stream", *APPEND_ONCE.split())
+    unread = cluster.cli("stream", "read", "orders", "--group", "billing", "--values").stdout
+    assert unread == "second\n", unread
     remaining = ask(cluster, "GET", f"/v1/keyspaces/default/leases/{lease}")["remaining_ms"]
     assert 3_000_000 < remaining <= 3_600_000, remaining
     status, users = etcd(cluster, "auth/user/list", {})
@@ -325,6 +331,8 @@ def backup(options, scratch, dice):
             if options.golden and nodes == 3:
                 cluster.cli("restore", options.golden, "--replace")
                 assert ask(cluster, "GET", path("default", "greeting")) == b"hello"
+                # A file of format 1 has no streams, and replaces none.
+                assert cluster.cli("stream", "read", "orders", "--values").stdout == "first\nsecond\n"
     redis_values(options.binary, scratch)
     merged_beyond_limit(options.binary, scratch)
     if options.keep:

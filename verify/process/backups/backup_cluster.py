@@ -1,0 +1,162 @@
+"""A cluster without users, the commands that run against it, and data to back up."""
+
+import contextlib
+import json
+import os
+import shlex
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from random import Random
+from typing import Any, Self
+
+ROOT = Path(__file__).resolve().parents[3]
+sys.path[1:1] = [str(ROOT / "verify/process" / folder) for folder in ("", "access", "kafka_clients")]
+sys.path.append(str(ROOT / "examples/orders"))
+
+from quorate import Client
+
+import programs
+from cluster import wait_until
+from fixture import ACCESS_VERSION, AccessCluster
+from parts import WAIT_S
+from relays import Relay, Relays
+
+MIB = 1024 * 1024
+COMMAND_S = 3600
+# Two key pairs of age that protect nothing but the data of tests.
+IDENTITY = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX"
+RECIPIENT = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
+OTHER_IDENTITY = "AGE-SECRET-KEY-1GDP5XS6RGDP5XS6RGDP5XS6RGDP5XS6RGDP5XS6RGDP5XS6RGDPSST380Y"
+
+
+class Cli:
+    """Runs `quorate` in one folder. The commands inherit none of the caller's endpoints and credentials."""
+
+    def __init__(self, binary: str, folder: Path, variables: dict[str, str]) -> None:
+        self.binary, self.folder = binary, folder
+        self.environment = {"PATH": os.environ["PATH"], "NO_COLOR": "1", **variables}
+
+    def using(self, **variables: str) -> "Cli":
+        return Cli(self.binary, self.folder, self.environment | variables)
+
+    @contextlib.contextmanager
+    def started(self, line: str, stdout: Any = subprocess.PIPE) -> Iterator[subprocess.Popen[str]]:
+        """The command is killed at the end of the block, if it is still running."""
+        command, pipe = [self.binary, *shlex.split(line)], subprocess.PIPE
+        with subprocess.Popen(
+            command, cwd=self.folder, env=self.environment, stdin=pipe, stdout=stdout, stderr=pipe, text=True
+        ) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def run(self, line: str, code: int = 0, stdin: str = "") -> tuple[str, str]:
+        """Checks the exit code, and returns standard output and standard error."""
+        with self.started(line) as process:
+            output, errors = process.communicate(stdin, COMMAND_S)
+        assert process.returncode == code, f"{line}: exit {process.returncode}, not {code}\n{output[-2000:]}\n{errors}"
+        return output, errors
+
+    def json(self, line: str, code: int = 0) -> Any:
+        """Returns the last object that the command prints with `--json`."""
+        return last_object(self.run(f"{line} --json", code)[0])
+
+    def fails(self, line: str, *words: str, code: int = 1) -> None:
+        said = "".join(self.run(line, code))
+        assert all(word in said for word in words), f"{line} must say {words}: {said}"
+
+
+class BackupCluster(AccessCluster):
+    """The nodes run inside a `with` block. Their files are in `folder/name`, and `cli` runs in `folder`."""
+
+    def __init__(
+        self, binary: str, folder: str, name: str, nodes: int = 1, version: int = ACCESS_VERSION, **options: Any
+    ) -> None:
+        super().__init__(binary, os.path.join(folder, name), nodes, **options)
+        self._version, self._clients = version, contextlib.ExitStack()
+        self.endpoints = [self.endpoint(node) for node in range(nodes)]
+        self.cli = Cli(self.binary, Path(folder), {"QUORATE_ENDPOINTS": ",".join(self.endpoints)})
+        for file, identity in ("own.key", IDENTITY), ("other.key", OTHER_IDENTITY):
+            Path(folder, file).touch(0o600)
+            Path(folder, file).write_text(f"{identity}\n")
+
+    def __enter__(self) -> Self:
+        def has_version(node: int) -> bool:
+            return bool((self.ask_json(node, "/v1/upgrade") or {}).get("cluster_version", 0) >= self._version)
+
+        try:
+            self.start().wait_ready()
+            wait_until("the cluster version", lambda: all(map(has_version, range(self.nodes))))
+        except BaseException:
+            self.stop()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self._clients:
+            self.stop()
+
+    def client(self) -> Client:
+        """Returns a new client, which is closed with the cluster."""
+        return self._clients.enter_context(Client(self.endpoints, deadline_s=WAIT_S))
+
+    def data_dir(self, node: int = 0) -> Path:
+        return Path(self.folder, f"data-{node}")
+
+    def keys(self, keyspace: str = "default") -> dict[str, bytes | None]:
+        return {item.key: item.value for item in self.client().keyspace(keyspace).scan("")}
+
+    def records(self, stream: str, keyspace: str = "default") -> list[bytes | None]:
+        return [record.value for record in self.client().keyspace(keyspace).stream(stream).scan()]
+
+    def add_records(self, stream: str, mib: int, dice: Random, keyspace: str = "default") -> list[bytes]:
+        """Creates a stream with segments of 1 MiB, and appends values that cannot be compressed."""
+        target, values = (
+            self.client().keyspace(keyspace).stream(stream),
+            [dice.randbytes(MIB // 4) for _ in range(4 * mib)],
+        )
+        target.create({"segment_bytes": MIB})
+        for value in values:
+            target.append(value)
+        return values
+
+    def etcdctl(self, *arguments: str) -> None:
+        programs.need("etcdctl")
+        options = ["--endpoints={}:{}".format(*self.etcd_address()), f"--command-timeout={WAIT_S}s"]
+        programs.prepare(["etcdctl", *options, *arguments], env={"PATH": os.environ["PATH"], "ETCDCTL_API": "3"})
+
+
+def last_object(output: str) -> Any:
+    return json.loads(output.splitlines()[-1])
+
+
+def relay_to(address: tuple[str, int]) -> Relay:
+    """Returns a link to a server. Its delay gives a test the time to interrupt a command between two requests."""
+    relays = Relays()
+    relays.peer(lambda _: "{}:{}".format(*address))(0, 1)
+    link: Relay = relays.links[0, 1]
+    return link
+
+
+@contextlib.contextmanager
+def repeating(*jobs: Callable[[], object]) -> Iterator[None]:
+    """Repeats each job on its own thread for the time of a block. No job may fail."""
+    has_ended = threading.Event()
+
+    def repeat(job: Callable[[], object]) -> None:
+        while not has_ended.is_set():
+            job()
+
+    with ThreadPoolExecutor(len(jobs)) as pool:
+        outcomes = [pool.submit(repeat, job) for job in jobs]
+        try:
+            yield
+        finally:
+            has_ended.set()
+        for outcome in outcomes:
+            outcome.result()

@@ -1,0 +1,26 @@
+#!/usr/bin/env python3
+"""A backup holds everything, a bad backup changes nothing, and a rewind undoes a mistake.
+
+The test needs the Python client, confluent-kafka, etcdctl and rclone.
+"""
+
+import argparse
+import os
+
+import backup_cluster  # noqa: F401 (extends the search path for the other modules)
+
+# isort: split
+import cluster_state
+import consumers
+import harness
+import repositories
+import rewinds
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--old", type=os.path.abspath, metavar="BINARY", help="the binary of release 0.2.0")
+
+
+if __name__ == "__main__":
+    parts = consumers.PARTS | repositories.PARTS | cluster_state.PARTS | rewinds.PARTS
+    harness.main_of_parts("backups", __doc__, parts, add_arguments)

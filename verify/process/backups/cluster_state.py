@@ -1,0 +1,225 @@
+"""Parts of backups.py: the state besides keys and records, backups without a majority, and release 0.2.0."""
+
+import argparse
+import hashlib
+import json
+import re
+import secrets
+import time
+from random import Random
+
+import harness
+import lost_writes
+from backup_cluster import BackupCluster, Cli
+from cluster import wait_until
+from degrade_sides import DEGRADE_AFTER_MS_MIN
+from fixture import Login
+from parts import WAIT_S, equal
+from relays import Relays
+
+SPACES = "/v1/keyspaces"
+DEGRADE = {"on_partition": "degrade", "degrade_after_ms": DEGRADE_AFTER_MS_MIN}
+NEAR, FAR = 0, 2
+
+
+def last_backup_s(cluster: BackupCluster, node: int) -> float:
+    metrics = cluster.http(cluster.root, "GET", "/metrics", node=node).body.decode()
+    (value,) = re.findall(r"^quorate_last_backup_timestamp_seconds (\S+)$", metrics, re.MULTILINE)
+    return float(value)
+
+
+def users(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """A user with only the permission `backup` takes the backup."""
+    password = secrets.token_hex(12)
+    with BackupCluster(options.binary, folder, "old", nodes=3) as old:
+        old.root = old.add_user("admin", roles=["root"])
+        old.admin("POST", "/v1/access/enable", {"reject_unknown": True})
+        old.grant("clerks", [{"action": "read", "keyspace": "shop", "prefix": "open/"}])
+        ann, job = old.add_user("ann", roles=["clerks"], password=password), old.add_user("job", [{"action": "backup"}])
+        for path in "shop", "shop/streams/orders", "shop/protection", "shop/streams/orders/protection":
+            old.admin("PUT", f"{SPACES}/{path}")
+        for key in "open/a", "closed/a":
+            old.admin("PUT", f"{SPACES}/shop/keys/{key}", b"value")
+        protections = old.admin("GET", "/v1/protections")["protections"]
+
+        old.cli.using(QUORATE_TOKEN_FILE=old.token_file(ann)).fails("backup denied.qbk", "quorate role grant")
+        cli = old.cli.using(QUORATE_TOKEN_FILE=old.token_file(job))
+        cli.run("backup shop.qbk --keyspace shop")
+        equal([last_backup_s(old, node) for node in range(3)], [0, 0, 0])
+        began = int(time.time())
+        report = cli.json("backup all.qbk")
+        equal((report["omitted"], report["is_reported"]), ([], True))
+        wait_until("the metric", lambda: all(began <= last_backup_s(old, node) <= time.time() for node in range(3)))
+        cli.fails("restore all.qbk --keyspace shop --as copy", "quorate role grant")
+
+    with BackupCluster(options.binary, folder, "new") as new:
+        new.cli.run("restore all.qbk")
+        new.root = old.root
+        reads = (ann, "open/a"), (ann, "closed/a"), (job, "open/a"), (None, "open/a")
+        equal(
+            [new.http(login, "GET", f"{SPACES}/shop/keys/{key}").status for login, key in reads], [200, 403, 403, 401]
+        )
+        new.redis(Login("ann", password))
+        equal(new.admin("GET", "/v1/protections")["protections"], protections)
+        equal(new.http(new.root, "DELETE", f"{SPACES}/shop/streams/orders").json()["code"], "PROTECTED")
+    return "users, roles, tokens, passwords and protections are restored; only a complete backup sets the metric"
+
+
+def cut_off_far_node(cluster: BackupCluster, relays: Relays) -> None:
+    def is_degraded() -> bool:
+        groups = cluster.admin("GET", "/v1/status", node=FAR)["groups"]
+        return any(group["keyspace"] == "desk" and (group.get("provisional") or {}).get("degraded") for group in groups)
+
+    cluster.wait_same_hash("desk")
+    wait_until("an earlier degradation has ended", lambda: not is_degraded(), WAIT_S)
+    relays.split([FAR])
+    wait_until("the node is degraded", is_degraded, WAIT_S)
+    cluster.wait_ready([NEAR, 1])
+
+
+def superseded(cluster: BackupCluster, node: int = 0) -> list[tuple[str, str]]:
+    items = cluster.admin("GET", f"{SPACES}/likes/conflicts", node=node)["items"]
+    return [(item["key"], item["value_xxh3_128"]) for item in items]
+
+
+def partitions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """A first partition leaves a held write and a superseded write. The backup runs during a second partition."""
+    relays = Relays()
+    with BackupCluster(options.binary, folder, "old", nodes=3, relays=relays, tables="") as old:
+        contracts = {
+            "stock": {**DEGRADE, "values": "counter", "reconcile": "merge", "at_least": 0},
+            "desk": {**DEGRADE, "reconcile": "hold"},
+            "likes": {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"},
+        }
+        for node in range(3):
+            for name, contract in contracts.items():
+                old.admin("PUT", f"{SPACES}/{name}", contract, node)
+        old.admin("PUT", "/v1/kafka/users/producer", {"password": secrets.token_hex(12)})
+        old.cli.run("value incr pen 100 --keyspace stock")
+        old.admin("POST", f"{SPACES}/stock/reservations/pen", {"reserve": 30}, FAR)
+        equal(old.admin("GET", f"{SPACES}/stock/values/pen")["value"], 70)
+
+        cut_off_far_node(old, relays)
+        for node, value in (NEAR, b"near"), (FAR, b"far"):
+            old.admin("PUT", f"{SPACES}/likes/keys/shared", value, node)
+            written = old.admin("PUT", f"{SPACES}/desk/keys/shared", value, node)
+        relays.heal()
+        old.wait_ready()
+        wait_until("the write is held", lambda: old.admin("GET", f"{SPACES}/desk/differences")["held"] == 1, WAIT_S)
+        wait_until("the write is superseded", lambda: all(superseded(old, node) for node in range(3)), WAIT_S)
+        conflicts = superseded(old)
+
+        cut_off_far_node(old, relays)
+        equal(old.http(None, "PUT", f"{SPACES}/desk/keys/pending", b"far", node=FAR).status, 202)
+        old.cli.run("backup all.qbk")
+
+    with BackupCluster(options.binary, folder, "new") as new:
+        new.cli.run("restore all.qbk")
+        equal(new.admin("GET", f"{SPACES}/stock/values/pen")["value"], 100)
+        equal(superseded(new), conflicts)
+        equal(new.keys("desk"), {"shared": b"near", "pending": b"far"})
+        new.cli.run(f"provisional apply {written['provisional']['id']} --keyspace desk")
+        equal(new.keys("desk")["shared"], b"far")
+        assert "producer" in json.dumps(new.admin("GET", "/v1/kafka/users")), "the Kafka API's user is missing"
+    return "the reserved counter is 100 again; held, pending and superseded writes and Kafka's users are restored"
+
+
+def lost(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    def listed(cluster: BackupCluster) -> list[tuple[str, str, str]]:
+        (items,) = wait_until("the list is settled", lambda: lost_writes.settled(cluster), WAIT_S)
+        return sorted((item["keyspace"], item["key"], item["request_id"]) for item in items)
+
+    relays = Relays()
+    with BackupCluster(options.binary, folder, "old", nodes=3, relays=relays) as old:
+        old.admin("PUT", f"{SPACES}/{lost_writes.KEYSPACE}", {"ack": "leader"})
+        lost_writes.one_loss(old, relays, 0, False, set(), set())
+        old.wait_same_hash(lost_writes.KEYSPACE)
+        before = wait_until("lost writes are listed", lambda: listed(old), WAIT_S)
+        old.cli.run("backup all.qbk")
+    with BackupCluster(options.binary, folder, "new") as new:
+        new.cli.run("restore all.qbk")
+        equal(listed(new), before)
+    return f"{len(before)} lost writes are still listed"
+
+
+def open_account(cli: Cli) -> None:
+    """Writes a key, and two records of which a group has read the first."""
+    cli.run("put account 100")
+    for line in "create orders", "put orders first", "read orders --group billing", "put orders second":
+        cli.run(f"stream {line}")
+
+
+def last_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "old", nodes=3) as old:
+
+        def files() -> dict[str, bytes]:
+            paths = (path for path in old.data_dir().rglob("*") if path.is_file())
+            return {str(path): hashlib.sha256(path.read_bytes()).digest() for path in paths}
+
+        open_account(old.cli)
+        old.wait_same_hash()
+        old.kill(1)
+        old.kill(2)
+        wait_until("the node has no majority", lambda: old.http(None, "GET", "/readyz").status == 503, WAIT_S)
+        from_directory = f"backup stopped.qbk --data-dir {old.data_dir()}"
+        old.cli.fails(from_directory, str(old.data_dir()))
+        reports = [old.cli.json("backup running.qbk --read eventual")]
+        old.kill(0)
+        before = files()
+        reports.append(old.cli.json(from_directory))
+        equal(files(), before)
+        assert all(report["may_lack"] and not report["is_reported"] for report in reports), reports
+    for name in "running", "stopped":
+        with BackupCluster(options.binary, folder, name) as new:
+            assert new.cli.json(f"restore {name}.qbk")["may_lack"], "the restore does not say what may be missing"
+            equal(new.keys(), {"account": b"100"})
+            equal(new.cli.run("stream read orders --group billing --values")[0], "second\n")
+    return "the last node gives a backup while it runs, and after it was killed"
+
+
+def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    if not options.old:
+        raise harness.NotRun("--old names no binary of release 0.2.0")
+    with BackupCluster(options.old, folder, "old", nodes=3, version=1) as old:
+        open_account(old.cli)
+        old.cli.run("backup by-old.qbk")
+        report = Cli(options.binary, old.cli.folder, old.cli.environment).json("backup by-new.qbk")
+        omitted = {each["kind"]: each["names"] for each in report["omitted"]}
+        equal((report["format"], omitted["stream"], omitted["consumer_group"]), (1, ["orders"], ["billing"]))
+    for name in "by-old", "by-new":
+        with BackupCluster(options.binary, folder, name) as new:
+            new.cli.run(f"restore {name}.qbk")
+            equal(new.keys(), {"account": b"100"})
+            open_account(new.cli)
+            old_cli = Cli(old.binary, new.cli.folder, new.cli.environment)
+            equal(old_cli.json("backup of-new.qbk --keyspace default")["keys"], 1)
+    return "backups of 0.2.0 restore, and each release's command backs up the other release's nodes"
+
+
+def json_lines(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        cli = cluster.cli
+        for stream in "events", "copy":
+            cli.run(f"stream create {stream} --partitions 2")
+        for record in (
+            "--key ann --header trace=1 'two\nlines' --partition 1",
+            "'' --partition 0",
+            "--key bo --tombstone",
+        ):
+            cli.run(f"stream put events {record}")
+        cluster.admin("POST", f"{SPACES}/default/streams/events/records", bytes(range(256)))
+        printed = cli.run("stream read events --json")[0]
+        cli.run("stream put copy --file - --format json", stdin=printed)
+        equal(printed.count("\n"), 4)
+        equal(sorted(cli.run("stream read copy --json")[0].split("\n")), sorted(printed.split("\n")))
+    return "a copy through JSON keeps partitions, keys, headers, timestamps, bytes and tombstones"
+
+
+PARTS: dict[str, harness.Part] = {
+    "users": users,
+    "partitions": partitions,
+    "lost-writes": lost,
+    "last-node": last_node,
+    "old-release": old_release,
+    "json-lines": json_lines,
+}

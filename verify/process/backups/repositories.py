@@ -1,0 +1,163 @@
+"""Parts of backups.py: repositories, damaged backups, full destinations, and the systemd units."""
+
+import argparse
+import re
+import shutil
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+import harness
+import programs
+from backup_cluster import MIB, RECIPIENT, ROOT, BackupCluster, Cli
+from disk_space import Disks
+from parts import equal
+from s3_server import REPOSITORY, S3Server
+
+
+def ids(cli: Cli, repository: str) -> list[str]:
+    """Lists the backups, which must all be whole."""
+    equal(cli.json(f"repository check {repository}")["damaged"], [])
+    listed = cli.json(f"repository list {repository}")
+    equal(listed["unreadable"], [])
+    return [backup["id"] for backup in listed["backups"]]
+
+
+def repository(options: argparse.Namespace, folder: str, dice: Random) -> str:
+    with S3Server(folder) as s3, BackupCluster(options.binary, folder, "cluster") as cluster:
+        cli, back_up = s3.given_to(cluster.cli), f"backup --to {REPOSITORY} --recipient {RECIPIENT}"
+        restore = f"restore --from {REPOSITORY} --identity own.key --keyspace default"
+        s3.given_to(cluster.cli, has_keys=False).fails(back_up, "AWS_ACCESS_KEY_ID", "missing", code=2)
+        cli.using(AWS_SECRET_ACCESS_KEY=dice.randbytes(12).hex()).fails(back_up, "check the keys")
+
+        kept, dropped = cluster.add_records("kept", 8, dice), cluster.add_records("dropped", 20, dice)
+        cli.run("put day monday")
+        first = cli.json(back_up)["repository"]
+        cli.run("stream delete dropped --yes")
+        cli.run("put day tuesday")
+        second = cli.json(back_up)["repository"]
+        assert second["reused_segments"] >= 6 and second["new_bytes"] < 2 * MIB, second
+        stored = b"".join(piece.read_bytes() for piece in s3.objects("pieces"))
+        assert len(stored) > 28 * MIB and kept[0][:32] not in stored, "the pieces are not encrypted"
+
+        cluster.add_records("late", 20, dice)
+        with s3.midway(cli, back_up, "pieces") as process:
+            process.kill()
+        equal(ids(cli, REPOSITORY), [first["id"], second["id"]])
+        monday = cli.json(f"repository list {REPOSITORY}")["backups"][0]["time"]
+        cli.run(f"{restore} --as monday --at {monday}")
+        equal((cluster.keys("monday"), cluster.records("dropped", "monday") == dropped), ({"day": b"monday"}, True))
+        cli.fails(f"{restore} --as never --at 2001-01-01T00:00:00Z", "the oldest is from")
+
+        prune = f"repository prune {REPOSITORY} --keep-last 1"
+        with s3.midway(cli, prune, "backups") as process:
+            process.kill()
+        equal(ids(cli, REPOSITORY), [second["id"]])
+        pruned = cli.json(prune)
+        assert pruned["bytes"] >= 8 * MIB and not pruned["running_backups"], pruned
+        equal(len(s3.objects("pieces")), cli.json(f"repository check {REPOSITORY}")["pieces"])
+        cli.run(f"{restore} --as tuesday")
+        equal((cluster.keys("tuesday"), cluster.records("kept", "tuesday") == kept), ({"day": b"tuesday"}, True))
+    return f"a killed backup and a killed prune leave the other backups whole; {pruned['pieces']} pieces pruned"
+
+
+def flip(path: Path, dice: Random) -> None:
+    data = bytearray(path.read_bytes())
+    data[dice.randrange(len(data))] ^= 1 << dice.randrange(8)
+    path.write_bytes(data)
+
+
+def truncate(path: Path, dice: Random) -> None:
+    path.write_bytes(path.read_bytes()[: dice.randrange(path.stat().st_size)])
+
+
+DAMAGES: list[Callable[[Path, Random], None]] = [flip, truncate, lambda path, _: path.unlink()]
+
+
+def damage(options: argparse.Namespace, folder: str, dice: Random) -> str:
+    """Each restore has `--replace`, so a restore that began would remove the cluster's newer key and record."""
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        cli, saved, copy = cluster.cli, cluster.add_records("scans", 20, dice), Path(folder, "copy")
+        cli.run("put day monday")
+        for destination in "--to whole", "whole.qbk":
+            cli.run(f"backup {destination} --recipient {RECIPIENT}")
+        cli.run("put day tuesday")
+        cli.run("stream put scans newer")
+
+        def refused(source: str, *words: str) -> None:
+            cli.fails(f"restore {source} --replace", *words)
+            newest = cli.run(f"stream read scans --from {len(saved)} --values")[0]
+            equal((cluster.keys(), newest), ({"day": b"tuesday"}, "newer\n"))
+
+        for source in "--from whole", "whole.qbk":
+            refused(source, "--identity")
+            refused(f"{source} --identity other.key", "another key")
+        pieces = sorted(path.name for path in Path(folder, "whole/pieces").iterdir())
+        assert len(pieces) > 2, pieces
+        for harm in DAMAGES:
+            for piece in pieces:
+                shutil.copytree(Path(folder, "whole"), copy)
+                harm(copy / "pieces" / piece, dice)
+                refused("--from copy --identity own.key", piece)
+                cli.fails("repository check copy", piece)
+                shutil.rmtree(copy)
+        for harm in flip, truncate:
+            harm(Path(shutil.copy(Path(folder, "whole.qbk"), Path(folder, "copy.qbk"))), dice)
+            refused("copy.qbk --identity own.key", "copy.qbk")
+        (manifest,) = Path(shutil.copytree(Path(folder, "whole"), copy), "backups").iterdir()
+        truncate(manifest, dice)
+        refused("--from copy --identity own.key", manifest.name)
+
+        cli.run("restore whole.qbk --identity own.key --replace")
+        equal((cluster.keys(), cluster.records("scans") == saved), ({"day": b"monday"}, True))
+    return f"damage to each of {len(pieces)} pieces, to the manifest and to a file, and wrong keys, change nothing"
+
+
+def full(options: argparse.Namespace, folder: str, dice: Random) -> str:
+    programs.need("mount")
+    small = Path(folder, "small")
+    disks = Disks([str(small)])
+    try:
+        disks.resize(12)
+        with BackupCluster(options.binary, folder, "cluster") as cluster:
+            cli, destinations = cluster.cli, ("--to small/repository", "small/all.qbk")
+
+            def files() -> dict[Path, bytes]:
+                return {path: path.read_bytes() for path in small.rglob("*") if path.is_file()}
+
+            for destination in destinations:
+                cli.run(f"backup {destination}")
+            before, reported = files(), cluster.admin("GET", "/v1/backup/last")
+            cluster.add_records("scans", 20, dice)
+            for destination in destinations:
+                errors = cli.run(f"backup {destination}", code=1)[1]
+                assert re.search("is full|No space left", errors), errors
+                equal(files(), before)
+            equal(cluster.admin("GET", "/v1/backup/last"), reported)
+    finally:
+        disks.unmount()
+    return "a full destination is named, and keeps exactly its earlier backups"
+
+
+def units(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """Runs the service's commands in a shell, which expands the variables as systemd does."""
+    for name in "quorate-backup.service", "quorate-backup.timer":
+        text = (ROOT / "packaging" / name).read_text().replace("/usr/bin/quorate", options.binary)
+        Path(folder, name).write_text(text)
+    commands = re.findall(r"^ExecStart=(.*)", Path(folder, "quorate-backup.service").read_text(), re.MULTILINE)
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        own = f"REPOSITORY=repository QUORATE_ENDPOINTS={cluster.endpoint()}"
+        script = "\n".join([(ROOT / "packaging/backup.env").read_text(), own, *commands])
+        programs.prepare(["sh", "-aec", script], cwd=folder, env=cluster.cli.environment)
+        equal(len(ids(cluster.cli, "repository")), 1)
+    if not shutil.which("systemd-analyze"):
+        return "the service's commands work; systemd-analyze is not installed"
+    verify = ["systemd-analyze", "verify", "./quorate-backup.service", "./quorate-backup.timer"]
+    ran = subprocess.run(verify, cwd=folder, capture_output=True, text=True)
+    # An unknown setting is only a warning.
+    assert ran.returncode == 0 and "quorate-backup" not in ran.stderr, ran.stderr
+    return "the service's commands work, and systemd accepts the units"
+
+
+PARTS: dict[str, harness.Part] = {"repository": repository, "damage": damage, "full": full, "units": units}

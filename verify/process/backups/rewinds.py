@@ -1,0 +1,92 @@
+"""Parts of backups.py: `quorate rewind` undoes the deletion of all keys."""
+
+import argparse
+import json
+import time
+from datetime import UTC, datetime, timedelta
+from random import Random
+
+from quorate import txn
+
+import harness
+from backup_cluster import BackupCluster, relay_to
+from cluster import wait_until
+from parts import WAIT_S, equal
+
+# The differences of so many keys fill a pipe several times, and their rewind needs twelve requests.
+KEYS = 3000
+KEYS_PER_WRITE = 100
+ALL = "rewind --prefix ''"
+
+
+def key(number: int) -> str:
+    return f"key/{number:09}"
+
+
+def put_keys(cluster: BackupCluster, count: int) -> int:
+    """Returns the last revision."""
+    keyspace = cluster.client().keyspace()
+    for first in range(0, count, KEYS_PER_WRITE):
+        numbers = range(first, min(first + KEYS_PER_WRITE, count))
+        revision = keyspace.transact(then=[txn.put(key(number), f"value {number}") for number in numbers]).revision
+    return revision
+
+
+def confirmed(printed: str) -> str:
+    """The arguments of a command that a rewind has printed, with `--yes`."""
+    return printed.removeprefix("quorate ").replace(" --yes", "") + " --yes"
+
+
+def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "cluster", nodes=3) as cluster:
+        cli, revision, before = cluster.cli, put_keys(cluster, KEYS), cluster.keys()
+        # A rewind may also undo the last 0.5 s before its time.
+        moment = datetime.now(UTC) + timedelta(seconds=1)
+        wait_until("the moment has passed", lambda: time.time() > moment.timestamp() + 0.01)
+        cluster.etcdctl("del", "--prefix", "")
+        cli.run("put later x")
+
+        cli.fails(f"{ALL} --to-revision {revision}", "--yes", code=2)
+        cli.fails(f"{ALL} --to 2001-01-01T00:00:00Z --yes", "--to-revision")
+        plan = cli.json(f"{ALL} --to-revision {revision} --dry-run")
+        equal((plan["create"], plan["update"], plan["delete"], cluster.keys()), (KEYS, 0, 1, {"later": b"x"}))
+        for target in f"--to-revision {revision}", f"--to {moment.isoformat()}":
+            undo = cli.json(f"{ALL} {target} --yes")["undo"]
+            equal(cluster.keys(), before)
+            cli.run(confirmed(undo))
+            equal(cluster.keys(), {"later": b"x"})
+
+        # The command cannot write before its differences are read, so these puts come between its two steps.
+        concurrent = {key(number): b"concurrent" for number in (0, KEYS // 2, KEYS - 1)}
+        with cli.started(f"{ALL} --to-revision {revision} --yes --json") as process:
+            assert process.stdout and process.stdout.readline(), process.communicate()
+            for name in concurrent:
+                cli.run(f"put {name} concurrent")
+            events = [json.loads(line) for line in process.stdout]
+            equal(process.wait(WAIT_S), 4)
+        equal([event["key"] for event in events if event["event"] == "skipped"], list(concurrent))
+        equal(cluster.keys(), before | concurrent)
+    return f"{KEYS} keys return by revision and by time; a rewind is undone, and skips concurrent writes"
+
+
+def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        revision, before, keyspace = put_keys(cluster, KEYS), cluster.keys(), cluster.client().keyspace()
+        cluster.etcdctl("del", "--prefix", "")
+        link = relay_to(cluster.http_address(0))
+        slow = cluster.cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
+        link.delay_s = 0.2
+        with slow.started(f"{ALL} --to-revision {revision} --yes --json") as process:
+            assert process.stdout
+            plan = next(event for event in map(json.loads, process.stdout) if event["event"] == "plan")
+            wait_until("the first key is back", lambda: keyspace.get(key(0)).exists, WAIT_S)
+        link.delay_s, done = 0, len(cluster.keys())
+        assert done < KEYS, "the rewind was not interrupted"
+        cluster.cli.run(f"put {key(KEYS - 1)} concurrent")
+        for _ in range(2):
+            equal(slow.json(confirmed(plan["resume"]), code=4)["changed"], 1)
+            equal(cluster.keys(), before | {key(KEYS - 1): b"concurrent"})
+    return f"a rewind that is killed after {done} of {KEYS} keys continues, and keeps a newer write"
+
+
+PARTS: dict[str, harness.Part] = {"rewind": rewind, "rewind-killed": interrupted}

@@ -1,0 +1,76 @@
+"""A real S3 server on loopback: `rclone serve s3`, with one bucket in a folder."""
+
+import contextlib
+import os
+import re
+import secrets
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Self
+
+import programs
+from backup_cluster import Cli, relay_to
+from cluster import wait_until
+from parts import WAIT_S
+
+REPOSITORY = "s3://bucket/cluster"
+SLOW_DELAY_S = 0.5
+
+
+class S3Server:
+    """The server runs inside a `with` block. Clients reach it through a relay, whose address outlasts a restart."""
+
+    def __init__(self, folder: str) -> None:
+        programs.need("rclone")
+        self._folder = Path(folder)
+        self._objects = self._folder / "s3/bucket/cluster"
+        self._objects.parent.mkdir(parents=True)
+        self._keys = {"AWS_ACCESS_KEY_ID": "tests", "AWS_SECRET_ACCESS_KEY": secrets.token_hex(12)}
+        # While the server is down, the relay leads to this port, which refuses connections.
+        self._refusing = socket.socket()
+        self._refusing.bind(("127.0.0.1", 0))
+        self._link = relay_to(self._refusing.getsockname())
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+    def start(self) -> None:
+        log = self._folder / "s3.log"
+        command = ["rclone", "serve", "s3", "s3", "--addr=127.0.0.1:0", "--config=/dev/null", "--cache-dir=s3-cache"]
+        variables = {"PATH": os.environ["PATH"], "RCLONE_AUTH_KEY": '"{},{}"'.format(*self._keys.values())}
+        with log.open("w") as output:
+            self._process = subprocess.Popen(command, cwd=self._folder, env=variables, stdout=output, stderr=output)
+        try:
+            found = wait_until("the S3 server listens", lambda: re.search(r"127\.0\.0\.1:(\d+)/", log.read_text()))
+        except BaseException:
+            self.kill()
+            raise
+        self._link.target = "127.0.0.1", int(found[1])
+
+    def kill(self) -> None:
+        self._link.target = self._refusing.getsockname()
+        self._process.kill()
+        self._process.wait()
+
+    def given_to(self, cli: Cli, has_keys: bool = True) -> Cli:
+        return cli.using(AWS_ENDPOINT_URL=f"http://127.0.0.1:{self._link.port}", **(self._keys if has_keys else {}))
+
+    def objects(self, folder: str) -> set[Path]:
+        """The files in a folder of `REPOSITORY`."""
+        return set(self._objects.glob(f"{folder}/*"))
+
+    @contextlib.contextmanager
+    def midway(self, cli: Cli, line: str, folder: str) -> Iterator[subprocess.Popen[str]]:
+        """Runs a command slowly. The block begins once the command has added or deleted an object in the folder."""
+        before, self._link.delay_s = self.objects(folder), SLOW_DELAY_S
+        with cli.started(line) as process:
+            wait_until(f"{line} changes {folder}", lambda: self.objects(folder) != before or process.poll(), WAIT_S)
+            assert process.poll() is None, f"{line} has ended: {process.communicate()}"
+            yield process
+        self._link.delay_s = 0
