@@ -34,6 +34,7 @@ pub mod problem;
 pub mod provisional;
 pub mod receipt;
 pub mod replicas;
+pub mod rewind;
 mod shapes;
 pub mod status;
 pub mod streams;
