@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, mem};
 use bytes::Bytes;
 use redis::{Answer, Failure, KEYS_MAX, KeyRead, Kind, Reply, ServerCommand};
 use tokio::time::Instant;
-use types::{Receipt, SessionToken, limits::TXN_BYTES_MAX};
+use types::{Problem, Receipt, SessionToken, limits::TXN_BYTES_MAX};
 
 use super::{
     Door,

@@ -10,10 +10,13 @@ use crate::{
     pb::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, request_op::Request},
 };
 
+/// Takes an action, a key and a range end.
+type Visitor<'a> = dyn FnMut(Action, &[u8], &[u8]) + 'a;
+
 /// A request with keys.
 pub trait KeyRequest {
     /// Calls `visit` with each action, key and range end.
-    fn visit(&self, visit: &mut dyn FnMut(Action, &[u8], &[u8]));
+    fn visit(&self, visit: &mut Visitor<'_>);
 
     /// The permissions for these keys. An empty key needs none, since it has an error of its own.
     fn needs(&self, keyspace: &str) -> Vec<Need<'static>> {
@@ -37,13 +40,13 @@ pub fn span<'a>(key: &'a [u8], range_end: &'a [u8]) -> Span<'a> {
 }
 
 impl KeyRequest for RangeRequest {
-    fn visit(&self, visit: &mut dyn FnMut(Action, &[u8], &[u8])) {
+    fn visit(&self, visit: &mut Visitor<'_>) {
         visit(Action::Read, &self.key, &self.range_end);
     }
 }
 
 impl KeyRequest for PutRequest {
-    fn visit(&self, visit: &mut dyn FnMut(Action, &[u8], &[u8])) {
+    fn visit(&self, visit: &mut Visitor<'_>) {
         if self.prev_kv {
             visit(Action::Read, &self.key, &[]);
         }
@@ -52,7 +55,7 @@ impl KeyRequest for PutRequest {
 }
 
 impl KeyRequest for DeleteRangeRequest {
-    fn visit(&self, visit: &mut dyn FnMut(Action, &[u8], &[u8])) {
+    fn visit(&self, visit: &mut Visitor<'_>) {
         if self.prev_kv {
             visit(Action::Read, &self.key, &self.range_end);
         }
@@ -61,7 +64,7 @@ impl KeyRequest for DeleteRangeRequest {
 }
 
 impl KeyRequest for TxnRequest {
-    fn visit(&self, visit: &mut dyn FnMut(Action, &[u8], &[u8])) {
+    fn visit(&self, visit: &mut Visitor<'_>) {
         for compare in &self.compare {
             visit(Action::Read, &compare.key, &compare.range_end);
         }

@@ -354,7 +354,10 @@ impl Cluster {
                     if self.catch_comparisons => {}
                 Output::Send { message, .. } if wire::frame::message_bytes(&message).is_err() => {}
                 Output::Send { message, .. } if Some(GroupId(message.group)) == self.mute => {}
-                Output::Send { to, message } if Some((to, GroupId(message.group))) == self.deaf => {}
+                // Responses to forwarded requests name the meta group, whichever group they are from.
+                Output::Send { to, message }
+                    if Some((to, GroupId(message.group))) == self.deaf
+                        && !matches!(message.body, Some(PeerBody::ForwardReply(_))) => {}
                 Output::Send { .. } if self.applicants.contains_key(&id) => {}
                 Output::Send { to, message } if !self.cut.contains(&(id, to)) => {
                     for _ in 0..self.copies {

@@ -2,7 +2,7 @@
 
 use access::{Action, Kind, Limits, Need, Rights};
 use keyspace::{LeaseAnswer, LeaseQuery, Outcome as CommandOutcome, Query, QueryAnswer};
-use node::{CatalogOp, Op, Reply, ReplyBody, Request};
+use node::{Op, Reply, ReplyBody, Request};
 use stream::Change;
 use tokio::time::Instant;
 use types::{Applied, Contract, LeaseId, Problem, SYSTEM_KEYSPACE, contract::Read};
