@@ -59,6 +59,7 @@ pub struct Named {
 
 /// A user, with the fields that `add` and `set` share.
 #[derive(Clone, Debug, Args)]
+#[allow(clippy::duplicated_attributes, reason = "clap calls the method once for each argument")]
 #[command(mut_arg("login", without_alias), mut_arg("login_password_file", without_alias))]
 pub struct UserFields {
     /// Name of the user
