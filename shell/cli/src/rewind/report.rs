@@ -198,8 +198,10 @@ fn selection(args: &Rewind) -> String {
         ("--tls-ca", &connection.tls_ca),
         ("--tls-cert", &connection.tls_cert),
         ("--tls-key", &connection.tls_key),
-        ("--token-file", &connection.token_file),
+        ("--token-file", &connection.credential.token_file),
+        ("--login-password-file", &connection.credential.login_password_file),
     ];
+    line.extend(connection.credential.login.as_ref().map(|user| option("--login", user)));
     for (flag, path) in files {
         line.extend(path.as_ref().map(|path| option(flag, &path.to_string_lossy())));
     }
