@@ -94,8 +94,12 @@ impl ClusterSource {
         } else {
             source.read_pending(&survey).await;
         }
-        let cluster_state =
-            if format > 1 && only.is_none() { source.copier.cluster_state().await? } else { None };
+        let wants_all = format > 1 && only.is_none();
+        let cluster_state = if wants_all { source.copier.cluster_state().await? } else { None };
+        if wants_all && cluster_state.is_none() {
+            // Without the action `backup`, the list has only the keyspaces that the caller may see.
+            source.omissions.push(caveats::uncounted("", "hidden_keyspace"));
+        }
         match cluster_state {
             Some(sections) => source.cluster_state = sections,
             None => source.list_users().await,
