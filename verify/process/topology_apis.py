@@ -14,9 +14,10 @@ import threading
 from concurrent.futures import Future
 from random import Random
 
+from confluent_kafka import KafkaException, Producer
+
 import harness
 import programs
-from confluent_kafka import KafkaException, Producer
 from servers import wait_until
 from topology_clients import kafka_of
 from topology_cluster import ETCD, FOUNDERS, WAIT_S, ChangingCluster
