@@ -5,6 +5,7 @@ bytes are lost, so `restore` closes those connections, and new ones work again.
 """
 
 import asyncio
+import socket
 import threading
 
 CHUNK_BYTES = 64 * 1024
@@ -90,15 +91,24 @@ class Relays:
 
     def __init__(self):
         self.links = {}
+        self._closed_ports = []
         self.loop = asyncio.new_event_loop()
         threading.Thread(target=self.loop.run_forever, daemon=True).start()
 
     def peer(self, servers_peer_address):
         """Returns the addresses at which nodes reach each other. `servers_peer_address(node)` is the address of a
         node's own listener.
+
+        A node announces its own address, and its peers dial that address if their relay fails. So the own address is a
+        port that refuses connections.
         """
 
         def address(sender, receiver):
+            if sender == receiver:
+                closed = socket.socket()
+                closed.bind(("127.0.0.1", 0))
+                self._closed_ports.append(closed)
+                return "{}:{}".format(*closed.getsockname())
             host, port = servers_peer_address(receiver).rsplit(":", 1)
             link = Relay(self, (host, int(port)))
             asyncio.run_coroutine_threadsafe(link.listen(), self.loop).result(10)

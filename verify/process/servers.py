@@ -153,8 +153,7 @@ class Servers:
         lines = [f'cluster = "{cluster}"', f"node = {node}", f'data_dir = "{self.folder}/data-{node}"']
         lines += ['http = "{}:{}"'.format(*self.http_address(node)), f'peer_listen = "{self.peer_address(node)}"']
         for member in range(self.nodes):
-            address = self.peer_address(node) if member == node else peer(node, member)
-            lines += ["[[members]]", f"node = {member}", f'peer = "{address}"']
+            lines += ["[[members]]", f"node = {member}", f'peer = "{peer(node, member)}"']
             lines += self.member_settings(member)
         lines += ["[tls]", f'authority = "{self.folder}/ca.pem"', f'certificate = "{self.folder}/node-{node}.pem"']
         lines += [f'key = "{self.folder}/node-{node}.key"', extra]
