@@ -158,7 +158,7 @@ def emptied_disk(options: argparse.Namespace, folder: str, _dice: Random) -> str
 def recreated(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Site(options.binary, folder) as site:
         old = site.add_user("ann", team_grants("shop"))
-        equal(site.http(old, "PUT", KEY_PATH, site.value.encode()).status, 200)
+        equal(site.http(old, "PUT", KEY_PATH, site.value.encode()).status, 201)
         succeeded(site.cli(site.owner, "user remove ann"))
         new = site.add_user("ann", team_grants("shop"))
         equal(weak_read(site, new, 0).status, 200)

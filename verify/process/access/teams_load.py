@@ -68,6 +68,9 @@ def p99(client: Client, login: Login, until: float) -> float:
 
 def compare(site: Site, calm: Login, flooding: Login, is_wrong: bool) -> tuple[str, Counter[int], float]:
     """Returns the figures, the statuses of the flood, and the time that all rounds took."""
+    # With existing keys, each successful put has the status 200.
+    for login in (calm, flooding):
+        site.admin("PUT", key_path(f"{login.user}/key"), b"first")
     address, began = site.http_address(site.wait_leader()), time.monotonic()
     rounds: list[tuple[float, float]] = []
     statuses: Counter[int] = Counter()
