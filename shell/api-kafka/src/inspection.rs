@@ -121,7 +121,7 @@ pub(super) async fn describe_transactions(call: &Call) -> Result<Response, Close
     call.transactions().prepare(ids.iter().map(String::as_str)).await;
     let leader = &call.leader().await;
     if let Ok(leader) = leader
-        && call.transactions().allows_any()
+        && ids.iter().any(|id| call.transactions().allows(id))
     {
         advance_clock(leader).await;
     }

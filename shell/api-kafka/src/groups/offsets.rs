@@ -147,6 +147,9 @@ async fn try_stage(
     let topics: Vec<_> = request.topics.iter().map(|topic| topic.map(|staged| staged.into())).collect();
     let (joins, mut verdicts) = (call.version() >= JOINING_VERSION, Verdicts::default());
     let topics = permitted(call, &topics, &mut verdicts).await;
+    if topics.is_empty() && !request.topics.is_empty() {
+        return Ok(verdicts);
+    }
     let (offsets, negative) = verdicts.sort(&topics, &*term.leader().topics().await?);
     for at in negative {
         verdicts.refuse(at, Code::OFFSET_OUT_OF_RANGE);
@@ -280,8 +283,12 @@ async fn try_delete(term: LedTerm, call: &Call, request: &OffsetDeleteRequest) -
     let (term, mut verdicts) = (term?, Verdicts::default());
     call.groups().check_removal(&request.group_id, "delete offsets").await?;
     let topics = term.leader().topics().await?;
+    let allowed = permitted(call, &request.topics, &mut verdicts).await;
+    if allowed.is_empty() && !request.topics.is_empty() {
+        return Ok(verdicts);
+    }
     let mut named = BTreeSet::new();
-    for topic in permitted(call, &request.topics, &mut verdicts).await {
+    for topic in allowed {
         named.extend(topic.partitions.iter().filter_map(|index| topics.partition(&topic.name, *index).ok()));
     }
     let submit = |group: &mut Group| {
