@@ -1,6 +1,6 @@
 //! Protections of keyspaces and streams against deletion.
 
-use access::{Change, Protected};
+use access::{Change, Need, Protected};
 use axum::{Json, http::Method};
 use gateway::streams::NodeStreams;
 use node::{CatalogOp, Op, Options, Request};
@@ -69,13 +69,14 @@ fn protected(call: &Call) -> Result<Protected, HttpProblem> {
 /// Fails for a misspelled name, whose protection would protect nothing.
 async fn check_exists(call: &Call, Protected { keyspace, stream }: &Protected) -> Result<(), HttpProblem> {
     let time_limit = params::time_limit(&call.headers)?;
+    // An operator may protect a stream without a grant on the stream.
+    let node = call.node.under(vec![Need::AdminOrOperator(keyspace.clone().into())]);
     let Some(stream) = stream.clone() else {
-        call.node.request(Request::new(keyspace.as_str(), Op::Catalog(CatalogOp::Show)), time_limit).await?;
+        node.request(Request::new(keyspace.as_str(), Op::Catalog(CatalogOp::Show)), time_limit).await?;
         return Ok(());
     };
     let options = Options { read: Some(Read::Strong), ..Options::default() };
-    let streams =
-        NodeStreams::new(call.node.clone(), call.state.fetch_budget().clone(), keyspace.clone(), options);
+    let streams = NodeStreams::new(node, call.state.fetch_budget().clone(), keyspace.clone(), options);
     streams.until(Instant::now() + time_limit).query(Query::Stream { stream }).await?;
     Ok(())
 }
