@@ -2,14 +2,13 @@
 """Every call of every API needs exactly the permissions of its row. The rows also generate the page of permissions.
 
 Each row's sample goes to a real node: without a login, without each of its permissions, and with similar grants in
-place of each permission. These calls must be denied, change nothing, and return no stored value. The sample then goes
+place of each permission. These calls must be denied, add no log entry, and return no stored value. The sample then goes
 to the node with exactly its permissions, and must pass.
 """
 
 import argparse
 import functools
 import itertools
-import json
 import random
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -24,17 +23,15 @@ import kafka_rows
 import mcp_rows
 import page
 import redis_rows
-from permissions import GROUP, ROOT_ROLE, STREAM, Role
-from rows import DEFAULT, FOREIGN, MARKER, Api, Reply, Row, Shop, contains
+import wal
+from permissions import ROOT_ROLE, Role
+from rows import FOREIGN, MARKER, Api, Reply, Row, Shop, contains
 
 APIS = {"http": http_rows.API, "etcd": etcd_rows.API, "redis": redis_rows.API, "kafka": kafka_rows.API}
 APIS["mcp"] = mcp_rows.API
 PAGE = Path(__file__).resolve().parents[3] / "docs/reference/permissions.md"
 # Its audit log records the denials.
 SYSTEM_KEYSPACE = "quorate.system"
-# A shard's clock changes its state hash too: each second in the first 10 s of a term, and then every 10 s. The denied
-# calls of a row are therefore repeated if only a hash has changed, and must leave all hashes unchanged in one round.
-ROUNDS_MAX = 12
 
 # The roles of a user. `None` is a client without a login.
 Roles = frozenset[Role] | None
@@ -74,6 +71,8 @@ class Trial:
     def __init__(self, shop: Shop, api: Api, rows: Sequence[Row]) -> None:
         self._shop, self._api, self._rows = shop, api, rows
         self.sent = 0
+        # The row whose denied calls were running when an entry was applied, by the entry's group and index.
+        self._row_of_entry: dict[tuple[int, int], Row] = {}
         # Samples share their users, and users share their roles. No grant is ever revoked.
         users = dict.fromkeys(roles for row in rows for roles in permitted(row) + denied(row) if roles is not None)
         names = {role: f"role-{number}" for number, role in enumerate(dict.fromkeys(itertools.chain(*users)))}
@@ -86,21 +85,22 @@ class Trial:
 
     def faults(self) -> Iterator[str]:
         """All denied calls come first, so they find the data that they must not change or return."""
-        content = self._content()
+        before = self._applied()
         for row in self._rows:
-            for _ in range(ROUNDS_MAX):
-                before, faults = self._hashes(), list(self._check_denied(row))
-                is_same = self._hashes() == before
-                if not is_same and (now := self._content()) != content:
-                    faults += [f"a denied call changed {part}" for part in now if now[part] != content[part]]
-                    content = now
-                if is_same or faults:
-                    break
-            else:
-                faults.append("denied calls change a state hash")
-            yield from (f"{row}: {fault}" for fault in faults)
+            yield from (f"{row}: {fault}" for fault in self._check_denied(row))
+            after = self._applied()
+            for group, last in after.items():
+                self._row_of_entry |= {(group, index + 1): row for index in range(before.get(group, 0), last)}
+            before = after
         for row in self._rows:
             yield from (f"{row}: {fault}" for fault in self._check_permitted(row))
+
+    def changes(self, data_dir: Path) -> Iterator[str]:
+        """The entries of denied calls in the stopped node's log. State hashes cannot show them: timers change those."""
+        entries = wal.entries(data_dir)
+        for (group, index), row in self._row_of_entry.items():
+            if not wal.is_of_timer(entry := entries[group, index]):
+                yield f"{row}: a denied call wrote entry {index} of group {group}: {entry[:100]!r}"
 
     def _send(self, row: Row, login: fixture.Login | None) -> Reply:
         self.sent += 1
@@ -135,25 +135,10 @@ class Trial:
             if (reply := self._send(row, self._logins[roles])).is_denial or (reply.error and not reply.data):
                 yield f"denied {describe(roles)}: {reply.error} {reply.data[:300]!r}"
 
-    def _groups(self) -> list[dict[str, object]]:
+    def _applied(self) -> dict[int, int]:
+        """The applied indexes of `meta` and of the keyspaces, by group."""
         groups = self._shop.admin("GET", "/v1/status")["groups"]
-        return [group for group in groups if group["keyspace"] != SYSTEM_KEYSPACE]
-
-    def _hashes(self) -> list[object]:
-        """The state hashes of `meta` and of all keyspaces."""
-        return [group["state_hash"] for group in self._groups()]
-
-    def _content(self) -> dict[str, object]:
-        """The parts of the state that no clock changes."""
-        content: dict[str, object] = {"a revision": [group["revision"] for group in self._groups()]}
-        for path in "leases", "streams", f"streams/{STREAM}", "groups", f"groups/{GROUP}":
-            response = self._shop.http(self._shop.root, "GET", f"{DEFAULT}/{path}")
-            content[path] = json.loads(response.body, object_hook=without_times)
-        return content
-
-
-def without_times(fields: dict[str, object]) -> dict[str, object]:
-    return {name: value for name, value in fields.items() if name != "receipt" and not name.endswith("_ms")}
+        return {group["group"]: group["applied_index"] for group in groups if group["keyspace"] != SYSTEM_KEYSPACE}
 
 
 def check_api(api: Api, options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
@@ -166,6 +151,7 @@ def check_api(api: Api, options: argparse.Namespace, folder: str, _dice: random.
         faults += [f"{call}: the call does not exist" for call in sorted(covered - calls)]
         trial = Trial(shop, api, rows)
         faults += trial.faults()
+    faults += trial.changes(Path(folder, "data-0"))
     assert not faults, "".join([f"{len(faults)} faults", *(f"\nFAIL  {api.title}: {fault}" for fault in faults)])
     return f"{len(calls)} calls, {len(rows)} rows, {trial.sent} requests"
 
