@@ -38,7 +38,8 @@ def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
         with Client(endpoints_of(running), deadline_s=30) as first:
             first.access.add_user("admin", password=WORD, roles=["root"])
         with logged_in(endpoints_of(running), "admin") as client:
-            assert client.access.enable(reject_unknown=True).enforced
+            enabled = client.access.enable(reject_unknown=True)
+            assert (enabled.enforced, enabled.locked_out, enabled.silent) == (True, [("http", "127.0.0.1")], [])
             yield client
 
 

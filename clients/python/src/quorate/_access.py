@@ -181,7 +181,9 @@ class AccessEnabled:
     imported: list[str]
     """The users that were imported from the APIs' own schemes."""
     locked_out: list[tuple[str, str]]
-    """The API and the description of each recent client that is no user."""
+    """The API and the address of each recent client that is no user."""
+    silent: list[int]
+    """The nodes that have not reported their recent clients."""
     unconfirmed: list[int]
 
 

@@ -247,8 +247,8 @@ def _status(said: Mapping[str, Any]) -> AccessStatus:
 
 
 def _enabled(said: Mapping[str, Any]) -> AccessEnabled:
-    locked_out = [(client["api"], client["client"]) for client in said["locked_out"]]
-    return AccessEnabled(said["enforced"], said["imported"], locked_out, said["unconfirmed"])
+    locked_out = [(client["api"], client["address"]) for client in said["locked_out"]]
+    return AccessEnabled(said["enforced"], said["imported"], locked_out, said["silent"], said["unconfirmed"])
 
 
 def _audit_page(said: Mapping[str, Any]) -> AuditPage:
