@@ -1,8 +1,8 @@
 //! Rewinding: keys get their values of an earlier revision, as new writes.
 //!
-//! Guarantee G-REWIND: a rewind writes only keys that have not changed since the revision `from`, whose differences
-//! the client has seen. It changes nothing once the revision `to` is compacted. A repeated rewind has no further
-//! effect. The values come from the history, so they pass through neither the client nor the log.
+//! A rewind writes only keys that have not changed since the revision `from`, whose differences the client has seen. It
+//! changes nothing once the revision `to` is compacted. A repeated rewind has no further effect. The values come from
+//! the history, so they pass through neither the client nor the log.
 
 pub(crate) mod codec;
 mod differences;

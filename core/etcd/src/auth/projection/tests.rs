@@ -1,3 +1,5 @@
+//! Tests of the conversion between etcd's users and the cluster's record.
+
 use access::{Actor, Rights};
 use proptest::prelude::*;
 
