@@ -351,8 +351,6 @@ pub(crate) fn read(
             })
         };
         let proceed = match read() {
-            // A backup contains no records of streams, so a retried append must run again after a restore.
-            Ok(once) if once.outcome.get(1) == Some(&crate::codec::kind::OUTCOME_STREAM) => true,
             Ok(once) => visit(once),
             Err(error) => {
                 failed = Some(error);

@@ -192,7 +192,14 @@ def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             equal(new.keys(), {"account": b"100"})
             open_account(new.cli)
             old_cli = Cli(old.binary, new.cli.folder, new.cli.environment)
+            append_once = "stream put orders third --idempotency-key order-3"
+            new.cli.run(append_once)
             equal(old_cli.json("backup of-new.qbk --keyspace default")["keys"], 1)
+            # Format 1 has no records, so it must not suppress a retried append.
+            new.cli.run("restore of-new.qbk --keyspace default --as copy")
+            for line in "stream create orders", append_once:
+                new.cli.run(f"{line} --keyspace copy")
+            equal(new.records("orders", "copy"), [b"third"])
     return "backups of 0.2.0 restore, and each release's command backs up the other release's nodes"
 
 

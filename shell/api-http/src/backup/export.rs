@@ -214,6 +214,10 @@ impl ShardExport<'_> {
 
     fn idempotency_keys(&self, mut records: Records<'_>) -> Result<(), ExportError> {
         restore::once(&self.view.rows, self.view.group, None, &mut |once| {
+            // Format 1 has no streams, so a retried append must run again after a restore.
+            if self.format == 1 && once.is_of_streams() {
+                return true;
+            }
             let restore::RestoredOnce { key, fingerprint, outcome, age_ms } = once;
             let fingerprint = fingerprint.to_le_bytes().to_vec();
             records.push(&IdempotencyRecord { key, fingerprint, outcome, age_ms })
