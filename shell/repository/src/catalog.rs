@@ -98,26 +98,43 @@ impl Repository {
         Ok(listing)
     }
 
-    /// Finds a backup.
+    /// Finds a backup. A choice by time skips the backups of a single keyspace other than `keyspace`.
     ///
     /// # Errors
     /// If no backup matches, or its manifest is unreadable. An older backup never takes its place.
-    pub async fn select(&self, selector: &Selector) -> Result<StoredBackup, Error> {
-        let ids = self.ids().await?;
-        let Some(oldest) = ids.first() else { return Err(self.has_no("backups")) };
-        let (found, wanted) = match selector {
-            Selector::Newest => (ids.last(), "backups".to_owned()),
-            Selector::Id(wanted) => (ids.iter().find(|id| *id == wanted), format!("backup {wanted}")),
-            Selector::At(wall_ms) => (
-                ids.iter().rfind(|id| id.is_at_or_before(*wall_ms)),
-                format!("backup at or before that time; the oldest is from {}", oldest.time()),
-            ),
+    pub async fn select(&self, selector: &Selector, keyspace: Option<&str>) -> Result<StoredBackup, Error> {
+        let mut ids = self.ids().await?;
+        let Some(oldest) = ids.first().cloned() else { return Err(self.has_no("backups")) };
+        let wanted = match selector {
+            Selector::Newest => "backups".to_owned(),
+            Selector::Id(wanted) => {
+                ids.retain(|id| id == wanted);
+                format!("backup {wanted}")
+            }
+            Selector::At(wall_ms) => {
+                ids.retain(|id| id.is_at_or_before(*wall_ms));
+                format!("backup at or before that time; the oldest is from {}", oldest.time())
+            }
         };
-        match self.manifest(found.ok_or_else(|| self.has_no(&wanted))?.clone()).await? {
-            Loaded::Valid(manifest) => Ok(StoredBackup::new(self.clone(), manifest)),
-            Loaded::Unreadable(backup) => Err(Error::damaged(backup.reason)),
-            Loaded::Removed => Err(self.has_no(&wanted)),
+        let mut skipped = None;
+        for id in ids.into_iter().rev() {
+            let manifest = match self.manifest(id).await? {
+                Loaded::Valid(manifest) => manifest,
+                Loaded::Unreadable(backup) => return Err(Error::damaged(backup.reason)),
+                Loaded::Removed => return Err(self.has_no(&wanted)),
+            };
+            let only = manifest.summary.keyspace.as_deref();
+            if only.is_none() || only == keyspace || matches!(selector, Selector::Id(_)) {
+                return Ok(StoredBackup::new(self.clone(), manifest));
+            }
+            skipped = skipped.or(manifest.summary.keyspace);
         }
+        let Some(other) = skipped else { return Err(self.has_no(&wanted)) };
+        let scope = keyspace.map_or("the whole cluster".to_owned(), |name| format!("keyspace {name:?}"));
+        let time = if *selector == Selector::Newest { "" } else { " at or before that time" };
+        let message = format!("the repository {self} has no backup of {scope}{time}");
+        let next_step = format!("use --keyspace {other}, or an --id from `quorate repository list`");
+        Err(Error::new(ErrorKind::NotFound, message, next_step))
     }
 
     pub(crate) fn has_no(&self, wanted: &str) -> Error {

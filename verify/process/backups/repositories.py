@@ -62,6 +62,32 @@ def repository(options: argparse.Namespace, folder: str, dice: Random) -> str:
     return f"a killed backup and a killed prune leave the other backups whole; {pruned['pieces']} pieces pruned"
 
 
+def single_keyspace(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        cli, restore = cluster.cli, "restore --from repository --replace"
+        cluster.admin("PUT", "/v1/keyspaces/shop")
+
+        def back_up(day: str, flags: str) -> str:
+            for keyspace in "default", "shop":
+                cli.run(f"put day {day} --keyspace {keyspace}")
+            return str(cli.json(f"backup --to repository {flags}")["repository"]["id"])
+
+        def restored_days(flags: str) -> list[bytes | None]:
+            cli.run(f"{restore} {flags}")
+            return [cluster.keys(keyspace)["day"] for keyspace in ("default", "shop")]
+
+        back_up("monday", "--keyspace shop")
+        cli.fails(restore, "no backup of the whole cluster", "--keyspace shop")
+        whole, single = back_up("tuesday", ""), back_up("wednesday", "--keyspace shop")
+        cli.run("repository prune repository --keep-last 1")
+        equal(ids(cli, "repository"), [whole, single])
+        equal(restored_days("--keyspace default"), [b"tuesday", b"wednesday"])
+        for flags in "--keyspace shop", f"--id {single}":
+            equal(restored_days(""), [b"tuesday", b"tuesday"])
+            equal(restored_days(flags), [b"tuesday", b"wednesday"])
+    return "a backup of one keyspace replaces the whole cluster's backup neither in a restore nor in a prune"
+
+
 def flip(path: Path, dice: Random) -> None:
     data = bytearray(path.read_bytes())
     data[dice.randrange(len(data))] ^= 1 << dice.randrange(8)
@@ -160,4 +186,10 @@ def units(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "the service's commands work, and systemd accepts the units"
 
 
-PARTS: dict[str, harness.Part] = {"repository": repository, "damage": damage, "full": full, "units": units}
+PARTS: dict[str, harness.Part] = {
+    "repository": repository,
+    "single-keyspace": single_keyspace,
+    "damage": damage,
+    "full": full,
+    "units": units,
+}

@@ -57,7 +57,8 @@ Examples:
   quorate repository prune /srv/backups --keep-last 3 --keep-within 14d
   quorate repository prune /srv/backups        only the leftovers of interrupted backups
 
-A backup stays if any rule keeps it. The rules always keep the newest backup, and the newest usable backup.")]
+A backup stays if any rule keeps it. The rules apply separately to the backups of the whole cluster and to those of
+each single keyspace. They always keep the newest backup of each series, and its newest usable backup.")]
     Prune(PruneRepository),
 }
 

@@ -113,10 +113,10 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
     }
     say!("{}", table(contents));
     let size = HumanBytes(contents.bytes() + stream_total(contents, |streams| streams.bytes));
-    let (keys, streams) =
-        (contents.keys(), counted(stream_total(contents, |streams| streams.streams), "stream"));
+    let keys = counted(contents.keys(), "key");
+    let streams = counted(stream_total(contents, |streams| streams.streams), "stream");
     say!(
-        "\n{} is a complete backup, written by release {}: {keys} keys, {streams}, {size}",
+        "\n{} is a complete backup, written by release {}: {keys}, {streams}, {size}",
         input.name,
         start.release
     );

@@ -43,11 +43,11 @@ enum Chunks<'a> {
 }
 
 impl Input {
-    /// Opens a backup. Standard input is first copied to a temporary file.
+    /// Opens a backup of the whole cluster or of `keyspace`. Standard input is first copied to a temporary file.
     ///
     /// # Errors
     /// If the backup or the identities cannot be read.
-    pub async fn open(location: &BackupLocation) -> Result<Input, Failure> {
+    pub async fn open(location: &BackupLocation, keyspace: Option<&str>) -> Result<Input, Failure> {
         let identities = location.identity.as_deref().map(Identities::read).transpose()?.unwrap_or_default();
         let Some(from) = &location.from else {
             let path = location.file.as_deref().expect("the command line names a file or a repository");
@@ -62,7 +62,7 @@ impl Input {
             (None, None) => Selector::Newest,
         };
         let repository = location.access.open(from, false)?;
-        let stored = repository.select(&selector).await?;
+        let stored = repository.select(&selector, keyspace).await?;
         let info = stored.info();
         let name = format!("backup {} in {repository}", info.id);
         Ok(Input { name, bytes: info.bytes, storage: Storage::Repository(Box::new(stored)), identities })

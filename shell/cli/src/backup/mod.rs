@@ -47,7 +47,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     if !args.check {
         return save::run(args, json).await;
     }
-    let input = input::Input::open(&args.location).await?;
+    let input = input::Input::open(&args.location, args.connection.named_keyspace()).await?;
     check::print(&input, &check::verify(&input, json).await?, json);
     Ok(())
 }

@@ -82,7 +82,7 @@ struct Transfer<'a> {
 /// respond. The error says what was restored.
 pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
     let started = Instant::now();
-    let input = Input::open(&args.location).await?;
+    let input = Input::open(&args.location, args.connection.named_keyspace()).await?;
     let verified = check::verify(&input, json).await?;
     let chosen = choose(&verified, &args)?;
     if args.dry_run {
@@ -141,8 +141,9 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         say!("{}", caveats.added_to(event));
     } else {
         notes.iter().for_each(|text| note(text, None));
-        let (keyspaces, streams) = (chosen.len(), counted(streams, "stream"));
-        say!("restored {keyspaces} keyspaces with {keys} keys and {streams} in {seconds:.1} s");
+        let keyspaces = counted(chosen.len() as u64, "keyspace");
+        let (keys, streams) = (counted(keys, "key"), counted(streams, "stream"));
+        say!("restored {keyspaces} with {keys} and {streams} in {seconds:.1} s");
     }
     Ok(())
 }

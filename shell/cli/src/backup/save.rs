@@ -103,9 +103,8 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     }
     if !is_stdout {
         let (streams, size) = (counted(streams, "stream"), HumanBytes(written.bytes));
-        say!(
-            "backed up {keyspaces} keyspaces with {keys} keys and {streams} to {name} ({size}) in {seconds:.1} s"
-        );
+        let (keyspaces, keys) = (counted(keyspaces as u64, "keyspace"), counted(keys, "key"));
+        say!("backed up {keyspaces} with {keys} and {streams} to {name} ({size}) in {seconds:.1} s");
     }
     if let Some(stored) = written.committed {
         let (added, reused) = (HumanBytes(stored.new_bytes), counted(stored.reused_segments, "segment"));

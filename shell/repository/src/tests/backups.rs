@@ -77,7 +77,7 @@ async fn a_backup_is_selected_by_time_and_never_replaced_by_an_older_backup() {
     let old = back_up(&repository, 1, &[]).await.expect("stored").id;
     let new = back_up(&repository, 3, &[]).await.expect("stored").id;
     let select = async |selector: Selector| {
-        repository.select(&selector).await.map(|found| found.info().id).map_err(|error| error.kind)
+        repository.select(&selector, None).await.map(|found| found.info().id).map_err(|error| error.kind)
     };
     assert_eq!(select(Selector::Newest).await, Ok(new.clone()));
     assert_eq!(select(Selector::At(3 * DAY_MS)).await, Ok(new.clone()));

@@ -79,7 +79,7 @@ async fn read(
     id: &BackupId,
     identities: &Identities,
 ) -> Result<Vec<Vec<u8>>, Error> {
-    let mut reader = repository.select(&Selector::Id(id.clone())).await?.reader(identities)?;
+    let mut reader = repository.select(&Selector::Id(id.clone()), None).await?.reader(identities)?;
     let (mut file, mut sections) = (Sections::of_file(), Vec::new());
     while let Some(bytes) = reader.next().await? {
         file.push(&bytes);
