@@ -4,6 +4,7 @@
 usage: backup.py BINARY [--seed N] [--golden FILE]
 """
 
+import base64
 import http.client
 import json
 import os
@@ -13,6 +14,7 @@ import subprocess
 import threading
 import time
 import urllib.parse
+from pathlib import Path
 
 import harness
 from cluster import Cluster, wait_until
@@ -24,6 +26,8 @@ LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "lea
 COUNTERS = 5_000
 APPEND_ONCE = "put orders second --idempotency-key order-2"
 END_OF_YEAR_9999 = "253402300799"
+# The first backup of format 2. It is never regenerated, since later releases must restore it.
+GOLDEN_2 = Path(__file__).resolve().parents[2] / "core/backup/testdata/golden-2.qbk"
 
 
 def path(keyspace, key, kind="keys"):
@@ -289,6 +293,34 @@ def merged_beyond_limit(binary, scratch):
         assert servers.ask_json(1, path("again", "small", "values"))["value"][0]["value"] == "milk"
 
 
+def golden_of_format_2(binary: str, scratch: str) -> None:
+    """Checks the file's key, stream, group, idempotency key, user and role."""
+    with Cluster(binary, os.path.join(scratch, "golden"), nodes=1).start() as cluster:
+
+        def read_as_ann(key: str, password: str) -> int:
+            login = base64.b64encode(f"ann:{password}".encode()).decode()
+            return cluster.http(0, "GET", path("default", key), headers={"Authorization": f"Basic {login}"})[0]
+
+        cluster.cli("restore", str(GOLDEN_2))
+        assert ask(cluster, "GET", path("default", "greeting")) == b"hello"
+        for line in APPEND_ONCE, "put orders third":
+            cluster.cli("stream", *line.split())
+        assert cluster.cli("stream", "read", "orders", "--values").stdout == "first\nsecond\nthird\n"
+        assert cluster.cli("stream", "read", "orders", "--group", "billing", "--values").stdout == "second\nthird\n"
+        cluster.cli("user", "add", "admin", "--role", "root")
+        token = json.loads(cluster.cli("token", "create", "--user", "admin", "--json").stdout)["secret"]
+        ask(
+            cluster,
+            "POST",
+            "/v1/access/enable",
+            json.dumps({"reject_unknown": True}),
+            {"Authorization": f"Bearer {token}"},
+        )
+        reads = ("greeting", "golden password"), ("other", "golden password"), ("greeting", "wrong password")
+        statuses = [read_as_ann(*read) for read in reads]
+        assert statuses == [200, 403, 401], statuses
+
+
 def backup(options, scratch, dice):
     file = os.path.join(scratch, "cluster.qbk")
     with Cluster(options.binary, os.path.join(scratch, "from")).start() as cluster:
@@ -333,6 +365,7 @@ def backup(options, scratch, dice):
                 assert ask(cluster, "GET", path("default", "greeting")) == b"hello"
                 # A file of format 1 has no streams, and replaces none.
                 assert cluster.cli("stream", "read", "orders", "--values").stdout == "first\nsecond\n"
+    golden_of_format_2(options.binary, scratch)
     redis_values(options.binary, scratch)
     merged_beyond_limit(options.binary, scratch)
     if options.keep:
