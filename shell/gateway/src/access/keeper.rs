@@ -97,7 +97,8 @@ impl Keeper {
             self.peers.handle.get_or_init(|| peers);
         }
         self.refresh();
-        self.restore_proof();
+        self.mark_if_upgraded();
+        self.update_deadlines(|freshness| self.restore_proof(freshness));
     }
 
     /// Follows the facts, proves, and answers other nodes, until the future is dropped.
@@ -171,7 +172,7 @@ impl Keeper {
             false
         });
         self.generation.store(policies.generation(), Ordering::Release);
-        self.update_deadlines(|_| {});
+        self.update_deadlines(|freshness| self.restore_proof(freshness));
         self.policies.send_modify(|_| {});
     }
 

@@ -192,23 +192,25 @@ impl Keeper {
         }
     }
 
-    /// Takes the proof in the data directory, unless the replica has lost the revisions that it confirmed.
-    pub(super) fn restore_proof(&self) {
+    /// Gives a directory of an earlier release its file, so that it is never taken for such a directory again.
+    pub(super) fn mark_if_upgraded(&self) {
+        if self.remembered == Some(StoredProof::default()) {
+            warn_unless_stored(&StoredProof::store(self.remembered, &self.data_dir));
+        }
+    }
+
+    /// Takes the proof in the data directory once the replica has the revisions that it confirmed. The replica may get
+    /// them only after the start, when it applies its log.
+    pub(super) fn restore_proof(&self, freshness: &mut Freshness) {
         let policies = self.policies();
         let proof = self.remembered.filter(|proof| {
             proof.record_revision <= policies.revision() && proof.etcd_revision <= policies.etcd.revision
         });
-        // From now on the directory has the file, so it is never taken for that of an earlier release.
-        if self.remembered == Some(StoredProof::default()) {
-            warn_unless_stored(&StoredProof::store(self.remembered, &self.data_dir));
+        if let Some(proof) = proof.filter(|_| !freshness.has_proof()) {
+            let now = self.clock.now();
+            // A proof from the future shows that the clock has jumped, so the difference counts as its age.
+            *freshness = Freshness::restored(now.wall_ms.abs_diff(proof.wall_ms), now.mono_ms);
         }
-        let now = self.clock.now();
-        self.update_deadlines(|freshness| {
-            if let Some(proof) = proof {
-                // A proof from the future shows that the clock has jumped, so the difference counts as its age.
-                *freshness = Freshness::restored(now.wall_ms.abs_diff(proof.wall_ms), now.mono_ms);
-            }
-        });
     }
 
     pub(super) async fn prove_forever(&self) {
