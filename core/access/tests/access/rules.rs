@@ -128,11 +128,11 @@ fn a_new_user_of_the_same_name_inherits_nothing() {
     as_root(&mut record, &[password("ann", "x"), token("ann", "t", None, None)]).unwrap();
     let credentials = [Credential::Password(record.last_serial - 1), Credential::Token(record.last_serial)];
     let before = Policy::new(record.clone());
-    as_root(
-        &mut record,
-        &[Change::RemoveUser("ann".to_owned()), add_user("ann", None), password("ann", "x")],
-    )
-    .unwrap();
+    let again = [Change::RemoveUser("ann".to_owned()), add_user("ann", None), password("ann", "x")];
+    // In one step, these changes would move a password that the owner may know out of the keyspace.
+    assert!(as_root(&mut record, &again).is_err());
+    as_root(&mut record, &again[..1]).unwrap();
+    as_root(&mut record, &again[1..]).unwrap();
     let after = Policy::new(record);
     for credential in &credentials {
         assert!(
