@@ -173,7 +173,7 @@ async fn streams_are_sent_only_in_format_2_and_a_damaged_block_is_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_gives_its_own_copy_while_it_runs_and_after_its_stop() {
     let (directory, node) = node().await;
-    let leaderless = r#"{"replication": "leaderless", "read": "causal", "ack": "leader"}"#;
+    let leaderless = r#"{"replication": "leaderless", "read": "eventual"}"#;
     change(&node, Method::PUT, "feed", leaderless).await;
     change(&node, Method::PUT, "seats", r#"{"replication": "paxos"}"#).await;
     let keyspaces = ["default", "feed", "seats"];
