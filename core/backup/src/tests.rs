@@ -139,7 +139,7 @@ fn sections_of_format_2_have_their_places() {
         (vec![head("raft"), rows(1, 1), empty(Kind::Leases)], "kind 4 is out of order"),
         (vec![head("raft"), empty(Kind::Times), empty(Kind::Batches)], "kind 13 is out of order"),
         (vec![head("raft"), empty(Kind::LostWrites)], "inside a shard"),
-        (vec![head("raft"), Section::of_content(Kind::ProvisionalStart, vec![0]), end()], "has no end"),
+        (vec![head("raft"), Section::of_content(Kind::ProvisionalStart, vec![0]), end()], "have no end"),
         (
             vec![Section::of_content(Kind::Access, vec![0]), empty(Kind::LostWrites)],
             "kind 27 is out of order",

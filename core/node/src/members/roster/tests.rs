@@ -264,8 +264,8 @@ fn a_second_founding_by_removed_founders_removes_no_node() {
     remove(&mut member, NodeId(0));
     later.follow(&member.topology, versions::SEVENTH);
     edit(&mut second, |topology| topology.next_replica = ReplicaId(9));
-    let refused =
-        [Err(Mismatch::PeerRemoved { peer: NodeId(0) }), Err(Mismatch::Removed { node: NodeId(0) })];
+    // Each topology calls the other side removed, so neither side believes the other.
+    let refused = [Err(Mismatch::PeerRemoved { peer: NodeId(0) }), Err(Mismatch::PeerRemoved { peer: NEW })];
     assert_eq!(meet(&mut later, &mut second), refused);
     assert_eq!(later.standing(), Participation::Member);
 }
