@@ -4,6 +4,7 @@
 usage: backup.py BINARY [--seed N] [--golden FILE]
 """
 
+import base64
 import http.client
 import json
 import os
@@ -13,6 +14,7 @@ import subprocess
 import threading
 import time
 import urllib.parse
+from pathlib import Path
 
 import harness
 from cluster import Cluster, wait_until
@@ -22,7 +24,10 @@ PAIRS = 16
 LARGE, LARGE_BYTES, AT_ONCE = 1_000, 8_000, 50
 LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
 COUNTERS = 5_000
+APPEND_ONCE = "put orders second --idempotency-key order-2"
 END_OF_YEAR_9999 = "253402300799"
+# The first backup of format 2. It is never regenerated, since later releases must restore it.
+GOLDEN_2 = Path(__file__).resolve().parents[2] / "core/backup/testdata/golden-2.qbk"
 
 
 def path(keyspace, key, kind="keys"):
@@ -115,6 +120,8 @@ def fill(cluster, dice):
     ask(cluster, "PUT", path("default", "charged"), "100", once)
     lease = ask(cluster, "POST", "/v1/keyspaces/default/leases", json.dumps({"ttl_ms": 3_600_000}))["id"]
     ask(cluster, "PUT", path("default", "leased") + f"?lease={lease}", "x")
+    for line in "create orders", "put orders first", "read orders --group billing", APPEND_ONCE:
+        cluster.cli("stream", *line.split())
     status, said = etcd(cluster, "auth/user/add", {"name": "ann", "password": "secret"})
     assert status == 200, said
     return lease
@@ -156,6 +163,9 @@ def compare(cluster, expected, lease, acknowledged):
     # The repeated request gets the first response, and changes nothing.
     again = ask(cluster, "PUT", path("default", "charged"), "100", {"Idempotency-Key": '"charge-1"'})
     assert again["receipt"]["deduplicated"], again
+    cluster.cli("stream", *APPEND_ONCE.split())
+    unread = cluster.cli("stream", "read", "orders", "--group", "billing", "--values").stdout
+    assert unread == "second\n", unread
     remaining = ask(cluster, "GET", f"/v1/keyspaces/default/leases/{lease}")["remaining_ms"]
     assert 3_000_000 < remaining <= 3_600_000, remaining
     status, users = etcd(cluster, "auth/user/list", {})
@@ -283,6 +293,34 @@ def merged_beyond_limit(binary, scratch):
         assert servers.ask_json(1, path("again", "small", "values"))["value"][0]["value"] == "milk"
 
 
+def golden_of_format_2(binary: str, scratch: str) -> None:
+    """Checks the file's key, stream, group, idempotency key, user and role."""
+    with Cluster(binary, os.path.join(scratch, "golden"), nodes=1).start() as cluster:
+
+        def read_as_ann(key: str, password: str) -> int:
+            login = base64.b64encode(f"ann:{password}".encode()).decode()
+            return cluster.http(0, "GET", path("default", key), headers={"Authorization": f"Basic {login}"})[0]
+
+        cluster.cli("restore", str(GOLDEN_2))
+        assert ask(cluster, "GET", path("default", "greeting")) == b"hello"
+        for line in APPEND_ONCE, "put orders third":
+            cluster.cli("stream", *line.split())
+        assert cluster.cli("stream", "read", "orders", "--values").stdout == "first\nsecond\nthird\n"
+        assert cluster.cli("stream", "read", "orders", "--group", "billing", "--values").stdout == "second\nthird\n"
+        cluster.cli("user", "add", "admin", "--role", "root")
+        token = json.loads(cluster.cli("token", "create", "--user", "admin", "--json").stdout)["secret"]
+        ask(
+            cluster,
+            "POST",
+            "/v1/access/enable",
+            json.dumps({"reject_unknown": True}),
+            {"Authorization": f"Bearer {token}"},
+        )
+        reads = ("greeting", "golden password"), ("other", "golden password"), ("greeting", "wrong password")
+        statuses = [read_as_ann(*read) for read in reads]
+        assert statuses == [200, 403, 401], statuses
+
+
 def backup(options, scratch, dice):
     file = os.path.join(scratch, "cluster.qbk")
     with Cluster(options.binary, os.path.join(scratch, "from")).start() as cluster:
@@ -325,6 +363,9 @@ def backup(options, scratch, dice):
             if options.golden and nodes == 3:
                 cluster.cli("restore", options.golden, "--replace")
                 assert ask(cluster, "GET", path("default", "greeting")) == b"hello"
+                # A file of format 1 has no streams, and replaces none.
+                assert cluster.cli("stream", "read", "orders", "--values").stdout == "first\nsecond\n"
+    golden_of_format_2(options.binary, scratch)
     redis_values(options.binary, scratch)
     merged_beyond_limit(options.binary, scratch)
     if options.keep:

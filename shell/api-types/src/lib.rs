@@ -15,6 +15,7 @@
 //!   `#[schemars(extend("nullable" = true))]`.
 //! - An object has no other fields, unless it has `#[schemars(extend("additionalProperties" = true))]`.
 
+pub mod access;
 pub mod backup;
 pub mod batch;
 pub mod binary;
@@ -33,6 +34,7 @@ pub mod problem;
 pub mod provisional;
 pub mod receipt;
 pub mod replicas;
+pub mod rewind;
 mod shapes;
 pub mod status;
 pub mod streams;

@@ -6,6 +6,7 @@
 // These macros would pass on control characters; `output` has their replacements.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod accounts;
 mod args;
 mod backup;
 mod bench;
@@ -33,6 +34,8 @@ mod pipeline;
 mod plan;
 mod provisional;
 mod recover;
+mod repository;
+mod rewind;
 mod server_command;
 mod server_log;
 mod status;
@@ -147,6 +150,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Pipeline(args) => erased(pipeline::run(args, json)).await,
         Command::Watch(args) => erased(watch::run(args, json)).await,
         Command::Compact(args) => erased(watch::compact(args, json)).await,
+        Command::Rewind(args) => erased(rewind::run(args, json)).await,
         Command::Defragment(args) => erased(defragment::run(&args.connection, json)).await,
         Command::LostWrites(args) => erased(lost::run(args, json)).await,
         Command::Node(args) => erased(nodes::run(args.command, json)).await,
@@ -163,10 +167,17 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Export(args) => erased(tree::export::run(args, given, json)).await,
         Command::Backup(args) => erased(backup::run(args, json)).await,
         Command::Restore(args) => erased(backup::restore(args, json)).await,
+        Command::Repository(args) => erased(repository::run(args.command, json)).await,
         Command::Migrate(args) => erased(migrate::run(args, json)).await,
         Command::Ledger(args) => erased(ledger::run(&args.connection, json)).await,
         Command::Mcp(args) => erased(mcp::run(args)).await,
         Command::Status(args) => erased(status::run(&args.connection, json)).await,
+        Command::User(command) => erased(accounts::users::run(command, json)).await,
+        Command::Role(command) => erased(accounts::roles::run(command, json)).await,
+        Command::Token(command) => erased(accounts::tokens::run(command, json)).await,
+        Command::Access(command) => erased(accounts::mode::run(command, json)).await,
+        Command::Whoami(args) => erased(accounts::users::whoami(&args.connection, json)).await,
+        Command::Audit(args) => erased(accounts::audit::run(args, json)).await,
         Command::Kafka(args) => erased(kafka::run(args.command, json)).await,
         Command::Upgrade(args) => erased(upgrade::run(args.command, json)).await,
         Command::Bench(mut args) => match args.command.take() {

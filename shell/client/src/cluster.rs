@@ -6,6 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     Client, ReadCall, WriteCall, answers,
     api::{
+        backup::LastBackup,
         kafka_users::{KafkaPassword, KafkaUserChanged, KafkaUsers},
         keyspaces::Keyspaces,
         ledger::Ledger,
@@ -121,6 +122,16 @@ impl Client {
             .repeatable()
     }
 
+    /// Reads the time of the last complete backup, as the responding node knows it.
+    pub fn last_backup(&self) -> ReadCall<LastBackup> {
+        self.query("/v1/backup/last")
+    }
+
+    /// Records that a complete backup of the cluster has ended now.
+    pub fn report_backup(&self) -> WriteCall<LastBackup> {
+        self.administer(change(Method::PUT, "/v1/backup/last")).repeatable()
+    }
+
     /// Reads the users of the Kafka API.
     pub fn kafka_users(&self) -> ReadCall<KafkaUsers> {
         self.query("/v1/kafka/users")
@@ -137,7 +148,7 @@ impl Client {
         self.administer(change(Method::DELETE, &kafka_user(name))).repeatable()
     }
 
-    fn query<T: DeserializeOwned>(&self, path: &str) -> ReadCall<T> {
+    pub(crate) fn query<T: DeserializeOwned>(&self, path: &str) -> ReadCall<T> {
         ReadCall::new(
             self.clone(),
             Outgoing::new("", Class::Read, Method::GET, path.to_owned()),
@@ -151,7 +162,7 @@ impl Client {
     }
 }
 
-fn change(method: Method, path: &str) -> Outgoing {
+pub(crate) fn change(method: Method, path: &str) -> Outgoing {
     Outgoing::new("", Class::Write, method, path.to_owned())
 }
 

@@ -2,6 +2,7 @@
 
 #![doc = include_str!("../README.md")]
 
+mod access;
 mod answers;
 pub mod blocking;
 mod cached;
@@ -47,6 +48,7 @@ pub use calls::{Ack, Condition, Read, ReadCall, WriteCall};
 pub use client::Client;
 pub use error::{Code, Error};
 pub use keyspace::{Keyspace, Leaderless};
+pub use keyspace_admin::BackupOptions;
 pub use lease::{Lease, Lock, LockRequest};
 pub use policy::Settings;
 pub use response::Response;

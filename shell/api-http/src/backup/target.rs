@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use access::Need;
 use backup::{
     IdempotencyRecord, Kind, Lease, LeaseTime, REVISIONS_SKIPPED, Row, Section, SectionError, Shard,
     ShardEnd, Users,
@@ -22,7 +23,7 @@ use types::{
 };
 use values::{Refusal, Value, codec::decode_value};
 
-use super::rebuilt;
+use super::{rebuilt, state, streams};
 
 /// Keys of one section that are written concurrently in a Paxos or leaderless keyspace, where each is a request.
 const KEYS_AT_ONCE: usize = 32;
@@ -63,6 +64,14 @@ pub(crate) async fn take(
     match section.kind() {
         Kind::Shard => {
             let head: Shard = section.record().map_err(damaged)?;
+            if target.replace {
+                target.node.check_unprotected(&target.keyspace, None).await?;
+            }
+            // The gate audits only the restore of a Raft shard by itself.
+            if replication != Replication::Raft {
+                let what = format!("restore shard {} of keyspace {}", target.shard, target.keyspace);
+                target.node.check_admin(&[target.need()], &what).await?;
+            }
             target.begin(&info).await?;
             if replication == Replication::Raft {
                 target.begin_shard(head.restored_revision().map_err(inconsistent)?).await?;
@@ -75,7 +84,9 @@ pub(crate) async fn take(
     match section.kind() {
         Kind::Users => {
             let Users { value } = section.record().map_err(damaged)?;
-            return target.users(value).await.map(|()| 1);
+            let restoring =
+                target.node.restore_etcd_users(&target.keyspace, &value, target.replace, target.time_left());
+            return restoring.await.map(|()| 1);
         }
         Kind::Rows => {
             let rows: Vec<Row> = all(section)?;
@@ -103,9 +114,11 @@ pub(crate) async fn take(
             return target.raise_floor(&info, end.revision).await.map(|()| 1);
         }
         Kind::ShardEnd => return Ok(1),
+        kind if kind.is_shard_state() => return state::take(target, &info.contract, section, skipped).await,
         _ if replication != Replication::Raft => {
             return Err(invalid(format!("a keyspace with replication = {replication} has no such records")));
         }
+        kind if kind.is_stream() => return streams::take(target, section).await,
         _ => {}
     }
     let (count, restore) = match section.kind() {
@@ -138,33 +151,31 @@ pub(crate) async fn take(
             };
             (count, Restore::Once(records.into_iter().map(once).collect::<Result<_, Problem>>()?))
         }
-        Kind::Start | Kind::Shard | Kind::Users | Kind::Rows | Kind::ShardEnd | Kind::End => {
-            return Err(invalid("a file's beginning belongs to no keyspace".to_owned()));
-        }
+        _ => return Err(invalid("a section of this kind belongs to no keyspace".to_owned())),
     };
     target.restore(restore).await?;
     Ok(count as u64)
 }
 
-fn all<M: prost::Message + Default>(section: &Section) -> Result<Vec<M>, Problem> {
+pub(super) fn all<M: prost::Message + Default>(section: &Section) -> Result<Vec<M>, Problem> {
     section.records().collect::<Result<_, _>>().map_err(damaged)
 }
 
-fn damaged(error: SectionError) -> Problem {
+pub(super) fn damaged(error: SectionError) -> Problem {
     invalid(error.to_string())
 }
 
-fn invalid(message: String) -> Problem {
+pub(super) fn invalid(message: String) -> Problem {
     let next_step = "check the file with `quorate restore --dry-run FILE`";
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
-fn inconsistent(message: String) -> Problem {
+pub(super) fn inconsistent(message: String) -> Problem {
     let next_step = "the backup is inconsistent; restore another backup with --replace";
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
-fn unexpected() -> Problem {
+pub(super) fn unexpected() -> Problem {
     let message = "the node's response does not match the restore: the nodes may run incompatible releases";
     let next_step = "compare the nodes' releases with GET /v1/status";
     Problem::unknown(ErrorCode::UnsupportedVersion, message, next_step)
@@ -178,14 +189,21 @@ fn restored(row: Row) -> restore::RestoredRow {
 }
 
 impl Target<'_> {
-    async fn ask(&self, keyspace: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
-        let time_limit =
-            self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-        let request = Request { keyspace: keyspace.to_owned(), op, options };
-        Ok(self.node.request(request, time_limit).await?.body)
+    /// The permission for a restore.
+    fn need(&self) -> Need<'static> {
+        Need::Admin(self.keyspace.clone().into())
     }
 
-    async fn command(&self, command: Command) -> Result<Outcome, Problem> {
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+    }
+
+    async fn ask(&self, keyspace: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
+        let request = Request { keyspace: keyspace.to_owned(), op, options };
+        Ok(self.node.request(request, self.time_left()).await?.body)
+    }
+
+    pub(super) async fn command(&self, command: Command) -> Result<Outcome, Problem> {
         let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
         match self.ask(&self.keyspace, Op::Command(command), options).await? {
             ReplyBody::Outcome(outcome) => Ok(outcome),
@@ -267,7 +285,7 @@ impl Target<'_> {
         newest.check_reached(reached).map_err(inconsistent)
     }
 
-    fn not_begun(&self) -> Problem {
+    pub(super) fn not_begun(&self) -> Problem {
         Problem::not_applied(
             ErrorCode::Conflict,
             format!("no restore of this backup into the keyspace {:?} has begun", self.keyspace),
@@ -314,6 +332,7 @@ impl Target<'_> {
             for shard in 0..info.contract.shards {
                 self.command(Command::Restore { shard, restore: Restore::End }).await?;
             }
+            streams::finish(self).await?;
         }
         self.fact(&name, FactOp::Put { value: Vec::new(), revision: known.revision }).await.map(drop)
     }
@@ -325,7 +344,7 @@ impl Target<'_> {
             // The keys of a Paxos keyspace cannot be listed. Every node that was present when they were written has
             // them.
             Replication::Paxos => {
-                let status = self.node.status().await?;
+                let status = self.node.under(vec![self.need()]).status().await?;
                 return Ok(status.paxos.iter().any(|own| own.keyspace == self.keyspace && own.keys > 0));
             }
         };
@@ -337,22 +356,6 @@ impl Target<'_> {
             }
             _ => Err(unexpected()),
         }
-    }
-
-    async fn users(&self, value: Vec<u8>) -> Result<(), Problem> {
-        let name = format!("etcd/{}", self.keyspace);
-        let known = self.fact(&name, FactOp::Get).await?;
-        if known.value == value {
-            return Ok(());
-        }
-        if known.revision > 0 && !self.replace {
-            return Err(Problem::not_applied(
-                ErrorCode::Conflict,
-                format!("the etcd API of keyspace {:?} has users already", self.keyspace),
-                "to replace them by the users of the backup, restore with --replace",
-            ));
-        }
-        self.fact(&name, FactOp::Put { value, revision: known.revision }).await.map(drop)
     }
 
     /// Restores keys that are each decided separately. Their revisions continue above those of the backup.
@@ -398,8 +401,9 @@ impl Target<'_> {
 
     /// Writes a leaderless value by operations that create it again. Returns the reason if it exceeds a limit.
     async fn write_value(&self, key: &[u8], value: &Value) -> Result<Option<String>, Problem> {
-        let Some(commands) = rebuilt::commands(value, self.node.wall_ms()) else {
-            return Ok(Some("a counter exceeds 64 bits".to_owned()));
+        let commands = match rebuilt::commands(value, self.node.wall_ms()) {
+            Ok(commands) => commands,
+            Err(reason) => return Ok(Some(reason.to_owned())),
         };
         for operations in commands {
             let command = Command::Operate { key: key.to_vec(), operations, expect: Expect::Anything };

@@ -13,24 +13,30 @@ mod kafka;
 mod keyspace;
 mod leading;
 mod lease;
+mod login;
 mod lost;
 mod mcp;
 mod migrate;
+mod names;
 mod node;
+mod permissions;
 mod plan;
 pub mod provisional;
 mod recover;
+mod repository;
+mod rewind;
 pub mod stream;
 mod style;
 mod txn;
 pub mod units;
 mod upgrade;
+mod users;
 pub mod value;
 mod watch;
 
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
 
-pub use backup::{Backup, Restore};
+pub use backup::{Backup, BackupLocation, BackupRead, Restore};
 pub use bench::{Bench, BenchCommand, Failover, Target, Workload};
 pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun};
 pub use check::Check;
@@ -49,17 +55,25 @@ pub use lease::{
     Campaign, ElectionArgs, ElectionCommand, Grant, LeaseArgs, LeaseCommand, Leases, Lock, LockedCommand,
     NamedLease, Observe, Proclaim, Resign,
 };
+pub use login::{Credential, LOGIN_ADVICE, without_alias};
 pub use lost::LostWrites;
 pub use mcp::Mcp;
 pub use migrate::{EtcdConnection, Migrate};
+pub use names::{CHANNELS, SelectedNames};
 pub use node::{
     AddNode, Certificates, ChangeOptions, ClientAddresses, ListNodes, NodeArgs, NodeCommand, PrepareNode,
     PromoteNode, Rebuild, RemoveNode, ReplaceNode, UpdateNode,
 };
+pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleCommand, RoleGrant, SetRole};
 pub use plan::Plan;
 pub use recover::{RecoverArgs, RecoverCommand};
+pub use repository::{
+    CheckRepository, PruneRepository, RepositoryAccess, RepositoryArgs, RepositoryCommand, RepositoryLocation,
+};
+pub use rewind::Rewind;
 pub use txn::{Pipeline, Txn};
 pub use upgrade::{UpgradeArgs, UpgradeCommand};
+pub use users::{CreateToken, Named, OfUser, SetUser, TokenCommand, UserCommand, UserFields, UserRoles};
 pub use value::ValueArgs;
 pub use watch::{Compact, Watch};
 
@@ -126,6 +140,8 @@ pub enum Command {
     Watch(Watch),
     /// Compact a keyspace's history up to a revision.
     Compact(Compact),
+    /// Give keys their values of an earlier time or revision, as new writes.
+    Rewind(Rewind),
     /// Return the space of deleted keys to the nodes' file systems.
     #[command(after_help = "\
 Examples:
@@ -161,10 +177,12 @@ space until their history is compacted: see `quorate compact`.")]
     Import(Import),
     /// Write a stored directory tree back to disk, or export the keyspace as a snapshot for etcd.
     Export(Export),
-    /// Write keyspaces to one file while they are in use: keys, leases, contracts, users.
+    /// Save keys, streams and users to a file or a repository, while they are in use.
     Backup(Backup),
     /// Restore a backup, into this or another cluster.
     Restore(Restore),
+    /// List, check and prune the backups in a directory or in S3.
+    Repository(RepositoryArgs),
     /// Migrate from a running etcd: copy its keys and leases, follow its changes, cut over.
     Migrate(Migrate),
     /// Show every node: role, term, commit and applied index, lag.
@@ -177,6 +195,56 @@ Examples:
 Degraded nodes, pending provisional writes and differences of all keyspaces follow the table.
 Exit code 0 if a leader with a quorum is known, 5 otherwise.")]
     Status(StatusArgs),
+    /// Add, change and remove the users of all APIs.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  quorate role grant shop read,write --keyspace default --prefix shop/
+  quorate user add ann --role shop --password-file ann.pw
+  quorate get shop/cart --user ann --password-file ann.pw
+  quorate user remove ann
+
+A user has credentials and roles, and a role has grants. `quorate access --help` shows how to begin."
+    )]
+    User(UserCommand),
+    /// Grant and revoke permissions, which users get through roles.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  quorate role grant shop read,write --keyspace default --prefix shop/
+  quorate user grant ann shop
+  quorate role show shop
+
+Grants only add up: there are no deny rules. `quorate role grant --help` lists the actions."
+    )]
+    Role(RoleCommand),
+    /// Create, list and revoke the API tokens of users.
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Turn on access control, check a permission, or recover a lost administrator.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  quorate user add admin --role root --password-file admin.pw
+  quorate token create --user admin > admin.token
+  export QUORATE_TOKEN_FILE=$PWD/admin.token
+  quorate access enable                      lists the clients that it would lock out
+  quorate access enable --reject-unknown     continues
+
+docs/operating/security.md leads to a secure cluster."
+    )]
+    Access(AccessCommand),
+    /// Show the user that you log in as, with the user's roles and grants.
+    #[command(after_help = "\
+Examples:
+  quorate whoami --token-file ann.token
+  quorate whoami --user ann --password-file ann.pw")]
+    Whoami(StatusArgs),
+    /// Print the audit log: who changed or was denied what.
+    Audit(Audit),
     /// Manage the users of the Kafka API.
     Kafka(KafkaArgs),
     /// Show, hold or finalize an upgrade to a newer release.

@@ -1,5 +1,6 @@
 //! Tests of the binary, with nodes in processes of their own.
 
+mod access;
 mod backups;
 mod cluster;
 mod degrade;
@@ -11,6 +12,7 @@ mod options;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
 mod process;
+mod rewind;
 mod server_files;
 mod spellings;
 mod streams;

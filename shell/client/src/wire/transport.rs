@@ -4,6 +4,7 @@
 
 use std::{error::Error, path::Path, time::Duration};
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
@@ -116,6 +117,31 @@ impl Transport {
         Ok(Transport { authorization: Some(value), ..self })
     }
 
+    /// Sends this user's name and password with every request, instead of a token.
+    ///
+    /// # Errors
+    /// If the name is empty or has a colon.
+    pub fn logging_in(self, user: &str, password: &str) -> Result<Transport, crate::Error> {
+        if user.is_empty() || user.contains(':') {
+            let next_step = "give the name and the password separately, or use a token of the user";
+            return Err(crate::Error::invalid("the user's name is empty or has a colon", next_step));
+        }
+        let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
+        let mut value = HeaderValue::try_from(value).expect("base64 is printable ASCII");
+        value.set_sensitive(true);
+        Ok(Transport { authorization: Some(value), ..self })
+    }
+
+    /// Like [`Transport::logging_in`], with the first line of a file as the password.
+    ///
+    /// # Errors
+    /// If the file cannot be read, or the name is invalid.
+    pub fn logging_in_from_file(self, user: &str, file: &Path) -> Result<Transport, crate::Error> {
+        let unreadable =
+            |error: AccessError| crate::Error::invalid(error.to_string(), "name a file with the password");
+        self.logging_in(user, tls::read(file).map_err(unreadable)?.lines().next().unwrap_or_default())
+    }
+
     /// A transport with the files from a command line or environment: the certificate of the nodes' authority, the
     /// client's certificate and key, and a file whose first line is a token. Without any of them it uses no TLS.
     ///
@@ -196,11 +222,27 @@ impl Transport {
         headers: &[(HeaderName, HeaderValue)],
         wait: Duration,
     ) -> Result<Incoming, AttemptError> {
-        let mut request = self.begin(endpoint, Method::GET, path)?;
+        self.open_with_body(endpoint, path, headers, Bytes::new(), wait).await
+    }
+
+    /// Like [`Transport::open`]. A body that is not empty makes the request a `POST`.
+    pub(crate) async fn open_with_body(
+        &self,
+        endpoint: &Endpoint,
+        path: &str,
+        headers: &[(HeaderName, HeaderValue)],
+        body: Bytes,
+        wait: Duration,
+    ) -> Result<Incoming, AttemptError> {
+        let mut request = if body.is_empty() {
+            self.begin(endpoint, Method::GET, path)?
+        } else {
+            self.begin(endpoint, Method::POST, path)?.header(header::CONTENT_TYPE, "application/octet-stream")
+        };
         for (name, value) in headers {
             request = request.header(name, value);
         }
-        let request = request.body(Full::default()).map_err(unsendable)?;
+        let request = request.body(Full::new(body)).map_err(unsendable)?;
         let opening = async {
             let response = self.respond(request).await?;
             if response.status() == StatusCode::OK {

@@ -15,7 +15,8 @@
 //! cluster.
 //!
 //! Not promised: a copy that was made since the last start that a peer knows of is not recognized by that peer. If all
-//! founders lose their disks, they form a new cluster unless a later node reaches them first.
+//! founders lose their disks, they form a second cluster unless a later node reaches them first. A later node and a
+//! founder then refuse each other. The node has learned the founders' disks at its admission.
 
 mod admission;
 mod mismatch;
@@ -162,6 +163,7 @@ impl Roster {
             replica: (!is_founder).then(|| self.replica()),
             invitation: self.claim.filter(|_| self.is_new()),
             topology: self.excerpt(to),
+            founder_starts: self.founder_starts(to),
         }
     }
 
@@ -176,7 +178,7 @@ impl Roster {
         match &result {
             Ok(()) => {}
             // A peer that knows nothing of this node may have only just started, so the next hello decides.
-            Err(Mismatch::OwnDisk { .. } | Mismatch::OwnCopy { .. })
+            Err(Mismatch::OwnDisk { .. } | Mismatch::OwnCopy { .. } | Mismatch::OwnFounding { .. })
                 if said.is_some_and(|said| said.knows.is_some()) =>
             {
                 self.records.refused_by.insert(peer);
@@ -229,7 +231,9 @@ impl Roster {
             let (ours, theirs) = (self.founders().to_vec(), said.members.clone());
             return Err(Mismatch::Members { peer, ours, theirs });
         }
-        self.check_own_place(said)?;
+        self.check_peer_founding(peer, said)?;
+        self.check_own_place(peer, said)?;
+        self.check_own_founding(peer, said)?;
         self.check_peer_place(peer, said)?;
         // The records of a lagging node are about the disk that had this number before.
         let excuses_lag =

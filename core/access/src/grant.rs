@@ -1,0 +1,157 @@
+//! Grants: an action on a resource. Grants only add up, so their order never matters.
+//!
+//! A grant names its keyspace, so it outlives the keyspace and applies to a new keyspace of the same name.
+
+use serde::{Deserialize, Serialize};
+use types::{Problem, SYSTEM_KEYSPACE, contract::check_name};
+
+use crate::invalid;
+
+/// What a grant allows. No action includes another, except for `admin`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Action {
+    /// Reading and watching data, or subscribing to channels.
+    Read,
+    /// Changing data, or publishing to channels.
+    Write,
+    /// Creating, altering, trimming and deleting streams or groups, and resetting offsets.
+    Manage,
+    /// Everything within a keyspace, including its contract and its own users.
+    Admin,
+    /// Reading the cluster's status and metrics.
+    Monitor,
+    /// Reading the audit log.
+    Audit,
+    /// Changing nodes and versions, maintenance, and creating, limiting and deleting keyspaces.
+    Operate,
+    /// Taking a complete backup.
+    Backup,
+}
+
+/// A kind of named things in a keyspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Kind {
+    /// Keys, with their typed values, locks, elections and history.
+    Keys,
+    /// Streams.
+    Streams,
+    /// Consumer groups.
+    Groups,
+    /// The IDs of transactional producers.
+    Transactions,
+}
+
+/// A set of names, as the grant's author wrote it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Names {
+    /// One name.
+    Exact(Vec<u8>),
+    /// All names with this beginning. The empty prefix is all names.
+    Prefix(Vec<u8>),
+    /// The names in byte order from `start` on.
+    Range {
+        /// The first name.
+        start: Vec<u8>,
+        /// The first name that is not included; `None` for no end.
+        end: Option<Vec<u8>>,
+    },
+}
+
+/// What a grant applies to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Resource {
+    /// The cluster, for `monitor`, `audit`, `operate` and `backup`.
+    Cluster,
+    /// Redis' channels, for `read` and `write`.
+    Channels(Names),
+    /// A whole keyspace, or every keyspace for `None`. With `read`, `write` and `manage`, it means all names of every
+    /// kind that has the action.
+    Keyspace(Option<String>),
+    /// Some names in a keyspace.
+    Named {
+        /// The keyspace; `None` for every keyspace.
+        keyspace: Option<String>,
+        /// What is named.
+        kind: Kind,
+        /// The names.
+        names: Names,
+    },
+}
+
+/// The permission for an action on a resource.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Grant {
+    /// The action.
+    pub action: Action,
+    /// The resource.
+    pub resource: Resource,
+}
+
+impl Kind {
+    /// Whether grants on names of this kind can have the action.
+    pub(crate) fn has(self, action: Action) -> bool {
+        matches!(
+            (action, self),
+            (Action::Read | Action::Write, _) | (Action::Manage, Kind::Streams | Kind::Groups)
+        )
+    }
+}
+
+impl Grant {
+    /// Checks that the action applies to the resource, and that the resource is valid. The keyspace need not exist.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`, with the rule.
+    pub fn check(&self) -> Result<(), Problem> {
+        let Grant { action, resource } = self;
+        let applies = match resource {
+            Resource::Cluster => {
+                matches!(action, Action::Monitor | Action::Audit | Action::Operate | Action::Backup)
+            }
+            Resource::Channels(_) => matches!(action, Action::Read | Action::Write),
+            Resource::Keyspace(_) => {
+                matches!(action, Action::Read | Action::Write | Action::Manage | Action::Admin)
+            }
+            Resource::Named { kind, .. } => kind.has(*action),
+        };
+        if !applies {
+            let place = match action {
+                Action::Read | Action::Write => "a keyspace, on names in a keyspace, or on channels",
+                Action::Manage => "a keyspace, or on its streams or groups",
+                Action::Admin => "a whole keyspace",
+                Action::Monitor | Action::Audit | Action::Operate | Action::Backup => {
+                    "the cluster, without a keyspace"
+                }
+            };
+            return Err(invalid(
+                format!("{action} does not apply to {resource}"),
+                format!("grant it on {place}"),
+            ));
+        }
+        if self.keyspace() == Some(SYSTEM_KEYSPACE) {
+            let message = format!("no grant can name the keyspace {SYSTEM_KEYSPACE}");
+            return Err(invalid(message, "grant audit, which allows reading the audit log"));
+        }
+        self.keyspace().map_or(Ok(()), check_name)?;
+        match resource {
+            Resource::Named { kind: Kind::Keys, names: Names::Range { start, end: Some(end) }, .. }
+                if end <= start =>
+            {
+                Err(invalid(format!("the range of {resource} is empty"), "choose an end after the start"))
+            }
+            Resource::Named { kind: Kind::Keys, .. } => Ok(()),
+            Resource::Named { names: Names::Range { .. }, .. } | Resource::Channels(Names::Range { .. }) => {
+                Err(invalid("only grants on keys can have a range", "use a name or a prefix"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The one keyspace to which the grant is confined.
+    pub fn keyspace(&self) -> Option<&str> {
+        match &self.resource {
+            Resource::Keyspace(keyspace) | Resource::Named { keyspace, .. } => keyspace.as_deref(),
+            Resource::Cluster | Resource::Channels(_) => None,
+        }
+    }
+}
