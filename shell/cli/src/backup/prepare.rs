@@ -279,14 +279,8 @@ async fn check_version(
     Err(failure.next("finalize the upgrade with `quorate upgrade finalize`, then restore again"))
 }
 
-/// The cluster's version. Every user may list the nodes, but the status of upgrades needs `monitor`. A cluster with
-/// users has at least the seventh version.
+/// The cluster's version. Only a cluster with users denies the status of upgrades, and users need the seventh version.
 async fn cluster_version(client: &Client) -> Result<u32, Failure> {
-    let listed = client.nodes().send().await.ok();
-    let listed = listed.and_then(|listed| listed.nodes.iter().filter_map(|node| node.cluster_version).max());
-    if let Some(version) = listed.filter(|version| *version >= versions::SEVENTH) {
-        return Ok(version);
-    }
     match upgrade::ask(client, Client::upgrade).await {
         Err(failure) if failure.code.as_deref() == Some("PERMISSION_DENIED") => Ok(versions::SEVENTH),
         status => Ok(status?.cluster_version),
