@@ -65,7 +65,7 @@ pub struct Node {
     pub starts: Option<u64>,
     /// Release that the node runs.
     pub release: Option<String>,
-    /// The cluster's version.
+    /// The newest cluster version that the node's release knows.
     pub cluster_version: Option<u32>,
     /// Address at which other nodes reach this member; null if the address is not known.
     pub peer: Option<String>,

@@ -84,7 +84,7 @@ pub struct MemberState {
     pub starts: Option<u64>,
     /// Release that the member runs.
     pub release: Option<String>,
-    /// The cluster's version, as the member knows it.
+    /// The newest cluster version that the member's release knows.
     pub cluster_version: Option<u32>,
     /// The address at which the member said that peers reach it.
     pub peer: Option<String>,
