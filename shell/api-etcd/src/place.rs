@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use access::{Need, Span};
 use etcd::{error, lease as leases, lock};
-use gateway::{access::Shown, connections::Stopped};
+use gateway::{access::SentCredential, connections::Stopped};
 use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer};
 use node::{Op, ReplyBody, Request};
 use tokio::{
@@ -203,7 +203,8 @@ impl Acquisition {
         let mut call = self.call.under(Need::Leases(self.door.keyspace().to_owned().into()));
         if call.caller.is_of_old_scheme() {
             let nobody = call.caller.without_certificate();
-            call.caller = self.door.gateway().log_in(&nobody, Shown::Nothing).await.unwrap_or(nobody);
+            call.caller =
+                self.door.gateway().log_in(&nobody, SentCredential::Nothing).await.unwrap_or(nobody);
         }
         if let Err(status) = self.door.ask(&call, Op::Command(command)).await {
             tracing::debug!(%status, %lease, "a place in a lock's queue stays until its lease ends");

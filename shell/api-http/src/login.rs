@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::{HeaderValue, header, request::Parts};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use gateway::{Caller, ConnectionPermit, Gateway, access::Shown};
+use gateway::{Caller, ConnectionPermit, Gateway, access::SentCredential};
 use types::{ErrorCode, Problem};
 
 /// Paths that need no login, for load balancers and supervisors without secrets.
@@ -52,11 +52,11 @@ impl Authorization<'_> {
         Some(Authorization::Basic { user: String::from_utf8(user).ok()?, password })
     }
 
-    fn shown(&self) -> Shown<'_> {
+    fn shown(&self) -> SentCredential<'_> {
         match self {
-            Authorization::Absent => Shown::Nothing,
-            Authorization::Bearer(token) => Shown::Secret(token),
-            Authorization::Basic { user, password } => Shown::Password { user, password },
+            Authorization::Absent => SentCredential::Nothing,
+            Authorization::Bearer(token) => SentCredential::Secret(token),
+            Authorization::Basic { user, password } => SentCredential::Password { user, password },
         }
     }
 }

@@ -6,7 +6,7 @@ use access::Need;
 use bytes::Bytes;
 use gateway::{
     Caller,
-    access::{Shown, entropy},
+    access::{SentCredential, entropy},
 };
 use kafka::{
     Api, Code,
@@ -39,7 +39,7 @@ pub(super) async fn identify(
     let (gateway, node) = (session.door().gateway(), session.door().keyspace().node());
     let needs_user = session.door().config().sasl;
     if !needs_user && !gateway.has_stored_users() {
-        let caller = gateway.log_in(node.caller(), Shown::Nothing).await;
+        let caller = gateway.log_in(node.caller(), SentCredential::Nothing).await;
         return Ok((caller.map_err(|problem| refused(problem, ANONYMOUS))?, None));
     }
     let may_skip_sasl =
@@ -57,7 +57,7 @@ pub(super) async fn identify(
                 _ => return Err(Close::Denied(NOT_AUTHENTICATED)),
             }
         };
-        match gateway.log_in(node.caller(), Shown::Nothing).await {
+        match gateway.log_in(node.caller(), SentCredential::Nothing).await {
             Ok(caller) if needs_user && caller.user().is_none() => Err(Close::Denied(NOT_AUTHENTICATED)),
             Ok(caller) => Ok((caller, Some(frame))),
             Err(problem) => Err(refused(problem, NOT_AUTHENTICATED)),
@@ -140,7 +140,7 @@ impl Exchange<'_> {
     async fn plain(&mut self) -> Result<Caller, Close> {
         let (door, message) = (self.session.door(), self.receive().await?);
         let (user, password) = sasl::plain(&message).ok_or(Close::Denied(WRONG))?;
-        let shown = Shown::Password { user, password: password.as_bytes() };
+        let shown = SentCredential::Password { user, password: password.as_bytes() };
         let caller = door.gateway().log_in(door.keyspace().node().caller(), shown).await;
         let caller = caller.map_err(|problem| refused(problem, WRONG))?;
         self.reply(String::new()).await.map(|()| caller)

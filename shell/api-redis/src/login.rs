@@ -6,7 +6,7 @@ use std::{fmt, future::pending};
 
 use access::{ANONYMOUS, Need, REDIS_FILE_USER};
 use futures_util::{StreamExt, stream};
-use gateway::{Caller, ConnectionPermit, access::Shown, seldom::Seldom};
+use gateway::{Caller, ConnectionPermit, access::SentCredential, seldom::Seldom};
 use redis::Failure;
 use types::{ErrorCode, Problem};
 
@@ -57,7 +57,7 @@ impl Login {
 
     /// Logs in a client that has sent no credential, and makes `door` act for it.
     pub(super) async fn admit(&mut self, door: &mut Door) -> Result<(), Failure> {
-        let caller = door.gateway().log_in(&self.connected, Shown::Nothing).await;
+        let caller = door.gateway().log_in(&self.connected, SentCredential::Nothing).await;
         let caller = caller.map_err(|problem| refusal(&problem, NO_LOGIN))?;
         let candidate = door.on_behalf_of(caller.clone());
         if candidate.is_anonymous() {
@@ -78,8 +78,8 @@ impl Login {
         let wrong = if is_open && user.is_none() { NO_PASSWORD } else { WRONG_PASSWORD };
         let user = user.map(String::from_utf8_lossy);
         let shown = match &user {
-            Some(user) => Shown::Password { user, password },
-            None => Shown::Secret(password),
+            Some(user) => SentCredential::Password { user, password },
+            None => SentCredential::Secret(password),
         };
         let caller =
             gateway.log_in(&self.connected, shown).await.map_err(|problem| refusal(&problem, wrong))?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use access::Api;
 use gateway::{
     Caller, Gateway,
-    access::Shown,
+    access::SentCredential,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
 };
 use tokio::io::AsyncWriteExt;
@@ -54,7 +54,7 @@ async fn has_no_way_in(gateway: &Gateway, caller: &Caller) -> bool {
         return false;
     }
     gateway
-        .log_in(caller, Shown::Nothing)
+        .log_in(caller, SentCredential::Nothing)
         .await
         .is_err_and(|problem| problem.code == ErrorCode::Unauthenticated)
 }

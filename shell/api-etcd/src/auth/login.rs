@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::http::{Extensions, HeaderMap};
-use gateway::{Caller, ConnectionPermit, access::Shown};
+use gateway::{Caller, ConnectionPermit, access::SentCredential};
 use tonic::Status;
 
 use crate::door::{Door, status};
@@ -66,10 +66,10 @@ impl Connection {
     pub async fn log_in(&self, door: &Door, headers: &HeaderMap) -> Result<Caller, Status> {
         let gateway = door.gateway();
         let token = TOKEN_HEADERS.iter().find_map(|name| headers.get(*name));
-        let shown = token.map_or(Shown::Nothing, |token| {
+        let shown = token.map_or(SentCredential::Nothing, |token| {
             // Bytes that are no text are an invalid token like any other.
             let token = token.to_str().unwrap_or_default();
-            Shown::EtcdSession(
+            SentCredential::EtcdSession(
                 token.strip_prefix("Bearer ").filter(|_| gateway.is_enforced()).unwrap_or(token),
             )
         });

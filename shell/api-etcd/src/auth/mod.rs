@@ -18,7 +18,7 @@ use etcd::{
     },
 };
 use etcd_rpc::etcdserverpb::auth_server;
-use gateway::{access::Shown, kafka_users::entropy};
+use gateway::{access::SentCredential, kafka_users::entropy};
 use keyspace::Query;
 use node::Op;
 use tonic::{Request, Response, Status};
@@ -167,7 +167,7 @@ impl auth_server::Auth for Auth {
                 return Err(refused(failure));
             }
         }
-        let shown = Shown::Password { user: &name, password: password.as_bytes() };
+        let shown = SentCredential::Password { user: &name, password: password.as_bytes() };
         let caller = gateway.log_in(&call.caller, shown).await.map_err(|problem| match problem.code {
             ErrorCode::Unauthenticated => status_as(failure, &problem),
             _ => status(&problem),

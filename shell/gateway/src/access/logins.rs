@@ -25,7 +25,7 @@ const PROOF_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// The credential that a client sends.
 #[derive(Clone, Copy)]
-pub enum Shown<'a> {
+pub enum SentCredential<'a> {
     /// No credential, except for the connection's certificate.
     Nothing,
     /// An API token, a token of the tokens file, or the Redis password.
@@ -49,28 +49,30 @@ enum Verdict {
     Refused,
 }
 
-impl Shown<'_> {
+impl SentCredential<'_> {
     fn has_token(self) -> bool {
         match self {
-            Shown::Nothing => false,
-            Shown::Secret(secret) | Shown::Password { password: secret, .. } => is_token(secret),
-            Shown::EtcdSession(token) => is_token(token.as_bytes()),
+            SentCredential::Nothing => false,
+            SentCredential::Secret(secret) | SentCredential::Password { password: secret, .. } => {
+                is_token(secret)
+            }
+            SentCredential::EtcdSession(token) => is_token(token.as_bytes()),
         }
     }
 }
 
 impl Keeper {
     /// The caller with the login of this credential, in place of an earlier login.
-    pub(crate) async fn log_in(&self, caller: &Caller, shown: Shown<'_>) -> Result<Caller, Problem> {
+    pub(crate) async fn log_in(&self, caller: &Caller, shown: SentCredential<'_>) -> Result<Caller, Problem> {
         let Some(connection) = caller.connection() else { return Ok(caller.clone()) };
-        if connection.api == Api::Kafka && matches!(shown, Shown::Password { .. }) {
+        if connection.api == Api::Kafka && matches!(shown, SentCredential::Password { .. }) {
             self.require_current().await?;
         }
         let mut policies = self.policies();
         let mut verdict = self.check_credential(&policies, connection, shown).await?;
         let is_doubtful = match verdict {
             Verdict::Accepted(_) => false,
-            Verdict::Ignored => !matches!(shown, Shown::Nothing) && self.lacks_record(),
+            Verdict::Ignored => !matches!(shown, SentCredential::Nothing) && self.lacks_record(),
             Verdict::Refused => true,
         };
         if is_doubtful && Box::pin(self.await_newer(&policies, connection, shown)).await? {
@@ -81,9 +83,9 @@ impl Keeper {
             Verdict::Accepted(login) => Some(login),
             Verdict::Ignored => policies.login_by_certificate(connection),
             Verdict::Refused => {
-                let user = if let Shown::Password { user, .. } = shown { Some(user) } else { None };
+                let user = if let SentCredential::Password { user, .. } = shown { Some(user) } else { None };
                 // Sessions expire in normal use, and cannot be guessed.
-                let pauses = !matches!(shown, Shown::EtcdSession(_));
+                let pauses = !matches!(shown, SentCredential::EtcdSession(_));
                 Box::pin(self.note_failure(caller, user, pauses)).await;
                 return Err(refusal());
             }
@@ -116,9 +118,9 @@ impl Keeper {
         &self,
         policies: &Policies,
         connection: &Connection,
-        shown: Shown<'_>,
+        shown: SentCredential<'_>,
     ) -> Result<bool, Problem> {
-        let names_user = matches!(shown, Shown::Password { user, .. } if user != REDIS_FILE_USER);
+        let names_user = matches!(shown, SentCredential::Password { user, .. } if user != REDIS_FILE_USER);
         let is_new_node = self.remembered.is_none() && names_user;
         let is_needed = self.lacks_record()
             || (!self.proofs.freshness().has_proof() && (shown.has_token() || is_new_node))
@@ -151,25 +153,25 @@ impl Keeper {
         &self,
         policies: &Arc<Policies>,
         connection: &Connection,
-        shown: Shown<'_>,
+        shown: SentCredential<'_>,
     ) -> Result<Verdict, Problem> {
         let (api, record) = (connection.api, policies.stored.readable()?.record());
         // An API without a secret of its own ignores unknown credentials, as proxies add theirs to HTTP requests.
         let ignores = !record.is_enforced && policies.setup().admits(connection) && !shown.has_token();
         let (login, is_ignored) = match (shown, api) {
-            (Shown::Nothing, _) => (None, true),
-            (Shown::EtcdSession(token), _) => return self.check_session(policies, token),
-            (Shown::Secret(secret), Api::Redis) => {
+            (SentCredential::Nothing, _) => (None, true),
+            (SentCredential::EtcdSession(token), _) => return self.check_session(policies, token),
+            (SentCredential::Secret(secret), Api::Redis) => {
                 (self.by_password(policies, connection, REDIS_FILE_USER, secret).await?, false)
             }
-            (Shown::Secret(secret), _) => {
+            (SentCredential::Secret(secret), _) => {
                 let is_of_file =
                     api == Api::Http && self.http_tokens.as_ref().is_some_and(|it| it.contain(secret));
                 let login =
                     if is_of_file { Some(file_login(HTTP_FILE_USER)) } else { by_token(policies, secret) };
                 (login, ignores)
             }
-            (Shown::Password { user, password }, _) => {
+            (SentCredential::Password { user, password }, _) => {
                 let accepts_any = api == Api::Http || (api == Api::Redis && user == REDIS_FILE_USER);
                 if ignores && accepts_any && !record.users.contains_key(user) {
                     return Ok(Verdict::Ignored);

@@ -21,7 +21,7 @@ mod tokens;
 
 pub(crate) use facts::{KAFKA_FACT, RECORD_FACT, etcd_fact, etcd_store, kafka_users};
 pub(crate) use keeper::{Keeper, starting};
-pub use logins::Shown;
+pub use logins::SentCredential;
 pub(crate) use metrics::AccessCollector;
 pub use outcomes::{Changed, EnableOptions, Enabled};
 pub use peers::PeerInbox;

@@ -59,7 +59,7 @@ fn record() -> (Record, String) {
 }
 
 /// Whether the login gives every right.
-async fn is_root(keeper: &Keeper, caller: &Caller, shown: Shown<'_>) -> Result<bool, ErrorCode> {
+async fn is_root(keeper: &Keeper, caller: &Caller, shown: SentCredential<'_>) -> Result<bool, ErrorCode> {
     let caller = keeper.log_in(caller, shown).await.map_err(|problem| problem.code)?;
     Ok(keeper.policies().rights(&caller, keeper.now_ms()).unwrap().is_root())
 }
@@ -73,15 +73,15 @@ async fn an_open_http_port_ignores_unknown_credentials_and_holds_stored_users_to
     install(&keeper, RECORD_FACT, record.encode().unwrap());
     let unknown = NewToken::random().unwrap().text;
     for (shown, expected) in [
-        (Shown::Nothing, Ok(true)),
-        (Shown::Secret(b"of a proxy"), Ok(true)),
-        (Shown::Password { user: "proxy", password: b"x" }, Ok(true)),
-        (Shown::Secret(token.as_bytes()), Ok(false)),
-        (Shown::Password { user: "ann", password: b"secret" }, Ok(false)),
-        (Shown::Password { user: "ann", password: token.as_bytes() }, Ok(false)),
-        (Shown::Password { user: "bob", password: token.as_bytes() }, REFUSED),
-        (Shown::Password { user: "ann", password: b"wrong" }, REFUSED),
-        (Shown::Secret(unknown.as_bytes()), REFUSED),
+        (SentCredential::Nothing, Ok(true)),
+        (SentCredential::Secret(b"of a proxy"), Ok(true)),
+        (SentCredential::Password { user: "proxy", password: b"x" }, Ok(true)),
+        (SentCredential::Secret(token.as_bytes()), Ok(false)),
+        (SentCredential::Password { user: "ann", password: b"secret" }, Ok(false)),
+        (SentCredential::Password { user: "ann", password: token.as_bytes() }, Ok(false)),
+        (SentCredential::Password { user: "bob", password: token.as_bytes() }, REFUSED),
+        (SentCredential::Password { user: "ann", password: b"wrong" }, REFUSED),
+        (SentCredential::Secret(unknown.as_bytes()), REFUSED),
     ] {
         assert_eq!(is_root(&keeper, &caller, shown).await, expected);
     }
@@ -90,8 +90,8 @@ async fn an_open_http_port_ignores_unknown_credentials_and_holds_stored_users_to
     assert_eq!(keeper.policies().unknown().recent(NodeId(0), keeper.now_ms()).len(), 1);
     record.is_enforced = true;
     install(&keeper, RECORD_FACT, record.encode().unwrap());
-    assert_eq!(is_root(&keeper, &caller, Shown::Nothing).await, Ok(false));
-    assert_eq!(is_root(&keeper, &caller, Shown::Secret(b"of a proxy")).await, REFUSED);
+    assert_eq!(is_root(&keeper, &caller, SentCredential::Nothing).await, Ok(false));
+    assert_eq!(is_root(&keeper, &caller, SentCredential::Secret(b"of a proxy")).await, REFUSED);
 }
 
 #[tokio::test]
@@ -104,9 +104,9 @@ async fn a_secret_of_a_file_works_only_at_its_api() {
     let keeper = keeper(AccessOptions { setup, http_tokens: file(b"http"), redis_password: file(b"redis") });
     for (api, own, other) in [(Api::Http, "http", "redis"), (Api::Redis, "redis", "http")] {
         let caller = client(api, LOCAL);
-        assert_eq!(is_root(&keeper, &caller, Shown::Secret(own.as_bytes())).await, Ok(true));
-        assert_eq!(is_root(&keeper, &caller, Shown::Secret(other.as_bytes())).await, REFUSED);
-        assert_eq!(is_root(&keeper, &caller, Shown::Nothing).await, REFUSED);
+        assert_eq!(is_root(&keeper, &caller, SentCredential::Secret(own.as_bytes())).await, Ok(true));
+        assert_eq!(is_root(&keeper, &caller, SentCredential::Secret(other.as_bytes())).await, REFUSED);
+        assert_eq!(is_root(&keeper, &caller, SentCredential::Nothing).await, REFUSED);
         assert!(keeper.policies().rights(&caller, 0).is_err());
     }
 }
@@ -120,18 +120,18 @@ async fn redis_and_kafka_serve_other_machines_only_with_a_user_or_a_setting() {
     };
     let (open, closed) = (with(setup(false, false)), with(setup(true, false)));
     for api in [Api::Redis, Api::Kafka] {
-        assert_eq!(is_root(&open, &client(api, LOCAL), Shown::Nothing).await, Ok(true));
-        assert_eq!(is_root(&open, &client(api, REMOTE), Shown::Nothing).await, REFUSED);
-        assert_eq!(is_root(&closed, &client(api, LOCAL), Shown::Nothing).await, REFUSED);
+        assert_eq!(is_root(&open, &client(api, LOCAL), SentCredential::Nothing).await, Ok(true));
+        assert_eq!(is_root(&open, &client(api, REMOTE), SentCredential::Nothing).await, REFUSED);
+        assert_eq!(is_root(&closed, &client(api, LOCAL), SentCredential::Nothing).await, REFUSED);
     }
     assert_eq!(
-        is_root(&with(setup(false, true)), &client(Api::Kafka, REMOTE), Shown::Nothing).await,
+        is_root(&with(setup(false, true)), &client(Api::Kafka, REMOTE), SentCredential::Nothing).await,
         Ok(true)
     );
     let (record, token) = record();
     install(&closed, RECORD_FACT, record.encode().unwrap());
     assert_eq!(
-        is_root(&closed, &client(Api::Redis, REMOTE), Shown::Secret(token.as_bytes())).await,
+        is_root(&closed, &client(Api::Redis, REMOTE), SentCredential::Secret(token.as_bytes())).await,
         Ok(false)
     );
 }
@@ -140,7 +140,7 @@ async fn redis_and_kafka_serve_other_machines_only_with_a_user_or_a_setting() {
 async fn an_etcd_session_ends_with_its_password_and_a_login_outlasts_the_import() {
     let (keeper, caller) =
         (with(ApiSetup { has_etcd: true, ..ApiSetup::default() }), client(Api::Etcd, REMOTE));
-    assert_eq!(is_root(&keeper, &caller, Shown::EtcdSession("ignored")).await, Ok(true));
+    assert_eq!(is_root(&keeper, &caller, SentCredential::EtcdSession("ignored")).await, Ok(true));
     let (mut store, fact) = (Store::default(), etcd_fact("default"));
     for user in ["root", "bob"] {
         store.add_user(user, Some(hash(user))).unwrap();
@@ -149,15 +149,16 @@ async fn an_etcd_session_ends_with_its_password_and_a_login_outlasts_the_import(
     store.enable(vec![7; 32]).unwrap();
     install(&keeper, &fact, store.encode().unwrap());
     assert!(!keeper.is_fresh(&caller, Strictness::Strict) && keeper.is_fresh(&caller, Strictness::Lenient));
-    let log_in =
-        |user: &'static str| keeper.log_in(&caller, Shown::Password { user, password: user.as_bytes() });
+    let log_in = |user: &'static str| {
+        keeper.log_in(&caller, SentCredential::Password { user, password: user.as_bytes() })
+    };
     let (root, bob) = (log_in("root").await.unwrap(), log_in("bob").await.unwrap());
     let [of_root, of_bob] = [&root, &bob].map(|caller| keeper.etcd_session(caller).unwrap());
-    assert_eq!(is_root(&keeper, &caller, Shown::EtcdSession(&of_bob)).await, Ok(false));
+    assert_eq!(is_root(&keeper, &caller, SentCredential::EtcdSession(&of_bob)).await, Ok(false));
     store.change_password("bob", hash("other")).unwrap();
     install(&keeper, &fact, store.encode().unwrap());
-    assert_eq!(is_root(&keeper, &caller, Shown::EtcdSession(&of_root)).await, Ok(true));
-    assert!(is_root(&keeper, &caller, Shown::EtcdSession(&of_bob)).await.is_err());
+    assert_eq!(is_root(&keeper, &caller, SentCredential::EtcdSession(&of_root)).await, Ok(true));
+    assert!(is_root(&keeper, &caller, SentCredential::EtcdSession(&of_bob)).await.is_err());
 
     let mut record = Record { is_enforced: true, ..Record::default() };
     record.import(store.to_record("default"), false).unwrap();
@@ -166,7 +167,7 @@ async fn an_etcd_session_ends_with_its_password_and_a_login_outlasts_the_import(
     let rights = policies.rights(&root, 0).unwrap();
     assert!(rights.allows(&Need::key(Action::Write, "default", b"k")) && !rights.is_root());
     assert!(policies.rights(&bob, 0).is_err());
-    let elsewhere = Shown::Password { user: "root", password: b"root" };
+    let elsewhere = SentCredential::Password { user: "root", password: b"root" };
     assert_eq!(is_root(&keeper, &client(Api::Http, LOCAL), elsewhere).await, REFUSED);
 }
 
@@ -175,7 +176,8 @@ async fn a_removed_user_is_revoked_and_an_older_record_does_not_return() {
     let (keeper, (mut record, token)) = (Arc::new(with(ApiSetup::default())), record());
     let first = Fact { revision: 1, value: record.encode().unwrap() };
     keeper.install(RECORD_FACT, &first);
-    let ann = keeper.log_in(&client(Api::Http, LOCAL), Shown::Secret(token.as_bytes())).await.unwrap();
+    let ann =
+        keeper.log_in(&client(Api::Http, LOCAL), SentCredential::Secret(token.as_bytes())).await.unwrap();
     let mut revoked = Box::pin(keeper.revoked(&ann));
     assert!(futures_util::FutureExt::now_or_never(&mut revoked).is_none());
     record.users.clear();

@@ -17,7 +17,7 @@ pub use self::backup::SavedUsers;
 pub use recovery::{RootToken, request_root_token};
 
 use crate::{
-    access::{NewToken, PeerInbox, Shown},
+    access::{NewToken, PeerInbox, SentCredential},
     caller::Caller,
     state::Gateway,
 };
@@ -28,7 +28,7 @@ impl Gateway {
     /// # Errors
     /// `UNAUTHENTICATED` for a wrong credential, after a pause if the address has had many. Other codes mean that this
     /// node cannot check the credential now.
-    pub async fn log_in(&self, caller: &Caller, shown: Shown<'_>) -> Result<Caller, Problem> {
+    pub async fn log_in(&self, caller: &Caller, shown: SentCredential<'_>) -> Result<Caller, Problem> {
         self.keeper().log_in(caller, shown).await
     }
 
