@@ -17,6 +17,10 @@ impl PaxosGroups {
     pub(super) fn answer(&mut self, host: &mut Host<'_>, group: GroupId, answer: Answer) {
         debug_assert!(self.logs.get(group).is_some(), "only a group that runs decides");
         let Answer { id, response, acks, turns } = answer;
+        let holders = host.directory.holders(group);
+        // During a move, the receipt counts the larger set. Only its majority is known to be among the acceptors.
+        let acks = if holders.is_joint() { acks.min(holders.quorum_size()) } else { acks };
+        let (required, of) = (holders.quorum_size(), holders.larger_count());
         let (body, revision, deduplicated, durable) = match response {
             Response::Found { revision, row } => {
                 (ReplyBody::Answer(QueryAnswer::Get { revision, row }), revision, false, 0)
@@ -31,8 +35,7 @@ impl PaxosGroups {
         };
         let Some(request) = self.keys(group).requests.get(&id) else { return };
         let requested = host.directory.requested(request);
-        let holders = host.directory.holders(group);
-        let acks = Acks { required: holders.quorum_size(), got: acks, of: holders.count(), durable };
+        let acks = Acks { required, got: acks, of, durable };
         let facts = ReceiptFacts {
             revision: Some(revision),
             staleness_ms: Some(0),

@@ -3,7 +3,7 @@
 //! Guarantee G-ALL: with `ack = all` a write is answered once every voter has its entry on disk. During a joint
 //! change, these are the voters of both sets. Learners never count.
 
-use types::{Acks, Applied, ErrorCode, Members, Problem, Role, contract};
+use types::{Acks, Applied, ErrorCode, Members, Problem, Replica, Role, contract};
 
 use crate::{
     api::ReplyBody,
@@ -37,9 +37,9 @@ fn asks_for_all(host: &Host<'_>, taken: &ActiveRequest) -> bool {
     taken.request.options.ack.unwrap_or(of_contract) == contract::Ack::All
 }
 
-/// Number of these members' voters that this leader knows to have an entry on disk.
-fn voters_with(group: &Group, members: &Members, index: u64) -> u32 {
-    let progress = members.all_voters().filter_map(|voter| group.raft.progress(voter.node));
+/// Number of these voters that this leader knows to have an entry on disk.
+fn voters_with(group: &Group, voters: impl Iterator<Item = Replica>, index: u64) -> u32 {
+    let progress = voters.filter_map(|voter| group.raft.progress(voter.node));
     progress.filter(|progress| progress.matched >= index).count() as u32
 }
 
@@ -59,9 +59,14 @@ impl RaftGroups {
             has_waited || types::has_bug!(host.has_bug(raft_group::Planted::AcksOfLaterMembers));
         let committers = group.committers(pending.index, pending.term);
         let members = if counts_present { group.raft.members() } else { committers };
-        let (quorum, of) = (members.quorum_size(), members.voter_count());
-        let required = if pending.needs_all || asks_for_all(host, taken) { of } else { quorum };
-        let got = voters_with(group, members, pending.index);
+        let quorum = members.quorum_size();
+        let (required, got, of) = if pending.needs_all || asks_for_all(host, taken) {
+            let all = members.voter_count();
+            (all, voters_with(group, members.all_voters(), pending.index), all)
+        } else {
+            let voters = members.larger_set();
+            (quorum, voters_with(group, voters.iter().copied(), pending.index), voters.len() as u32)
+        };
         types::planted!(let got = super::planted::acks(host, got, required));
         // An applied entry is on a quorum of its committers, even when this node no longer leads and cannot count.
         let got = if has_waited { got } else { got.max(quorum) };
@@ -96,7 +101,8 @@ impl RaftGroups {
 /// The answer to a write that is not on all replicas by its deadline.
 pub(super) fn why_pending(group: &Group, index: u64) -> Problem {
     let members = group.committers(index, group.raft.term());
-    not_on_all(voters_with(group, members, index).max(members.quorum_size()), members.voter_count())
+    let got = voters_with(group, members.all_voters(), index);
+    not_on_all(got.max(members.quorum_size()), members.voter_count())
 }
 
 fn not_on_all(got: u32, of: u32) -> Problem {

@@ -116,9 +116,14 @@ impl Members {
         self.all_voters().count() as u32
     }
 
-    /// The larger majority of the two sets. No quorum has fewer nodes.
+    /// The larger of the two sets. Receipts count its voters, since every quorum has a majority of them.
+    pub fn larger_set(&self) -> &[Replica] {
+        if self.outgoing.len() > self.voters.len() { &self.outgoing } else { &self.voters }
+    }
+
+    /// The majority of the larger set. No quorum has fewer nodes.
     pub fn quorum_size(&self) -> u32 {
-        self.voters.len().max(self.outgoing.len()) as u32 / 2 + 1
+        self.larger_set().len() as u32 / 2 + 1
     }
 
     /// Whether the nodes for which `counts` holds are a majority of each set.

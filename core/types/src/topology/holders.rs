@@ -44,9 +44,14 @@ impl Holders {
         self.all().count() as u32
     }
 
-    /// The larger majority of the two sets. No quorum has fewer nodes.
+    /// Number of holders in the larger of the two sets.
+    pub fn larger_count(&self) -> u32 {
+        self.current.len().max(self.outgoing.len()) as u32
+    }
+
+    /// The majority of the larger set. No quorum has fewer nodes.
     pub fn quorum_size(&self) -> u32 {
-        self.current.len().max(self.outgoing.len()) as u32 / 2 + 1
+        self.larger_count() / 2 + 1
     }
 
     /// Whether the nodes for which `counts` holds meet every quorum from before the move.

@@ -236,7 +236,7 @@ impl Membership {
     ) -> Result<(), Violation> {
         let (committing, acks) = (self.committing(entry.0, entry.1), receipt.acks);
         let is_counted = |(_, members): &(u64, Members)| {
-            (members.voter_count(), members.quorum_size()) == (acks.of, acks.required)
+            (members.larger_set().len() as u32, members.quorum_size()) == (acks.of, acks.required)
                 && is_on_quorum(hosts, members, entry)
         };
         if committing.is_empty() || committing.iter().any(is_counted) {
@@ -262,8 +262,8 @@ impl Membership {
         history.partition_point(|(since_us, _)| *since_us <= asked_us)
     }
 
-    /// Returns the smallest quorum of members that have `voters` voters, and were in force during a request. `first` is
-    /// the first group of the request's keyspace, if it is known.
+    /// Returns the smallest quorum of members that have `voters` voters in all or in their larger set, and were in
+    /// force during a request. `first` is the first group of the request's keyspace, if it is known.
     pub fn quorum_during(&self, token: u64, first: Option<GroupId>, voters: u32) -> Option<u32> {
         let is_asked =
             |group: GroupId| first.is_none_or(|first| first.create_revision() == group.create_revision());
@@ -271,7 +271,9 @@ impl Membership {
         let in_force =
             groups.flat_map(|history| &history[self.count_before(token, history).saturating_sub(2)..]);
         in_force
-            .filter(|(_, members)| members.voter_count() == voters)
+            .filter(|(_, members)| {
+                [members.voter_count(), members.larger_set().len() as u32].contains(&voters)
+            })
             .map(|(_, members)| members.quorum_size())
             .min()
     }

@@ -357,7 +357,7 @@ impl World {
             .oracle
             .membership
             .holders_during(token, group)
-            .any(|holders| (holders.count(), holders.quorum_size()) == (acks.of, acks.required));
+            .any(|holders| (holders.larger_count(), holders.quorum_size()) == (acks.of, acks.required));
         let is_write = !matches!(action, Action::Read { .. });
         let enough = is_counted && acks.got >= acks.required && (!is_write || acks.durable >= acks.required);
         if reply.receipt.delivered != Guarantee::Linearizable || !enough {

@@ -72,7 +72,7 @@ pub(super) fn stored(host: &Host<'_>, group: GroupId) -> Result<Members, Fatal> 
 /// The acknowledgements of a read that a quorum of these members confirmed.
 pub(super) fn confirmed_by(members: &Members) -> Acks {
     let quorum = members.quorum_size();
-    Acks { required: quorum, got: quorum, of: members.voter_count(), durable: 0 }
+    Acks { required: quorum, got: quorum, of: members.larger_set().len() as u32, durable: 0 }
 }
 
 impl Group {
