@@ -13,7 +13,7 @@ use hyper::server::conn::http1;
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use tower::Layer;
 
-use super::{HttpApi, HttpOptions, login::ConnectionUser, router};
+use super::{HttpApi, HttpOptions, cluster, login::ConnectionUser, router};
 
 /// Response data that may wait for the client before no more is produced. It also limits request headers: there is
 /// space for three of the longest keys, and for any session token.
@@ -22,6 +22,7 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 /// Serves the HTTP API on this port.
 pub fn serve(port: Port, gateway: Gateway, options: HttpOptions) -> Server {
     let api = Arc::new(HttpApi::new(gateway, port.address(), options));
+    api.gateway.share_status(cluster::status_source(&api));
     Server::start(port, |_| HttpProtocol { app: router(api.clone()), api })
 }
 

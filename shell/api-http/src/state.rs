@@ -10,7 +10,7 @@ use gateway::{Caller, Gateway, NodeHandle};
 use tokio::sync::Semaphore;
 use types::{ErrorCode, Problem};
 
-use crate::metrics::HttpMetrics;
+use crate::{ConsoleFiles, cluster::PeerSamples, metrics::HttpMetrics};
 
 /// Maximum number of shards that a node sends as backups at once. The state file grows while they are read.
 pub(crate) const BACKUPS_MAX: usize = 4;
@@ -20,6 +20,8 @@ pub(crate) const BACKUPS_MAX: usize = 4;
 pub struct HttpOptions {
     /// This node's zone.
     pub zone: Option<String>,
+    /// The console's files; `None` if the console is off.
+    pub console: Option<ConsoleFiles>,
 }
 
 /// State of one HTTP API.
@@ -29,6 +31,8 @@ pub(crate) struct HttpApi {
     pub address: SocketAddr,
     pub zone: Option<HeaderValue>,
     pub metrics: HttpMetrics,
+    pub console: Option<ConsoleFiles>,
+    pub peer_samples: PeerSamples,
     backups: Arc<Semaphore>,
 }
 
@@ -39,6 +43,8 @@ impl HttpApi {
             gateway,
             address,
             zone: options.zone.and_then(|zone| HeaderValue::from_str(&zone).ok()),
+            console: options.console,
+            peer_samples: PeerSamples::new(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
         }
     }

@@ -6,7 +6,7 @@ use axum::{
     http::{Method, Uri},
 };
 use gateway::{
-    KEYSPACE_DEFAULT,
+    Gateway, KEYSPACE_DEFAULT,
     member::{Member, reachable},
 };
 use node::{
@@ -19,7 +19,7 @@ use quorate_api::{
 };
 use types::{NodeId, Timing, limits::VALUE_BYTES_MAX, topology::NodeState};
 
-use super::{HttpProblem, RequestState, disk_space};
+use super::{HttpApi, HttpProblem, RequestState, disk_space};
 use crate::{
     params, path, replicas,
     route::{Content, Route, parameters::KEYSPACE},
@@ -51,7 +51,13 @@ async fn leaders(state: RequestState, uri: Uri) -> Result<Json<ShardLeaders>, Ht
 /// `GET /v1/status`.
 async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
     let status = state.node()?.status().await?;
-    let (ready, mut warnings) = (not_ready(&state, &status).is_empty(), warnings(&state, Some(&status)));
+    Ok(Json(in_body(&state.api, status)))
+}
+
+/// This node's status, for clients and for peers.
+pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
+    let state = &http.gateway;
+    let (ready, mut warnings) = (not_ready(state, &status).is_empty(), warnings(state, Some(&status)));
     // The probes leave these warnings out, since they would tell anybody which API is open.
     warnings.extend(state.access_warnings());
     let NodeStatus {
@@ -78,13 +84,13 @@ async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
     let group = groups.iter().find(|group| group.keyspace == KEYSPACE_DEFAULT);
     let announced = state.members();
     let own = |id: NodeId| announced.iter().find(move |member| member.node == id.0);
-    Ok(Json(Status {
+    Status {
         node: node.0,
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster: state.cluster().to_string(),
         uptime_ms: state.uptime_ms(),
-        http: state.http().to_string(),
+        http: http.address.to_string(),
         ready,
         healthy: ready && disk_has_space,
         role: group.map(|group| group.role.name().to_owned()),
@@ -99,23 +105,23 @@ async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
         hlc: hlc.to_string(),
         hlc_refused,
         timing: api::Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms },
-        members: members.into_iter().map(|id| listed(id, own(id), &state)).collect(),
+        members: members.into_iter().map(|id| listed(id, own(id), http)).collect(),
         peers: peers.into_iter().map(peer).collect(),
         log: api::LogStatus { sync_us, hand_overs, last_hand_over_ms },
         groups: groups.into_iter().map(replicas::group).collect(),
         leaderless: leaderless.into_iter().map(replicas::leaderless).collect(),
         paxos: paxos.into_iter().map(replicas::paxos).collect(),
-    }))
+    }
 }
 
 fn peer(PeerStatus { node, silent_ms, phi, suspected, log_sync_us }: PeerStatus) -> api::PeerStatus {
     api::PeerStatus { node: node.0, silent_ms, phi: phi.map(|phi| phi.as_f64()), suspected, log_sync_us }
 }
 
-fn listed(node: NodeId, member: Option<&Member>, state: &RequestState) -> api::Member {
+fn listed(node: NodeId, member: Option<&Member>, http: &HttpApi) -> api::Member {
     let here = || {
         let peer = member.and_then(|member| member.peer.as_deref());
-        reachable(&state.http().to_string(), peer).filter(|_| node == state.node_id())
+        reachable(&http.address.to_string(), peer).filter(|_| node == http.gateway.node_id())
     };
     api::Member {
         node: node.0,
@@ -126,7 +132,7 @@ fn listed(node: NodeId, member: Option<&Member>, state: &RequestState) -> api::M
 }
 
 /// Problems that an operator should fix, although the node can serve.
-pub(super) fn warnings(state: &RequestState, status: Option<&NodeStatus>) -> Vec<String> {
+pub(super) fn warnings(state: &Gateway, status: Option<&NodeStatus>) -> Vec<String> {
     let mut warnings = state.credentials().warnings();
     warnings.extend(state.known_members().map(|members| members.refusals()).unwrap_or_default());
     warnings.extend(status.and_then(|status| disk_space::warning(&status.disk)));
@@ -203,7 +209,7 @@ fn incomplete(group: &GroupStatus) -> Option<String> {
 }
 
 /// Reason why clients should use another node: this node has not joined the cluster yet, or leaves it.
-fn outside(state: &RequestState) -> Option<String> {
+fn outside(state: &Gateway) -> Option<String> {
     if let Some(reason) = state.known_members()?.joining() {
         return Some(reason);
     }
@@ -233,7 +239,7 @@ pub(super) fn not_serving(state: &RequestState, status: &NodeStatus, keyspace: &
 }
 
 /// Reasons why the node cannot serve every keyspace now; empty if it can.
-pub(super) fn not_ready(state: &RequestState, status: &NodeStatus) -> Vec<String> {
+pub(super) fn not_ready(state: &Gateway, status: &NodeStatus) -> Vec<String> {
     let mut reasons: Vec<String> = status.groups.iter().filter_map(no_leader).collect();
     reasons.extend(status.groups.iter().filter_map(differs));
     reasons.extend(status.groups.iter().filter_map(incomplete).chain(outside(state)));

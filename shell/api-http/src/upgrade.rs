@@ -79,7 +79,7 @@ async fn change(state: &RequestState, headers: &HeaderMap, op: UpgradeOp) -> Res
     Ok(receipt::ok(&reply.receipt, |receipt| UpgradeChanged { upgrade, receipt }))
 }
 
-fn in_body(status: UpgradeStatus) -> api::UpgradeStatus {
+pub(super) fn in_body(status: UpgradeStatus) -> api::UpgradeStatus {
     let UpgradeStatus { cluster_version, newest_version, held, finalizes_in_s, members } = status;
     api::UpgradeStatus {
         cluster_version,

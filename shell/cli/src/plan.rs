@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::{Table, presets};
-use quorate::api::{self, status::Status};
+use quorate::api::status::Status;
 use serde_json::json;
+use survey::plan::{Cluster, Plans};
 use types::{
-    Contract, ErrorCode, NodeId, Timing,
-    contract::{OnPartition, Replication},
-    plan::{Answer, Case, FaultError, Faults, NodePlan, Outcome, Plan, Resize, ResizePlan},
+    Contract, ErrorCode, NodeId,
+    contract::Replication,
+    plan::{Answer, FaultError, Faults, NodePlan, Outcome, Plan, Resize, ResizePlan},
 };
 
 use crate::{
@@ -20,22 +21,6 @@ use crate::{
     status,
 };
 
-/// The cluster that the faults are applied to, running or described.
-#[derive(Debug, Default)]
-struct Cluster {
-    /// The voters.
-    nodes: BTreeSet<NodeId>,
-    /// The other members, which count for no quorum.
-    learners: BTreeSet<NodeId>,
-    contracts: BTreeMap<String, Contract>,
-    /// The leader of each keyspace. A keyspace is missing if its leader is unknown or its shards have several
-    /// leaders.
-    leaders: BTreeMap<String, NodeId>,
-    timing: Timing,
-    /// Nodes that their leaders do not hear. If there is no leader, the nodes that no responding node hears.
-    silent: BTreeSet<NodeId>,
-}
-
 /// Runs `quorate plan`.
 ///
 /// # Errors
@@ -43,9 +28,7 @@ struct Cluster {
 pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     let mut faults = faults(&args).map_err(wrong)?;
     let mut cluster = cluster(&args, json).await?;
-    let silent = cluster.silent.iter().copied().filter(|node| !faults.is_down(*node));
-    faults.lost.extend(silent.collect::<Vec<_>>());
-    faults.slow.retain(|node, _| !cluster.silent.contains(node));
+    cluster.add_silent(&mut faults);
     let resized = resize(&args, &mut cluster, &faults)?;
     if resized.is_some() || !cluster.learners.is_empty() {
         faults = faults.among(&cluster.nodes);
@@ -64,25 +47,14 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         }
         cluster.leaders = cluster.contracts.keys().map(|name| (name.clone(), leader)).collect();
     }
-    let is_planned = |contract: &Contract| {
-        let everywhere = contract.replicas.is_none_or(|replicas| replicas as usize >= cluster.nodes.len());
-        everywhere
-            && (contract.replication != Replication::Leaderless
-                || contract.on_partition == OnPartition::Accept)
-    };
-    let not_planned: Vec<String> =
-        cluster.contracts.extract_if(.., |_, contract| !is_planned(contract)).map(|(name, _)| name).collect();
+    let Plans { planned: plans, not_planned } = cluster.plans(&faults).map_err(wrong)?;
     if let [name] = &not_planned[..]
-        && cluster.contracts.is_empty()
+        && plans.is_empty()
     {
         return Err(Failure::usage(format!(
             "plans do not support keyspace {name:?} yet: it is leaderless, and has replicas on only some nodes or on_partition = reject"
         ))
         .next(format!("quorate status --keyspace {name} shows its replicas and their state")));
-    }
-    let mut plans = Vec::new();
-    for (name, contract) in &cluster.contracts {
-        plans.push((name.as_str(), plan(&cluster, name, contract, &faults)?));
     }
     if json {
         let shown = plans.iter().map(|(name, plan)| json!({ "keyspace": name, "plan": plan }));
@@ -99,9 +71,9 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     }
     say!("{}", heading(&cluster, &faults));
     for (name, plan) in &plans {
-        let contract = &cluster.contracts[*name];
+        let contract = &cluster.contracts[name];
         let led =
-            cluster.leaders.get(*name).map_or_else(String::new, |leader| format!("; node {leader} leads"));
+            cluster.leaders.get(name).map_or_else(String::new, |leader| format!("; node {leader} leads"));
         say!(
             "\nkeyspace {name}: ack = {}, read = {}; {} of {} replicas are a majority{led}",
             contract.ack,
@@ -183,20 +155,10 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
     let or_describe = "start it, name it with --endpoints, or describe one with --nodes";
     let (_, answers) = status::ask_all(connection).await?;
     status::denial(&answers).map_or(Ok(()), Err)?;
-    let statuses: Vec<Status> = answers.into_iter().flatten().map(|report| report.status).collect();
-    let Some(any) = statuses.first() else {
+    let statuses: Vec<&Status> = status::statuses(&answers).collect();
+    if statuses.is_empty() {
         return Err(Failure::new(Exit::Unavailable, "no endpoint answers").next(or_describe));
-    };
-    let members = any.members.iter().map(|member| NodeId(member.node));
-    let voters =
-        status::newest_meta(statuses.iter()).map(|meta| &meta.voters).filter(|voters| !voters.is_empty());
-    let nodes: BTreeSet<NodeId> = match voters {
-        Some(voters) => voters.iter().copied().map(NodeId).collect(),
-        None => members.clone().collect(),
-    };
-    let learners = members.filter(|node| !nodes.contains(node)).collect();
-    let api::status::Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = any.timing;
-    let timing = Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms };
+    }
     let contracts = match contracts {
         true => keyspaces::contracts(&connection.client()?, json).await.map_err(|failure| Failure {
             next_step: Some(format!("{or_describe}, and --contracts FILE")),
@@ -204,79 +166,7 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
         })?,
         false => BTreeMap::new(),
     };
-    let led = led_groups(&statuses);
-    let leaders = led.values().fold(BTreeMap::<String, BTreeSet<NodeId>>::new(), |mut leaders, group| {
-        leaders.entry(group.keyspace.clone()).or_default().insert(group.leader);
-        leaders
-    });
-    // Different nodes may lead the shards of a keyspace; then its leader counts as unknown.
-    let one = |(name, leaders): (String, BTreeSet<NodeId>)| match leaders.len() {
-        1 => leaders.first().map(|leader| (name, *leader)),
-        _ => None,
-    };
-    // A new leader has not yet heard from every follower, so a node that leads another group is not silent.
-    let leads = |node: &NodeId| led.values().any(|group| group.leader == *node);
-    let silent = led.values().flat_map(|group| group.silent.iter().copied());
-    let silent = match led.is_empty() {
-        true => nodes
-            .iter()
-            .copied()
-            .filter(|node| statuses.iter().all(|status| status::suspects(status, node.0)))
-            .collect(),
-        false => silent.filter(|node| nodes.contains(node) && !leads(node)).collect(),
-    };
-    let leaders = leaders.into_iter().filter_map(one).filter(|(_, leader)| nodes.contains(leader)).collect();
-    Ok(Cluster { nodes, learners, contracts, leaders, timing, silent })
-}
-
-/// A group, as its leader describes it.
-#[derive(Debug)]
-struct LedGroup {
-    keyspace: String,
-    term: u64,
-    leader: NodeId,
-    silent: Vec<NodeId>,
-}
-
-/// Returns each group with an answering leader; of several leaders, the one of the highest term.
-fn led_groups(statuses: &[Status]) -> BTreeMap<u64, LedGroup> {
-    let mut led: BTreeMap<u64, LedGroup> = BTreeMap::new();
-    for status in statuses {
-        let leader = NodeId(status.node);
-        for group in &status.groups {
-            if group.role != "leader" || led.get(&group.group).is_some_and(|known| known.term > group.term) {
-                continue;
-            }
-            let silent = group.replicas.iter().filter(|replica| !replica.recent_active);
-            let silent = silent.map(|replica| NodeId(replica.node)).filter(|node| *node != leader).collect();
-            led.insert(
-                group.group,
-                LedGroup { keyspace: group.keyspace.clone(), term: group.term, leader, silent },
-            );
-        }
-    }
-    led
-}
-
-fn plan(cluster: &Cluster, name: &str, contract: &Contract, faults: &Faults) -> Result<Plan, Failure> {
-    let count = cluster.nodes.len() as u32;
-    contract.check(count).map_err(|refusal| {
-        Failure::usage(format!("keyspace {name}: {}", refusal.reason))
-            .next(format!("nearest valid contract: {}", refusal.changes.join(", ")))
-    })?;
-    if let Some(unsupported) = contract.unsupported(count) {
-        return Err(
-            Failure::usage(format!("keyspace {name}: {unsupported}")).next("use a supported contract")
-        );
-    }
-    let case = Case {
-        replicas: &cluster.nodes,
-        contract: contract.resolved(count),
-        leader: cluster.leaders.get(name).copied(),
-        timing: cluster.timing,
-        faults,
-    };
-    case.plan().map_err(wrong)
+    Ok(Cluster::running(&statuses, contracts))
 }
 
 fn wrong(error: FaultError) -> Failure {

@@ -7,11 +7,13 @@ use crate::{
     Client, ReadCall, WriteCall, answers,
     api::{
         backup::LastBackup,
+        cluster::ClusterStatus,
         kafka_users::{KafkaPassword, KafkaUserChanged, KafkaUsers},
         keyspaces::Keyspaces,
         ledger::Ledger,
         lost_writes::{LostAcknowledged, LostWrites},
         nodes::{NewNode, NodeChange, NodeUpdate, Nodes, Promotion, Removal, Replacement},
+        plan::{PlanRequest, Prediction},
         status::{Defragmented, Status},
         upgrade::{UpgradeChanged, UpgradeStatus},
     },
@@ -22,6 +24,17 @@ impl Client {
     /// Reads the status of the node that responds. [`response_of`](ReadCall::response_of) selects the node.
     pub fn status(&self) -> ReadCall<Status> {
         self.query("/v1/status")
+    }
+
+    /// Reads the state of all nodes and keyspaces, as the responding node gathers it. This needs no majority.
+    pub fn cluster_status(&self) -> ReadCall<ClusterStatus> {
+        self.query("/v1/cluster")
+    }
+
+    /// Predicts how the cluster would behave under faults. Nothing is changed.
+    pub fn plan(&self, faults: &PlanRequest) -> ReadCall<Prediction> {
+        let outgoing = Outgoing::new("", Class::Read, Method::POST, "/v1/plan".to_owned()).json(faults);
+        ReadCall::new(self.clone(), Outgoing { alone: true, ..outgoing }, answers::json)
     }
 
     /// Reads the requests that clients of the responding node could save.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use access::{Action, Kind, Need};
-use futures_util::future::Either;
+use futures_util::{FutureExt, future::Either};
 use host::{
     admission::QueueKey,
     metrics::Metrics,
@@ -24,9 +24,10 @@ use crate::{
     access::{Keeper, audit::Audit},
     admission::{self, FreeMemory, Paces},
     caller::Caller,
-    gate::{Administration, Clearance, Gate, Pass, PermittedWatch, WatchHandle, WatchSet, sees},
+    gate::{Administration, Clearance, Gate, Pass, PermittedWatch, WatchHandle, WatchSet, sees, waits},
     ledger::{CountedRead, Ledger, LedgerReport},
     member::Member,
+    traffic::{CountedRequest, TrafficCounters},
 };
 
 /// Time limit of a call that never reaches the node. A call waits for its turn for half of its time limit.
@@ -46,6 +47,20 @@ fn turns(op: &Op) -> u64 {
     }
 }
 
+fn end_count(request: Option<CountedRequest>, problem: Option<&Problem>) {
+    if let Some(request) = request {
+        request.end(problem);
+    }
+}
+
+/// A response that ends the count of its request.
+fn counted<F: Future<Output = Result<Reply, Problem>>>(
+    response: F,
+    request: Option<CountedRequest>,
+) -> impl Future<Output = Result<Reply, Problem>> {
+    response.inspect(move |result| end_count(request, result.as_ref().err()))
+}
+
 /// A running node, with the state of its admission.
 #[derive(Debug)]
 pub(crate) struct RunningNode {
@@ -55,6 +70,7 @@ pub(crate) struct RunningNode {
     pub(crate) configured: Vec<Member>,
     pub(crate) keeper: Arc<Keeper>,
     pub(crate) audit: Arc<Audit>,
+    pub(crate) traffic: Arc<TrafficCounters>,
     gate: Arc<Gate>,
     ledger: Mutex<Ledger>,
     paces: Mutex<Paces>,
@@ -79,6 +95,7 @@ impl RunningNode {
             link,
             members,
             configured,
+            traffic: Arc::default(),
             ledger: Mutex::default(),
             paces: Mutex::default(),
             memory,
@@ -265,8 +282,13 @@ impl NodeHandle {
     ) -> Result<Reply, Problem> {
         let counted = self.caller().reads_are_calls().then(|| CountedRead::of(&request)).flatten();
         let deadline = Instant::now() + time_limit;
-        let key = self.admit(&request, time_limit).await?;
-        let mut reply = self.node.link.answer(request, key, bytes, deadline).await?;
+        let traffic = self.count(&request.op);
+        let result = match self.admit(&request, time_limit).await {
+            Ok(key) => self.node.link.answer(request, key, bytes, deadline).await,
+            Err(problem) => Err(problem),
+        };
+        end_count(traffic, result.as_ref().err());
+        let mut reply = result?;
         if let Some((read, row)) = counted.as_ref().and_then(|counted| counted.answered(&reply.body)) {
             reply.receipt.hint =
                 self.node.ledger().read(self.node.link.now_ms(), self.caller().name(), read, row);
@@ -286,12 +308,26 @@ impl NodeHandle {
             true => None,
             false => Some(Box::new(Box::pin(self.clear(&request, deadline)).await?)),
         };
+        let traffic = self.count(&request.op);
         let key = self.admit(&request, time_limit).await;
-        match (key.and_then(|key| self.node.link.submit(request, key, deadline)), clearance) {
+        let response = match key.and_then(|key| self.node.link.submit(request, key, deadline)) {
+            Ok(response) => Ok(counted(response, traffic)),
+            Err(problem) => {
+                end_count(traffic, Some(&problem));
+                Err(problem)
+            }
+        };
+        match (response, clearance) {
             (response, None) => response.map(Either::Left),
             (Ok(response), Some(clearance)) => Ok(Either::Right(Box::pin(clearance.attend(response)))),
             (Err(problem), Some(mut clearance)) => Err(clearance.failed(problem)),
         }
+    }
+
+    /// Begins to count a client's request for data.
+    fn count(&self, op: &Op) -> Option<CountedRequest> {
+        let is_counted = !self.caller().is_server() && !matches!(op, Op::Catalog(_) | Op::Lost(_));
+        is_counted.then(|| self.node.traffic.begin(waits(op)))
     }
 
     /// Waits for a request's turn, and returns its place in the queue.

@@ -21,6 +21,7 @@ pub mod member;
 mod monitoring;
 mod nodes;
 pub mod own_wakes;
+mod peers;
 pub mod receipt_json;
 pub mod rejected_body;
 pub mod seldom;
@@ -28,6 +29,7 @@ pub mod sites;
 mod state;
 pub mod streams;
 pub mod tls;
+mod traffic;
 mod users;
 
 pub use backups::stopped_etcd_users;
@@ -44,7 +46,9 @@ pub use host::{
     run::{Decisions, Lead, MemberState, Members, NodeView, Participation, Scrub},
 };
 pub use join_token::{JoinToken, JoinTokenError};
+pub use peers::{PeerInbox, StatusSource};
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
+pub use traffic::Traffic;
 pub use users::{RootToken, SavedUsers, request_root_token};
 
 /// The keyspace of a new cluster.

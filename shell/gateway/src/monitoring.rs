@@ -1,13 +1,23 @@
-//! Metrics, and the probes that need no credential.
+//! Metrics, the status of other nodes, and the probes that need no credential.
 
 use std::time::Duration;
 
 use access::{Action, Need};
 use keyspace::Query;
 use node::{NodeStatus, Op, Request};
-use types::{Problem, contract::Read};
+use serde_json::Value;
+use tokio::time::Instant;
+use types::{NodeId, Problem, contract::Read, versions};
 
-use crate::{backups::last_backup_ms, caller::Caller, state::Gateway, streams};
+use crate::{
+    backups::last_backup_ms,
+    caller::Caller,
+    handle::NodeHandle,
+    peers::{Question, StatusSource},
+    state::Gateway,
+    streams,
+    traffic::Traffic,
+};
 
 /// The key that a probe reads. It need not exist.
 const PROBE_KEY: &[u8] = b"health";
@@ -36,6 +46,22 @@ impl Gateway {
         Ok(self.metrics().text(status.as_ref()))
     }
 
+    /// The requests for data that this node has answered for its clients.
+    pub fn traffic(&self) -> Traffic {
+        self.running().map(|node| node.traffic.read()).unwrap_or_default()
+    }
+
+    /// Sets the function whose result other nodes get from [`NodeHandle::peer_status`].
+    ///
+    /// # Panics
+    /// If a function is set already.
+    pub fn share_status(&self, source: StatusSource) {
+        assert!(
+            self.keeper().peers.status_source.set(source).is_ok(),
+            "a server has one source of its status"
+        );
+    }
+
     /// The node's status for a probe of its health. Nothing is checked, so the probe must show no details.
     pub async fn probe_status(&self) -> Result<NodeStatus, Problem> {
         self.running()?.link.status().await
@@ -51,5 +77,18 @@ impl Gateway {
         let mut request = Request::new(keyspace, Op::Query(Query::Get { key: PROBE_KEY.to_vec() }));
         request.options.read = read;
         self.node(&Caller::server("probes"))?.unpaced().request(request, time_limit).await.map(drop)
+    }
+}
+
+impl NodeHandle {
+    /// Asks another node for its status, once. `None` if no answer arrives in time, below cluster version 7, or if the
+    /// caller lacks `monitor`.
+    pub async fn peer_status(&self, peer: NodeId, time_limit: Duration) -> Option<Value> {
+        if self.cluster_version() < versions::SEVENTH {
+            return None;
+        }
+        self.pass().check_own("read status", Need::Cluster(Action::Monitor)).await.ok()?;
+        let peers = &self.running().keeper.peers;
+        peers.ask(&[peer], Question::Status, Instant::now() + time_limit).await.remove(&peer)
     }
 }

@@ -16,6 +16,8 @@ use types::{ErrorCode, Problem};
 
 /// Header that current browsers send to encrypted and to local addresses. Pages cannot change it.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+/// Header with the use of the response. It is `document` only for the page of a whole window, and not for a frame.
+const SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 /// Host name that always means this machine.
 const LOCALHOST: &str = "localhost";
 
@@ -61,6 +63,19 @@ impl Sites {
             ),
             "call the API from a program; a web application needs a server between its pages and the node",
         ))
+    }
+
+    /// Like [`Sites::check`], but a link on another site may open the page. The other site cannot read the page. Use
+    /// this only for static files, whose requests change nothing.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`, naming the header at fault.
+    pub fn check_page(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
+        let mut headers = headers.clone();
+        if headers.get(SEC_FETCH_DEST).is_some_and(|destination| destination == "document") {
+            headers.remove(SEC_FETCH_SITE);
+        }
+        self.check(uri, &headers)
     }
 
     fn answers_as(&self, host: &str) -> bool {

@@ -118,6 +118,9 @@ pub struct ServerConfig {
     /// always allowed. Requests for any other host name are rejected, which prevents DNS rebinding attacks. Without
     /// this setting, every host name is accepted.
     pub allowed_hosts: Option<Vec<String>>,
+    /// Whether the HTTP API serves the console at `/ui`.
+    #[serde(default = "console_default")]
+    pub console: bool,
     /// Maximum number of open connections to each client API. Additional connections wait to be accepted.
     #[serde(default = "http_connections_max_default")]
     pub http_connections_max: usize,
@@ -179,6 +182,10 @@ fn http_default() -> String {
     format!("127.0.0.1:{HTTP_PORT_DEFAULT}")
 }
 
+fn console_default() -> bool {
+    true
+}
+
 fn http_connections_max_default() -> usize {
     HTTP_CONNECTIONS_MAX_DEFAULT
 }
@@ -206,6 +213,7 @@ impl ServerConfig {
             http_tls: None,
             http_tokens_file: None,
             allowed_hosts: None,
+            console: console_default(),
             http_connections_max: HTTP_CONNECTIONS_MAX_DEFAULT,
             etcd: None,
             etcd_keyspace: etcd_keyspace_default(),

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
 
-use api_http::HttpOptions;
+use api_http::{ConsoleFiles, HttpOptions};
 use api_kafka::{KafkaMetrics, KafkaOptions};
 use api_redis::{Arrivals, Channels, RedisOptions};
 use gateway::{
@@ -120,7 +120,8 @@ pub async fn run(
     warn_of_addresses(&config, http, gateway.is_enforced());
     let [etcd, redis, kafka] =
         [&ports.etcd, &ports.redis, &ports.kafka].map(|port| port.as_ref().map(Port::address));
-    let options = HttpOptions { zone: config.zone().map(str::to_owned) };
+    let console = config.console.then_some(console::respond as ConsoleFiles);
+    let options = HttpOptions { zone: config.zone().map(str::to_owned), console };
     let mut apis = vec![api_http::serve(ports.http, gateway.clone(), options)];
     if let Some(port) = ports.etcd {
         let progress_every = Duration::from_millis(config.etcd_progress_ms);

@@ -7,19 +7,36 @@ use serde_json::Value;
 use super::SourceFile;
 
 /// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
-/// is its only way to the node. Each API also has only its own protocol. The node and its host know no users.
-const ALLOWED: [(&str, &[&str]); 11] = [
+/// is its only way to the node. Each API also has only its own protocol. The node and its host know no users. No API
+/// depends on the console, so a changed page rebuilds little. No part of a server can reach the lab's faults.
+const ALLOWED: [(&str, &[&str]); 14] = [
+    ("quorate-console", &[]),
+    ("survey", &[]),
     ("access", &[]),
     ("node", &[]),
     ("etcd", &["access"]),
     ("redis", &["access"]),
     ("host", &["node"]),
     ("gateway", &["access", "etcd", "node", "host"]),
-    ("api-http", &["access", "node", "gateway"]),
+    ("api-http", &["access", "node", "gateway", "survey"]),
     ("api-etcd", &["access", "node", "gateway", "etcd"]),
     ("api-redis", &["access", "node", "gateway", "redis"]),
     ("api-kafka", &["access", "node", "gateway"]),
-    ("server", &["access", "node", "host", "gateway", "api-http", "api-etcd", "api-redis", "api-kafka"]),
+    (
+        "server",
+        &[
+            "access",
+            "node",
+            "host",
+            "gateway",
+            "api-http",
+            "api-etcd",
+            "api-redis",
+            "api-kafka",
+            "quorate-console",
+        ],
+    ),
+    ("lab", &["gateway", "server", "quorate-console", "survey"]),
 ];
 
 /// Crates whose top-level modules must not import each other in a circle.

@@ -19,12 +19,23 @@ use crate::RequestState;
 
 /// The topology in this node's replica. A node that takes no requests answers too, but without reports.
 pub(super) async fn own_view(state: &RequestState, time_limit: Duration) -> Result<TopologyAnswer, Problem> {
-    let active = members(state)?.list().into_iter().filter(|member| member.state == Participation::Active);
-    let reachable: BTreeSet<NodeId> = active.map(|member| member.node).collect();
+    members(state)?;
     let node = state.node()?;
     // A node that has never reached a majority knows no users, and serves only `monitor`.
     node.check(&[if state.has_stored_users() { Need::Known } else { Need::Cluster(Action::Monitor) }])
         .await?;
+    unchecked_view(state, time_limit).await
+}
+
+/// The nodes in this node's replica, for a caller whose permission `monitor` is checked already.
+pub(crate) async fn known(state: &RequestState, time_limit: Duration) -> Result<Nodes, Problem> {
+    nodes(state, &unchecked_view(state, time_limit).await?)
+}
+
+async fn unchecked_view(state: &RequestState, time_limit: Duration) -> Result<TopologyAnswer, Problem> {
+    let active = members(state)?.list().into_iter().filter(|member| member.state == Participation::Active);
+    let reachable: BTreeSet<NodeId> = active.map(|member| member.node).collect();
+    let node = state.node()?;
     if reachable.contains(&state.node_id())
         && node.may(&Need::Known)
         && let Ok((answer, _)) = node.show_nodes(true, time_limit).await

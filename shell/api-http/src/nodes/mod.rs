@@ -32,6 +32,8 @@ use crate::route::{
     parameters::{DEADLINE, READ, number},
 };
 
+pub(crate) use listing::known;
+
 /// Largest document, in bytes. It has room for five addresses with every character escaped.
 const DOCUMENT_BYTES_MAX: usize = 16 * 1024;
 

@@ -143,7 +143,7 @@ fn endpoints_advice(ports: Ports, nodes: &BTreeSet<u16>) -> Option<String> {
 
 fn how_to_try(ports: Ports, nodes: &BTreeSet<u16>) -> String {
     let first = nodes.first().copied().unwrap_or(0);
-    let mut text = "\nTry it, in another terminal:\n".to_owned();
+    let mut text = format!("\nConsole: http://{}/ui\n\nTry it, in another terminal:\n", ports.http(first));
     if let Some(advice) = endpoints_advice(ports, nodes) {
         text += &format!("  {advice}\n");
     }

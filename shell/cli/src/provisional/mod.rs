@@ -3,7 +3,6 @@
 pub mod differences;
 pub mod notices;
 pub mod reservations;
-pub mod state;
 pub mod words;
 pub mod writes;
 

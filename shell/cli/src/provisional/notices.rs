@@ -1,6 +1,7 @@
 //! Notices with which ordinary commands mark provisional writes and degraded reads.
 
-use quorate::{Applied, Code, Degraded, Guarantee, Receipt, provisional::Provisional};
+use quorate::{Applied, Code, Guarantee, Receipt, provisional::Provisional};
+pub use survey::words::of_degraded;
 
 use super::words;
 use crate::failure::{Exit, Failure, note};
@@ -25,11 +26,6 @@ pub fn end(write: Option<&Provisional>, keyspace: &str) -> Result<(), Failure> {
         applied: Some(Applied::Unknown),
         ..failure
     })
-}
-
-/// Describes the start and the reason of a degradation.
-pub fn of_degraded(degraded: &Degraded) -> String {
-    format!("degraded since {} ({})", words::time(degraded.since_ms), degraded.reason)
 }
 
 /// Describes the limits of a read that is degraded or lacks the session's provisional writes; `None` for other reads.

@@ -16,15 +16,15 @@ use quorate::{
 };
 use serde_json::Value;
 use server::config::KEYSPACE_DEFAULT;
+use survey::newest_meta;
 use tokio::task::JoinSet;
-use types::GroupId;
 
 use crate::{
     args::{Connection, DEV_HTTP_PORT, DEV_NODES_MAX, dev_endpoint},
     client::{Call, CallError},
     failure::{Exit, Failure},
-    output::{cell, coloured_line, readable_bytes, say},
-    provisional::{state, words},
+    output::{coloured_line, readable_bytes, say},
+    provisional::words,
 };
 use copies::Copies;
 
@@ -61,15 +61,7 @@ pub fn denial(answers: &[StatusResult]) -> Option<Failure> {
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, answers) = ask_all(connection).await?;
     let denied = denial(&answers);
-    let notes = [
-        free_space(&answers),
-        membership(&answers),
-        warnings(&answers),
-        suspicions(&answers),
-        slow_logs(&answers),
-        degradations(&answers),
-    ]
-    .concat();
+    let notes = [free_space(&answers), membership(&answers), warnings(&answers)].concat();
     let shown = match Copies::of(&connection.keyspace, &endpoints, &answers) {
         Some(copies) => show_copies(&copies, json),
         None => {
@@ -221,17 +213,6 @@ fn endpoint_at(address: &str, endpoints: &[Endpoint]) -> Option<Endpoint> {
     format!("{}://{address}", scheme.split("://").next()?).parse().ok()
 }
 
-/// Whether the node with this status believes that another node has failed.
-pub fn suspects(status: &Status, other: u64) -> bool {
-    status.peers.iter().any(|peer| peer.node == other && peer.suspected)
-}
-
-/// The meta group, as the node that has applied most of it sees it. Its voters stand for those of the cluster.
-pub fn newest_meta<'a>(statuses: impl Iterator<Item = &'a Status>) -> Option<&'a GroupStatus> {
-    let metas = statuses.flat_map(|status| &status.groups).filter(|group| group.group == GroupId::META.0);
-    metas.max_by_key(|group| group.applied_index)
-}
-
 /// Names the voters in one line, unless all nodes vote.
 fn membership(answers: &[StatusResult]) -> Vec<String> {
     let meta = newest_meta(statuses(answers)).filter(|meta| !meta.learners.is_empty());
@@ -242,21 +223,10 @@ fn membership(answers: &[StatusResult]) -> Vec<String> {
     meta.map(line).into_iter().collect()
 }
 
-/// Lists the warnings of all nodes, one a line.
+/// Lists the warnings that `GET /v1/cluster` has too, one a line.
 fn warnings(answers: &[StatusResult]) -> Vec<String> {
-    statuses(answers)
-        .flat_map(|status| status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node)))
-        .collect()
-}
-
-/// Lists the degraded nodes, pending writes and differences of all keyspaces.
-fn degradations(answers: &[StatusResult]) -> Vec<String> {
-    let states = state::of(statuses(answers)).into_iter();
-    states
-        .flat_map(|(name, state)| {
-            state.lines(&name).into_iter().map(move |line| format!("keyspace {name}: {line}"))
-        })
-        .collect()
+    let statuses: Vec<&Status> = statuses(answers).collect();
+    survey::warnings::of(&statuses).into_iter().map(|warning| warning.message).collect()
 }
 
 /// Describes the free disk space of all nodes in one line.
@@ -268,34 +238,6 @@ fn free_space(answers: &[StatusResult]) -> Vec<String> {
     if free.is_empty() { free } else { vec![format!("free disk space: {}", free.join(", "))] }
 }
 
-/// Lists which nodes suspect which other nodes, one a line.
-fn suspicions(answers: &[StatusResult]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for status in statuses(answers) {
-        for peer in status.peers.iter().filter(|peer| peer.suspected) {
-            let (by, of) = (status.node, peer.node);
-            let (silent_ms, phi) = (cell(peer.silent_ms), cell(peer.phi.map(Value::from)));
-            warnings.push(format!(
-                "node {by} suspects node {of}, which has been silent for {silent_ms} ms (phi {phi})"
-            ));
-        }
-    }
-    warnings
-}
-
-/// Lists the nodes that transferred leadership because their log is slow, one a line.
-fn slow_logs(answers: &[StatusResult]) -> Vec<String> {
-    let warnings = statuses(answers).filter(|status| status.log.hand_overs > 0).map(|Status { node, log, .. }| {
-        let (times, last_s) = (log.hand_overs, log.last_hand_over_ms.unwrap_or_default() / 1_000);
-        let sync = log.sync_us.map(|us| format!("; a sync takes {:.1} ms now", us as f64 / 1_000.0));
-        format!(
-            "node {node} transferred leadership because its log was slow: {times} groups, the last {last_s} s ago{}",
-            sync.unwrap_or_default()
-        )
-    });
-    warnings.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -304,16 +246,6 @@ mod tests {
         fixtures::{report, silent},
         *,
     };
-
-    #[test]
-    fn suspicions_are_described_in_words() {
-        let peer =
-            |node, suspected| json!({ "node": node, "silent_ms": 900, "phi": 15.21, "suspected": suspected });
-        assert_eq!(
-            suspicions(&[report(json!({ "node": 1, "peers": [peer(0, true), peer(2, false)] })), silent()]),
-            ["node 1 suspects node 0, which has been silent for 900 ms (phi 15.21)"]
-        );
-    }
 
     #[test]
     fn free_space_is_described_in_words() {
@@ -327,16 +259,5 @@ mod tests {
             ["free disk space: node 1 51.0 MiB, node 2 3.0 TiB"]
         );
         assert!(free_space(&[report(json!({}))]).is_empty(), "an earlier release says nothing");
-    }
-
-    #[test]
-    fn slow_logs_are_described_in_words() {
-        let log = json!({ "sync_us": 80_250, "hand_overs": 3, "last_hand_over_ms": 12_400 });
-        assert_eq!(
-            slow_logs(&[report(json!({ "node": 2, "log": log })), report(json!({ "node": 1 })), silent()]),
-            [
-                "node 2 transferred leadership because its log was slow: 3 groups, the last 12 s ago; a sync takes 80.2 ms now"
-            ]
-        );
     }
 }

@@ -12,8 +12,9 @@ use quorate::{
 };
 use serde_json::{Value, json};
 use spelling::printable;
+use survey::suspects;
 
-use super::{StatusResult, statuses, suspects};
+use super::{StatusResult, statuses};
 use crate::output::{cell, with_fields};
 
 /// The status of one keyspace, combined from the responses of all endpoints.

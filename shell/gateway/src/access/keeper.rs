@@ -22,18 +22,14 @@ use tokio::{
 use types::{ErrorCode, NodeId, Problem, versions};
 
 use super::{
-    AccessOptions, PeerInbox, Policies, Strictness,
-    audit::Audit,
-    facts,
-    metrics::AccessCounters,
-    passwords::Passwords,
-    peers::{Peers, Question},
-    policies::revoked,
-    proof_file::StoredProof,
-    proofs::Proofs,
-    sessions::SessionUses,
+    AccessOptions, Policies, Strictness, audit::Audit, facts, metrics::AccessCounters, passwords::Passwords,
+    policies::revoked, proof_file::StoredProof, proofs::Proofs, sessions::SessionUses,
 };
-use crate::{caller::Caller, credentials::Secrets};
+use crate::{
+    caller::Caller,
+    credentials::Secrets,
+    peers::{PeerInbox, Peers, Question},
+};
 
 /// Time limit of a request about a fact. Kafka's clients wait for 30 s by default.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -57,7 +53,7 @@ pub(crate) struct Keeper {
     /// The last proof before this start.
     pub(super) remembered: Option<StoredProof>,
     pub(super) proofs: Proofs,
-    pub(super) peers: Peers,
+    pub(crate) peers: Peers,
     pub(super) http_tokens: Option<Secrets>,
     pub(super) redis_password: Option<Secrets>,
     pub(super) passwords: Passwords,
@@ -110,7 +106,8 @@ impl Keeper {
                 self.refresh();
             }
         };
-        tokio::join!(follow, self.prove_forever(), self.store_proofs(), self.serve_peers());
+        let answer = self.peers.serve(|question| self.answer_peer(question));
+        tokio::join!(follow, self.prove_forever(), self.store_proofs(), answer);
     }
 
     pub(crate) fn peer_inbox(&self) -> PeerInbox {

@@ -24,7 +24,6 @@ pub(crate) use keeper::{Keeper, starting};
 pub use logins::SentCredential;
 pub(crate) use metrics::AccessCollector;
 pub use outcomes::{Changed, EnableOptions, Enabled};
-pub use peers::PeerInbox;
 pub(crate) use policies::Policies;
 pub(crate) use proofs::Strictness;
 pub(crate) use setup::title;

@@ -45,7 +45,7 @@ pub(super) fn is_write(op: &Op) -> bool {
 }
 
 /// Whether an operation may wait for an event, so that it can outlive its permission.
-pub(super) fn waits(op: &Op) -> bool {
+pub(crate) fn waits(op: &Op) -> bool {
     match op {
         Op::Acquire(_) => true,
         Op::Fetch(fetch) => fetch.wait_ms > 0,

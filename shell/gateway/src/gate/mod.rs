@@ -29,6 +29,7 @@ use access::{Action, Api, AuditLevel, Kind, Need, Rights};
 use host::{metrics::Metrics, run::NodeLink};
 use types::{ErrorCode, Problem};
 
+pub(crate) use calls::waits;
 pub(crate) use clearance::Clearance;
 pub use limits::ConnectionPermit;
 pub use watches::{PermittedWatch, WatchHandle, WatchSet};

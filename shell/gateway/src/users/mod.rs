@@ -17,8 +17,9 @@ pub use self::backup::SavedUsers;
 pub use recovery::{RootToken, request_root_token};
 
 use crate::{
-    access::{NewToken, PeerInbox, SentCredential},
+    access::{NewToken, SentCredential},
     caller::Caller,
+    peers::PeerInbox,
     state::Gateway,
 };
 
@@ -110,7 +111,7 @@ impl Gateway {
         NewToken::random()
     }
 
-    /// The receiver of other nodes' messages about users.
+    /// The receiver of other nodes' questions and answers.
     pub fn peer_inbox(&self) -> PeerInbox {
         self.keeper().peer_inbox()
     }

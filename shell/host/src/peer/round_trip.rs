@@ -4,7 +4,10 @@
 
 use std::{
     mem,
-    sync::{Mutex, PoisonError},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -23,6 +26,8 @@ pub struct RoundTrip {
     first_us: u64,
     /// The peer's last time, and when it arrived.
     heard: Mutex<Option<(u64, Instant)>>,
+    /// The last measured time, or 0.
+    last_us: AtomicU64,
     /// The measured times.
     pub seconds: Histogram,
 }
@@ -33,6 +38,7 @@ impl Default for RoundTrip {
             start: Instant::now(),
             first_us: fastrand::u64(1..1 << 62),
             heard: Mutex::default(),
+            last_us: AtomicU64::new(0),
             seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 16)),
         }
     }
@@ -60,7 +66,13 @@ impl RoundTrip {
         let took = took_us.map(Duration::from_micros).filter(|took| echo_us > 0 && *took < ROUND_TRIP_MAX);
         if let Some(took) = took {
             self.seconds.observe(took.as_secs_f64());
+            self.last_us.store((took.as_micros() as u64).max(1), Ordering::Relaxed);
         }
+    }
+
+    /// The last measured time in microseconds; `None` before the first measurement.
+    pub fn last_us(&self) -> Option<u64> {
+        Some(self.last_us.load(Ordering::Relaxed)).filter(|took_us| *took_us > 0)
     }
 
     fn now_us(&self) -> u64 {

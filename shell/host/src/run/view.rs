@@ -1,6 +1,6 @@
 //! The state that a node publishes after its rounds. Reading it needs no request, and it has no data of clients.
 
-use std::{sync::Arc, time::Instant};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use tokio::sync::watch;
 use types::{Contract, Topology};
@@ -30,6 +30,11 @@ impl NodeView {
     /// A keyspace's contract in this node's replica of the catalog.
     pub fn contract(&self, keyspace: &str) -> Option<Contract> {
         self.contracts.borrow().contracts.get(keyspace).copied()
+    }
+
+    /// The contracts of all keyspaces in this node's replica of the catalog.
+    pub fn contracts(&self) -> BTreeMap<String, Contract> {
+        self.contracts.borrow().contracts.clone()
     }
 
     /// The cluster's version in this node's replica of the catalog. Requests may use formats up to it.

@@ -15,6 +15,7 @@ const SERVER: &[&str] = &[
     "http_tls",
     "http_tokens_file",
     "allowed_hosts",
+    "console",
     "http_connections_max",
     "etcd",
     "etcd_keyspace",

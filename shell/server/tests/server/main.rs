@@ -2,6 +2,7 @@
 
 mod certificates;
 mod cluster;
+mod console;
 mod degrade;
 mod etcd_admin;
 mod etcd_auth;

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Degraded, api::status::Status};
+use quorate_api::{receipt::Degraded, status::Status};
 use serde::Serialize;
 
-use super::{notices, words};
+use crate::words;
 
 /// The state of one keyspace on the nodes that answered.
 #[derive(Debug, Default, Serialize)]
 pub struct KeyspaceState {
     /// The nodes on which a shard is degraded.
-    degraded: BTreeMap<u64, Degraded>,
+    pub(crate) degraded: BTreeMap<u64, Degraded>,
     /// Number of pending writes on each node that has any. Nodes of one side count the same writes.
-    pending: BTreeMap<u64, u64>,
-    differences: u64,
-    held: u64,
+    pub(crate) pending: BTreeMap<u64, u64>,
+    pub(crate) differences: u64,
+    pub(crate) held: u64,
 }
 
 /// The state of every keyspace that can have provisional writes.
@@ -49,7 +49,7 @@ impl KeyspaceState {
         let degraded = self
             .degraded
             .iter()
-            .map(|(node, degraded)| format!("node {node} is {}", notices::of_degraded(degraded)));
+            .map(|(node, degraded)| format!("node {node} is {}", words::of_degraded(degraded)));
         let pending = self.pending.iter().map(|(node, count)| {
             let list = words::command(keyspace, "provisional list");
             format!("node {node} has {}; see {list}", words::counted(*count, "pending write"))

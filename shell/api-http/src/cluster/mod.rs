@@ -1,0 +1,133 @@
+//! The state of the whole cluster, and predictions for it. Neither needs a majority.
+
+mod plan;
+mod samples;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::{
+    Json,
+    http::{Method, Uri},
+};
+use gateway::NodeHandle;
+use quorate_api::{
+    cluster::{Attention, ClusterNode, ClusterStatus, KeyspaceSummary, NodeSummary, Warning},
+    nodes::{Node, Nodes},
+    plan::{PlanRequest, Prediction},
+};
+use types::{Contract, SYSTEM_KEYSPACE};
+
+use crate::{
+    HttpProblem, RequestState, keyspaces, nodes, params,
+    route::{Content, Route, parameters::DEADLINE},
+    upgrade,
+};
+pub(crate) use samples::{PeerSamples, status_source};
+use samples::{Sample, Snapshot};
+
+/// Most warnings in a response.
+const WARNINGS_MAX: usize = 100;
+/// Time limit for the progress of changes of nodes, which this node reads from its own replica.
+const TOPOLOGY_WAIT: Duration = Duration::from_millis(500);
+
+pub(super) fn routes() -> Vec<Route> {
+    let show_summary = "Show the state of all nodes and keyspaces, as this node gathers it from its peers";
+    let plan_summary = "Predict how the cluster would behave if nodes or links failed. Nothing is changed";
+    vec![
+        Route::new(Method::GET, "/v1/cluster", show, "getCluster", show_summary)
+            .response(200, Content::json::<ClusterStatus>("This node's view of the current state."))
+            .errors(&[400, 429, 503]),
+        Route::new(Method::POST, "/v1/plan", plan::predict, "predictFaults", plan_summary)
+            .parameters(&[DEADLINE])
+            .optional_body(Content::json::<PlanRequest>("The faults."))
+            .response(200, Content::json::<Prediction>("The prediction."))
+            .errors(&[400, 404, 422, 429, 503]),
+    ]
+}
+
+/// `GET /v1/cluster`. The node's status needs `monitor`, which makes every keyspace visible.
+async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, HttpProblem> {
+    let node = state.node()?;
+    let status = node.status().await?;
+    params::Query::of(&uri)?.end("none")?;
+    let upgrade = upgrade::in_body(status.upgrade.clone());
+    let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
+    let Nodes { nodes, changing, progress, .. } = nodes::known(&state, TOPOLOGY_WAIT).await?;
+    let (observer, statuses) = (state.node_id().0, snapshot.statuses());
+    let mut summaries = survey::keyspaces::summaries(&statuses);
+    let meta = summaries.remove(node::META_NAME).unwrap_or_default();
+    let summary = |(name, contract): (String, Contract)| {
+        let summary = summaries.remove(name.as_str()).unwrap_or_default();
+        KeyspaceSummary { name, contract: keyspaces::settings(contract), ..summary }
+    };
+    let keyspaces: Vec<KeyspaceSummary> = contracts(&node).into_iter().map(summary).collect();
+    let mut warnings: Vec<Warning> =
+        (!snapshot.is_gathered).then(|| not_gathered(observer)).into_iter().collect();
+    warnings.extend(survey::warnings::of(&statuses));
+    let warnings_omitted = warnings.len().saturating_sub(WARNINGS_MAX) as u64;
+    warnings.truncate(WARNINGS_MAX);
+    Ok(Json(ClusterStatus {
+        observer,
+        cluster: state.cluster().to_string(),
+        gathered: snapshot.is_gathered,
+        tolerance: survey::tolerance(observer, &statuses),
+        nodes: nodes.into_iter().map(|member| with_status(member, &snapshot)).collect(),
+        changing,
+        progress,
+        upgrade,
+        leader: meta.replicas.iter().find(|replica| replica.leads > 0).map(|replica| replica.node),
+        attention: attention(&snapshot, &keyspaces),
+        keyspaces,
+        warnings,
+        warnings_omitted,
+    }))
+}
+
+/// The contracts of the keyspaces that `GET /v1/keyspaces` lists.
+fn contracts(node: &NodeHandle) -> BTreeMap<String, Contract> {
+    let mut contracts = node.contracts();
+    contracts.remove(SYSTEM_KEYSPACE);
+    contracts
+}
+
+fn not_gathered(observer: u64) -> Warning {
+    let message = format!(
+        "this is only the view of node {observer}: nodes share their status from cluster version 7 on; see \
+         `quorate upgrade status`"
+    );
+    Warning { node: None, keyspace: None, message }
+}
+
+fn with_status(member: Node, snapshot: &Snapshot) -> ClusterNode {
+    let last = snapshot.last.get(&member.node);
+    ClusterNode {
+        silent: snapshot.is_silent(member.node),
+        age_ms: last.map(|last| last.at.elapsed().as_millis() as u64),
+        status: last.map(|last| summary_of(&last.sample)),
+        member,
+    }
+}
+
+fn summary_of(Sample { status, links, requests, .. }: &Sample) -> NodeSummary {
+    NodeSummary {
+        uptime_ms: status.uptime_ms,
+        ready: status.ready,
+        healthy: status.healthy,
+        pending_requests: status.pending_requests,
+        disk: status.disk,
+        log_sync_us: status.log.sync_us,
+        links: links.clone(),
+        requests: requests.clone(),
+    }
+}
+
+fn attention(snapshot: &Snapshot, keyspaces: &[KeyspaceSummary]) -> Attention {
+    let sum = |count: fn(&KeyspaceSummary) -> u64| keyspaces.iter().map(count).sum::<u64>();
+    Attention {
+        lost_writes: snapshot.current().map(|sample| sample.lost_writes).max().unwrap_or(0),
+        differences: sum(|keyspace| keyspace.differences),
+        held: sum(|keyspace| keyspace.held),
+        pending: sum(|keyspace| keyspace.replicas.iter().map(|replica| replica.pending).max().unwrap_or(0)),
+        siblings: sum(|keyspace| keyspace.siblings),
+    }
+}

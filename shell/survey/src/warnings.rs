@@ -1,0 +1,52 @@
+//! The problems that the statuses of the nodes reveal.
+
+use quorate_api::{cluster::Warning, status::Status};
+use serde_json::Value;
+
+use crate::provisional;
+
+/// The nodes' own warnings, then their suspicions, their slow logs, and the degradation of keyspaces.
+pub fn of(statuses: &[&Status]) -> Vec<Warning> {
+    let kinds: [fn(&Status) -> Vec<String>; 3] = [own, suspicions, slow_log];
+    let mut warnings = Vec::new();
+    for kind in kinds {
+        for status in statuses {
+            let warning = |message| Warning { node: Some(status.node), keyspace: None, message };
+            warnings.extend(kind(status).into_iter().map(warning));
+        }
+    }
+    for (name, state) in provisional::of(statuses.iter().copied()) {
+        warnings.extend(state.lines(&name).into_iter().map(|line| Warning {
+            node: None,
+            keyspace: Some(name.clone()),
+            message: format!("keyspace {name}: {line}"),
+        }));
+    }
+    warnings
+}
+
+fn own(status: &Status) -> Vec<String> {
+    status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node)).collect()
+}
+
+fn suspicions(status: &Status) -> Vec<String> {
+    let number = |value: Option<Value>| value.map_or_else(|| "-".to_owned(), |value| value.to_string());
+    let lines = status.peers.iter().filter(|peer| peer.suspected).map(|peer| {
+        let (by, of) = (status.node, peer.node);
+        let (silent_ms, phi) = (number(peer.silent_ms.map(Value::from)), number(peer.phi.map(Value::from)));
+        format!("node {by} suspects node {of}, which has been silent for {silent_ms} ms (phi {phi})")
+    });
+    lines.collect()
+}
+
+fn slow_log(Status { node, log, .. }: &Status) -> Vec<String> {
+    if log.hand_overs == 0 {
+        return Vec::new();
+    }
+    let (times, last_s) = (log.hand_overs, log.last_hand_over_ms.unwrap_or_default() / 1_000);
+    let sync = log.sync_us.map(|us| format!("; a sync takes {:.1} ms now", us as f64 / 1_000.0));
+    vec![format!(
+        "node {node} transferred leadership because its log was slow: {times} groups, the last {last_s} s ago{}",
+        sync.unwrap_or_default()
+    )]
+}

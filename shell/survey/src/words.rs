@@ -1,0 +1,41 @@
+//! Phrases that the warnings share with the command line.
+
+use std::{
+    fmt::Display,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use quorate_api::receipt::Degraded;
+
+const DAY_S: u64 = 24 * 60 * 60;
+
+/// Formats a command for this keyspace, for use in a next step.
+pub fn command(keyspace: &str, arguments: &str) -> String {
+    format!("`quorate {arguments} --keyspace {keyspace}`")
+}
+
+/// A number with its noun: `1 write`, `2 writes`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A list of nodes: `node 2`, `nodes 2, 3`.
+pub fn nodes<N: Display>(nodes: &[N]) -> String {
+    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    format!("node{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))
+}
+
+/// The time of day of a Unix time in milliseconds, with its distance in days unless it is today.
+pub fn time(at_ms: u64) -> String {
+    let (at_s, now) = (at_ms / 1_000, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let clock = format!("{:02}:{:02}:{:02} UTC", at_s % DAY_S / 3_600, at_s % 3_600 / 60, at_s % 60);
+    match (now.as_secs() / DAY_S).saturating_sub(at_s / DAY_S) {
+        0 => clock,
+        days => format!("{clock} {} ago", counted(days, "day")),
+    }
+}
+
+/// Describes the start and the reason of a degradation.
+pub fn of_degraded(degraded: &Degraded) -> String {
+    format!("degraded since {} ({})", time(degraded.since_ms), degraded.reason)
+}
