@@ -333,6 +333,10 @@ pub struct Read {
     /// With --group: this member's name, which no other running member may have [default: random]
     #[arg(long, value_name = "NAME", requires = "group")]
     pub member: Option<String>,
+    /// With --group: print one batch and leave its commit to you, for example with `quorate txn`. The same --member
+    /// receives the batch again, unless the stream has delivery = at_most_once
+    #[arg(long, requires = "group")]
+    pub no_commit: bool,
     /// The stream.
     #[command(flatten)]
     pub named: NamedStream,

@@ -28,10 +28,12 @@ pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
     let format = Format::of(json, args.values);
     let Some(group) = &args.group else { return from_position(&remote, &stream, args, format).await };
     // A poll would count an attempt, and lease records that this command cannot commit.
-    if *remote.read(stream.describe()).await?.stream.contract.get("delivery") == json!(Delivery::ExactlyOnce)
+    if !args.no_commit
+        && *remote.read(stream.describe()).await?.stream.contract.get("delivery")
+            == json!(Delivery::ExactlyOnce)
     {
         let message = "the stream has delivery = exactly_once, and printing cannot be part of a transaction";
-        return Err(Failure::usage(message).next("read without --group, and commit with `quorate txn`"));
+        return Err(Failure::usage(message).next("add --no-commit, and commit with `quorate txn`"));
     }
     let connection = &args.named.connection;
     let patience = if args.follow { PATIENCE.max(connection.timeout()) } else { connection.timeout() };
@@ -101,6 +103,7 @@ impl Member {
         while left > 0 {
             let polled = self.remote.change(poll.clone().max(left.min(POLL_RECORDS_MAX) as u32)).await?;
             match polled.batch {
+                Some(batch) if args.no_commit => return Ok(self.format.print(&batch.records)?),
                 Some(batch) => {
                     left = left.saturating_sub(batch.records.len() as u64);
                     self.process(batch).await?;
