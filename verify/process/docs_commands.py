@@ -4,9 +4,9 @@
 usage: docs_commands.py BINARY [PAGE...]     (default: those of PAGES)
 
 A block marked `console` contains commands, each after `$ `, and the output of each on both streams. A command continues
-on the next line while a single quote is open. `<n>` stands for a number, `<id>` for a word, and `…` for any text within
-a line. A line that consists of `…` stands for any number of lines. The commands of a page run in order, in one folder,
-against one new cluster, as if it were that of `quorate dev` on its default ports.
+on the next line after a backslash, or while a single quote is open. `<n>` stands for a number, `<id>` for a word, and
+`…` for any text within a line. A line that consists of `…` stands for any number of lines. The commands of a page run
+in order, in one folder, against one new cluster, as if it were that of `quorate dev` on its default ports.
 """
 
 import os
@@ -49,7 +49,7 @@ def blocks(page):
                 found.append([number, line[2:], []])
             elif inside:
                 assert found, f"{page}:{number}: output before a command"
-                if found[-1][1].count("'") % 2:
+                if found[-1][1].count("'") % 2 or found[-1][1].endswith("\\"):
                     found[-1][1] += "\n" + line
                 else:
                     found[-1][2].append(line)

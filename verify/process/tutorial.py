@@ -1,0 +1,145 @@
+#!/usr/bin/env python3
+"""Replays the lessons of docs/tutorial.md in one lab, and compares each command's output with the text.
+
+usage: tutorial.py BINARY [--seed N] [--only N...]
+
+The seed shuffles the lessons, since a reader may take them in any order. `--only` runs the named lessons in the given
+order, also one lesson several times. Each lesson must leave the lab without faults. docs_commands.py describes the
+blocks and their placeholders.
+"""
+
+import argparse
+import json
+import os
+import random
+import re
+import select
+import subprocess
+import urllib.parse
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import harness
+from cluster import free_base
+from docs_commands import ROOT, blocks, difference, pattern
+from servers import Client
+
+PAGE = Path(ROOT, "docs/tutorial.md")
+# The lab listens on its nodes' ports, and on the tenth port after the first.
+LAB_PORTS = 11
+START_SECONDS = 120
+COMMAND_SECONDS = 120
+
+# Line number, command and expected lines.
+Step = tuple[int, str, list[str]]
+
+
+def lessons() -> dict[int, list[Step]]:
+    """Returns the steps of each lesson, by the number in its heading."""
+    lines = enumerate(PAGE.read_text(encoding="utf-8").splitlines(), 1)
+    starts = {place: int(found[1]) for place, line in lines if (found := re.match(r"## (\d+)\. ", line))}
+    steps: dict[int, list[Step]] = {number: [] for number in starts.values()}
+    for place, command, expected in blocks(PAGE):
+        steps[starts[max(start for start in starts if start < place)]].append((place, command, expected))
+    return steps
+
+
+class Lab:
+    """A running lab, with the terminal of a reader."""
+
+    def __init__(self, binary: str, folder: Path, ready: dict[str, Any]) -> None:
+        self.folder, self.address = folder, urllib.parse.urlsplit(ready["address"])
+        (folder / "bin").mkdir()
+        (folder / "bin/quorate").symlink_to(binary)
+        self.environment = {
+            "PATH": f"{folder / 'bin'}:{os.environ['PATH']}",
+            "QUORATE_LAB_DIR": str(folder / "lab"),
+            "QUORATE_ENDPOINTS": ",".join(ready["endpoints"]),
+        }
+
+    def get(self, path: str) -> Any:
+        with closing(Client((self.address.hostname, self.address.port))) as client:
+            status, _, body = client.request("GET", path)
+        assert status == 200, f"{path}: {status} {body!r}"
+        return json.loads(body)
+
+    def run(self, command: str) -> str:
+        """Returns the output on both streams."""
+        ran = subprocess.run(
+            ["sh", "-c", command],
+            cwd=self.folder,
+            env=self.environment,
+            timeout=COMMAND_SECONDS,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+        return "".join(f"{line}\n" for line in ran.stdout.splitlines())
+
+
+@contextmanager
+def started_lab(binary: str, folder: Path) -> Iterator[Lab]:
+    command = [binary, "lab", "--json", "--data-dir", str(folder / "lab"), "--http-port", str(free_base(LAB_PORTS))]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout
+            assert select.select([process.stdout], [], [], START_SECONDS)[0], "the lab is not ready in time"
+            line = process.stdout.readline()
+            assert line, f"the lab ended with {process.wait()}"
+            yield Lab(binary, folder, json.loads(line))
+        finally:
+            process.terminate()
+
+
+def check_served(lab: Lab, steps: dict[int, list[Step]]) -> None:
+    """The Run buttons must have the commands that this test replays."""
+    for lesson in lab.get("/lab/lessons")["lessons"]:
+        served = [step for block in lesson["blocks"] for step in block.get("commands", [])]
+        written = [
+            {"command": command, "expected": "\n".join(expected)}
+            for _, command, expected in steps.get(lesson["number"], [])
+        ]
+        assert served == written, f"the lab serves another text of {lesson['title']!r}; is the binary up to date?"
+
+
+def check_election(transcript: str) -> None:
+    """Checks the numbers of lesson 1, which its placeholders hide."""
+    (old, old_term), (new, new_term) = re.findall(r"node (\d+) leads lesson-1 in term (\d+)", transcript)
+    assert new != old and int(new_term) > int(old_term), f"no other node leads in a higher term:\n{transcript}"
+
+
+def replay(lab: Lab, number: int, steps: list[Step]) -> None:
+    transcript = ""
+    for place, command, expected in steps:
+        print(f"      lesson {number}, line {place}: $ {command.splitlines()[0]}", flush=True)
+        said = lab.run(command)
+        # A placeholder must not hide an error.
+        errors = [sum(line.startswith("error") for line in lines) for lines in (expected, said.splitlines())]
+        is_right = pattern(expected).fullmatch(said) and errors[0] == errors[1]
+        assert is_right, difference(f"docs/tutorial.md:{place}", command, expected, said)
+        transcript += said
+    if number == 1:
+        check_election(transcript)
+    faults = lab.get("/lab/state")["faults"]
+    assert not faults, f"lesson {number} leaves faults: {faults}"
+
+
+def tutorial(options: argparse.Namespace, scratch: str, dice: random.Random) -> str:
+    steps = lessons()
+    order = options.only or dice.sample(list(steps), len(steps))
+    with started_lab(options.binary, Path(scratch)) as lab:
+        check_served(lab, steps)
+        for number in order:
+            replay(lab, number, steps[number])
+    return f"{sum(len(steps[number]) for number in order)} commands of lessons {order} print what the text says"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--only", type=int, nargs="+", choices=list(lessons()), help="run only these lessons")
+
+
+if __name__ == "__main__":
+    harness.main("tutorial", __doc__, tutorial, add_arguments)
