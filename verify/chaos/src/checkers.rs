@@ -19,14 +19,18 @@ pub const CONVERGENCE: &str = "convergence";
 pub const PROCESSES: &str = "processes";
 /// Check that every change of the nodes ends.
 pub const CHANGES: &str = "changes";
+/// Check that every provisional write gets one outcome, and has the effect that the outcome states.
+pub const OUTCOMES: &str = "outcomes";
+/// Check that no acknowledged write is missing after the last fault.
+pub const WRITES_KEPT: &str = "writes-kept";
 
 const FAMILIES: &[Family] = &[
     ("linearizability", &["linearizable", "linearizable-map", "revisions"]),
     ("transactions", &["read-committed", "snapshot-isolation", "serializable", "strict-serializable"]),
     ("sessions", &["session", "causal", "causal-convergent"]),
     ("staleness", &["bounded"]),
-    ("receipts", &["receipts", "provisional"]),
-    ("convergence", &["converged", CONVERGENCE]),
+    ("receipts", &["receipts", "provisional", OUTCOMES]),
+    ("convergence", &["converged", CONVERGENCE, WRITES_KEPT]),
     ("locks", &["locks", "fencing"]),
     ("effects", &["effects"]),
     ("delivery", &["delivery"]),

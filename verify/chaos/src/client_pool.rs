@@ -300,6 +300,7 @@ impl ClientPool {
                 name: (*name).to_owned(),
                 path: history.recorder.path().clone(),
                 also: if strict { vec![Checker::StrictSerializable] } else { Vec::new() },
+                never: &[],
             });
         }
         Ok(cases)

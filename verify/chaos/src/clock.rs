@@ -21,6 +21,11 @@ impl Clock {
         self.began.elapsed()
     }
 
+    /// Returns the time from this clock's start to the start of a later clock.
+    pub fn started_before(&self, later: Clock) -> Duration {
+        later.began.saturating_duration_since(self.began)
+    }
+
     /// Returns the time since the start in microseconds, the unit of histories.
     pub fn us(&self) -> u64 {
         u64::try_from(self.elapsed().as_micros()).unwrap_or(u64::MAX)

@@ -3,19 +3,24 @@
 //!
 //! Guarantees of a run: everything random is drawn from its seed. It stops only processes that it started. When it
 //! ends, only its histories and report remain. The verdict is `valid` only if every checker says so.
+//!
+//! A [`LiveRun`] has no scenario: it runs until it is stopped, injects faults on request, and keeps its nodes' data.
 
 mod built_in;
 mod checkers;
 mod client_pool;
 mod clock;
 mod cluster;
+mod contracts;
 mod door;
 mod error;
 mod faults;
 mod finale;
+mod live;
 mod measure;
 mod network;
 mod observer;
+mod outcome;
 mod plan;
 mod record;
 mod report;
@@ -25,9 +30,14 @@ mod verdict;
 mod work;
 
 pub use built_in::built_in;
+pub use cluster::ProcessState;
+pub use contracts::{KeyspaceLoad, Reconciled, RequestCounts};
 pub use error::ChaosError;
-pub use faults::{PlannedFault, kind::FAULTS};
+pub use faults::{LiveFault, PlannedFault, kind::FAULTS};
+pub use live::{LiveLink, LiveNode, LiveOptions, LiveRun};
+pub use observer::NodeReport;
+pub use outcome::Outcome;
 pub use plan::{ClientApi, Links, RunRequest, SkippedPart, Target};
 pub use report::html;
-pub use run::{Outcome, run};
+pub use run::run;
 pub use verdict::{Validity, Verdict};

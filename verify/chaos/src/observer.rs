@@ -10,6 +10,7 @@ use std::{
 };
 
 use http::Method;
+use serde::Serialize;
 use serde_json::Value;
 use tokio::{
     sync::watch,
@@ -44,7 +45,7 @@ pub struct Sample {
 }
 
 /// A node's own status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct NodeReport {
     /// Whether the node leads.
     pub leads: bool,
@@ -174,6 +175,21 @@ impl Observer {
             }
             sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    /// Returns a node's status at the last observation, if it answered.
+    pub fn report(&self, node: usize) -> Option<NodeReport> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner).samples[node].last()?.said
+    }
+
+    /// Drops all observations except the last one of each node. Links that are still disturbed get new marks.
+    pub fn forget(&self) {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        for samples in &mut seen.samples {
+            *samples = samples.last().copied().into_iter().collect();
+        }
+        seen.marks.clear();
+        seen.ways.clear();
     }
 
     /// Returns all samples of each node.

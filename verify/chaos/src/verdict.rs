@@ -98,6 +98,8 @@ pub struct Case {
     pub path: PathBuf,
     /// Further checkers besides the defaults for this kind of history.
     pub also: Vec<Checker>,
+    /// Checkers of guarantees that this history's clients do not ask for.
+    pub never: &'static [Checker],
 }
 
 /// Checks a history with the selected checkers. Time and memory are proportional to its length, plus search steps
@@ -115,7 +117,8 @@ pub fn check_case(case: &Case, selection: &Checkers, budget: u64) -> Vec<Verdict
         Ok(recorded) => recorded,
         Err(words) => return vec![unknown(words)],
     };
-    let checkers = selection.of(&recorded, &case.also);
+    let mut checkers = selection.of(&recorded, &case.also);
+    checkers.retain(|checker| !case.never.contains(checker));
     if recorded.count() == 0 && !checkers.is_empty() {
         return vec![unknown("it is empty".to_owned())];
     }
@@ -153,7 +156,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("history.jsonl");
         std::fs::write(&path, lines).expect("written");
-        let case = Case { name: "registers".into(), path, also: Vec::new() };
+        let case = Case { name: "registers".into(), path, also: Vec::new(), never: &[] };
         check_case(&case, &Checkers::default(), 1_000)
     }
 

@@ -1,7 +1,7 @@
 //! Bounds of every number and list in a scenario: wide enough for any run that ends, and narrow enough that no run
 //! waits for something that cannot happen.
 
-use crate::{Scenario, Span};
+use crate::{Scenario, Span, timeline::TIMELINE_MAX};
 
 /// Largest number of entries in a list.
 const ITEMS_MAX: usize = 64;
@@ -59,7 +59,8 @@ impl Findings {
 
 /// Returns a text for each value that is out of bounds.
 pub fn check(scenario: &Scenario) -> Vec<String> {
-    let Scenario { name: _, about, cluster, workload, faults, network, disk, duration, checkers } = scenario;
+    let Scenario { name: _, about, cluster, workload, faults, timeline, network, disk, duration, checkers } =
+        scenario;
     let mut found = Findings::default();
     let chars = about.chars().count();
     if chars == 0 || chars > ABOUT_CHARS_MAX || about.contains('\n') {
@@ -91,6 +92,13 @@ pub fn check(scenario: &Scenario) -> Vec<String> {
     found.span("faults.every_ms", faults.every_ms, (10, 600_000));
     found.number("faults.together", faults.together, (1, 16));
     found.span("faults.lasting_ms", faults.lasting_ms, (10, 600_000));
+
+    if timeline.len() > TIMELINE_MAX {
+        found.0.push(format!("timeline has {} entries; the limit is {TIMELINE_MAX}", timeline.len()));
+    }
+    for (at, timed) in timeline.iter().enumerate() {
+        found.0.extend(timed.check().err().map(|why| format!("timeline, entry {}: {why}", at + 1)));
+    }
 
     found.list("network.latency_us", network.latency_us.as_ref(), (1, 1_000_000));
     found.list("network.jitter_us", network.jitter_us.as_ref(), (0, 1_000_000));

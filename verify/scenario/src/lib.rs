@@ -9,9 +9,11 @@ mod bounds;
 mod fault;
 mod read;
 mod scenario;
+mod timeline;
 
 pub use fault::Fault;
 pub use read::{Problem, load, load_folder, parse};
 pub use scenario::{
     Checkers, Cluster, Disk, Duration, Faults, Kind, Network, Probe, Scenario, Span, Workload,
 };
+pub use timeline::{ConcreteFault, TimedFault, node_list};

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use crate::Fault;
+use crate::{Fault, TimedFault};
 
 /// A scenario: limits on randomly drawn clusters, workloads and faults. The default has no limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -22,6 +22,9 @@ pub struct Scenario {
     /// Faults that are injected at moments.
     #[serde(default)]
     pub faults: Faults,
+    /// Faults with fixed targets and times. Only real processes can replay them.
+    #[serde(default)]
+    pub timeline: Vec<TimedFault>,
     /// Permanent behaviour of the network.
     #[serde(default)]
     pub network: Network,
@@ -85,6 +88,9 @@ pub struct Workload {
     pub by_majority: bool,
     /// A further client that repeats one unusual case, and checks its result.
     pub probe: Option<Probe>,
+    /// Clients send the same operations through every node to a `reject`, a `degrade` and an `accept` keyspace. Only
+    /// real processes have these clients.
+    pub side_by_side: bool,
 }
 
 /// An unusual case. Each needs the kinds of operation `registers` and `leaderless`.

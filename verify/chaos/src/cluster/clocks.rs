@@ -4,6 +4,7 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
 };
 
 const LIBRARY: &str = "libfaketimeMT.so.1";
@@ -13,6 +14,8 @@ const LIBRARY: &str = "libfaketimeMT.so.1";
 pub struct FakeClocks {
     library: PathBuf,
     files: Vec<PathBuf>,
+    /// Error of each clock in milliseconds: the sum of all active faults.
+    offsets_ms: Mutex<Vec<i64>>,
 }
 
 impl FakeClocks {
@@ -23,30 +26,24 @@ impl FakeClocks {
     pub fn new(dir: &Path, nodes: usize) -> Result<FakeClocks, String> {
         let library = library().ok_or("libfaketime is not installed (apt-get install libfaketime)")?;
         let files = (0..nodes).map(|node| dir.join(format!("clock-{node}"))).collect();
-        let clocks = FakeClocks { library, files };
+        let clocks = FakeClocks { library, files, offsets_ms: Mutex::new(vec![0; nodes]) };
         (0..nodes)
-            .try_for_each(|node| clocks.set(node, 0))
+            .try_for_each(|node| clocks.shift(node, 0))
             .map_err(|error| format!("its file cannot be written: {error}"))?;
         Ok(clocks)
     }
 
-    /// Sets a node's wall clock ahead by `offset_ms`, or behind if the number is negative.
+    /// Moves a node's wall clock ahead by `by_ms`, or back if the number is negative.
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn set(&self, node: usize, offset_ms: i64) -> io::Result<()> {
+    pub fn shift(&self, node: usize, by_ms: i64) -> io::Result<()> {
+        let mut offsets_ms = self.offsets_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        offsets_ms[node] += by_ms;
         let file = &self.files[node];
         let new = file.with_extension("new");
-        fs::write(&new, format!("{:+}\n", offset_ms as f64 / 1000.0))?;
+        fs::write(&new, format!("{:+}\n", offsets_ms[node] as f64 / 1000.0))?;
         fs::rename(new, file)
-    }
-
-    /// Sets the error of all clocks to zero.
-    ///
-    /// # Errors
-    /// If a file cannot be written.
-    pub fn heal(&self) -> io::Result<()> {
-        (0..self.files.len()).try_for_each(|node| self.set(node, 0))
     }
 
     pub(super) fn environment(&self, node: usize) -> Vec<(String, String)> {

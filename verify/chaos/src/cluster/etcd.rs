@@ -29,7 +29,7 @@ pub async fn start_etcd(
     seed: u64,
     wanted: ClusterNeeds,
 ) -> Result<Cluster, ChaosError> {
-    let (mut network, Addresses { clients, peers, .. }) = network_of(wanted.links, nodes)?;
+    let (mut network, Addresses { clients, peers, .. }) = network_of(wanted.links, nodes, &[])?;
     let homes: Vec<PathBuf> = (0..nodes).map(|node| dir.join(format!("node-{node}"))).collect();
     let disks = match wanted.disks {
         true => SmallDisks::mount(&homes),

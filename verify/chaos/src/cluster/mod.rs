@@ -32,7 +32,7 @@ pub use etcd::{join_etcd, start_etcd};
 pub use machines::Machines;
 pub use node::{Membership, Node, ProcessState};
 pub use ports::free;
-pub use quorate::start;
+pub use quorate::{Site, start};
 
 /// Requirements of a run for its cluster.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,8 +62,8 @@ struct Addresses {
     etcd: Vec<SocketAddr>,
 }
 
-/// Creates a network without links, and the addresses of its nodes.
-fn network_of(links: Links, nodes: usize) -> Result<(Network, Addresses), ChaosError> {
+/// Creates a network without links, and the addresses of its nodes. No address has one of the ports `taken`.
+fn network_of(links: Links, nodes: usize, taken: &[u16]) -> Result<(Network, Addresses), ChaosError> {
     let network = match links {
         Links::Proxy => Network::default(),
         Links::Namespaces => Network::of_namespaces(nodes).map_err(ChaosError::usage)?,
@@ -71,7 +71,7 @@ fn network_of(links: Links, nodes: usize) -> Result<(Network, Addresses), ChaosE
     let [clients, peers, etcd] = match network.namespaces() {
         Some(namespaces) => namespaces.addresses(),
         None => {
-            let addresses = free(3 * nodes)?;
+            let addresses = free(3 * nodes, taken)?;
             [0, 1, 2].map(|of| addresses[of * nodes..][..nodes].to_vec())
         }
     };

@@ -2,6 +2,7 @@
 //! the address of its relay to the other nodes.
 
 use std::{
+    net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -14,7 +15,7 @@ use types::{ClusterId, NodeId};
 
 use super::{
     Addresses, Cluster, ClusterNeeds, FakeClocks, Machines, Membership, Node, ProcessSpec, SmallDisks,
-    at_home,
+    at_home, free,
     machines::config_path,
     network_of,
     peer_links::{Dialers, link_peers},
@@ -29,25 +30,71 @@ const MEMTABLE_BYTES: u64 = 1024 * 1024;
 /// Appends to streams need four times as much free space, which the small disks must have.
 const DISK_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
+/// Shortest election timeout of a cluster that people watch, so that they can see an election: 2 s.
+const WATCHED_ELECTION_TICKS: u64 = 100;
+/// Time without a leader after which such a cluster rejects requests. It exceeds the longest election timeout.
+const WATCHED_NO_QUORUM_AFTER_MS: u64 = 5_000;
+
+/// The place of a cluster on this machine.
+#[derive(Clone, Debug)]
+pub struct Site {
+    /// Directory of the nodes' files.
+    pub dir: PathBuf,
+    /// Each node's port for clients, if people use the cluster. Such a cluster can start again in its directory.
+    pub client_ports: Option<Vec<u16>>,
+}
+
+/// Returns the ID of the cluster in a directory, and the ports at which its nodes know each other.
+fn earlier_cluster(dir: &Path, nodes: usize) -> Result<Option<(ClusterId, Vec<u16>)>, ChaosError> {
+    let path = config_path(dir, 0);
+    if !path.exists() {
+        return Ok(None);
+    }
+    let unusable =
+        |why: String| ChaosError::usage(format!("{}: {why}; use another directory", dir.display()));
+    let config = ServerConfig::from_file(&path).map_err(|error| unusable(error.to_string()))?;
+    let id = config.cluster_id().map_err(|error| unusable(error.to_string()))?;
+    let port = |member: &Member| Some(member.peer.as_ref()?.parse::<SocketAddr>().ok()?.port());
+    let ports: Vec<u16> = config.members.iter().filter_map(port).collect();
+    if ports.len() != nodes {
+        return Err(unusable(format!("it holds a cluster of {} nodes, not of {nodes}", ports.len())));
+    }
+    Ok(Some((id, ports)))
+}
+
 /// Creates and starts a cluster with this `quorate` binary. The spare machines stay switched off.
 ///
 /// # Errors
 /// If files, ports or processes cannot be created. Then nothing is left running.
 pub async fn start(
     binary: &Path,
-    dir: PathBuf,
+    site: Site,
     founders: usize,
     seed: u64,
     wanted: ClusterNeeds,
 ) -> Result<Cluster, ChaosError> {
     let nodes = founders + wanted.spares;
-    let (mut network, addresses) = network_of(wanted.links, nodes)?;
+    let Site { dir, client_ports } = site;
+    let earlier = earlier_cluster(&dir, nodes)?;
+    let mut taken = client_ports.clone().unwrap_or_default();
+    // The nodes store their peers' addresses, so the relays between them keep their ports.
+    let relay_ports: Vec<u16> = match (&earlier, &client_ports) {
+        (Some((_, ports)), _) => ports.clone(),
+        (None, Some(_)) => free(nodes, &taken)?.iter().map(SocketAddr::port).collect(),
+        (None, None) => Vec::new(),
+    };
+    taken.extend(&relay_ports);
+    let (mut network, addresses) = network_of(wanted.links, nodes, &taken)?;
+    for (node, (client, relay)) in client_ports.iter().flatten().zip(&relay_ports).enumerate() {
+        network.fix_port(Place::Clients, Place::Node(node), *client);
+        network.fix_port(Place::Node(0), Place::Node(node), *relay);
+    }
     let Addresses { clients: http, peers, etcd } = addresses;
     let has_etcd = wanted.entrance == ClientApi::Etcd;
     let mut dice = fastrand::Rng::with_seed(seed);
     let mut id = [0; 16];
     id.fill_with(|| dice.u8(..));
-    let cluster = ClusterId(id);
+    let cluster = earlier.map_or(ClusterId(id), |(id, _)| id);
     let tls = |error: server::tls::TlsError| ChaosError::start(error.to_string());
     let authority = CertificateAuthority::open_or_create(&dir.join("tls")).map_err(tls)?;
     let homes: Vec<PathBuf> = (0..nodes).map(|node| dir.join(format!("node-{node}"))).collect();
@@ -80,8 +127,16 @@ pub async fn start(
             config.limits.lanes = Some(threads::LANES);
             config.keyspaces = client_pool::keyspaces(true).into_iter().map(str::to_owned).collect();
         }
+        if client_ports.is_some() {
+            config.timing.election_ticks = Some(WATCHED_ELECTION_TICKS);
+            config.timing.no_quorum_after_ms = Some(WATCHED_NO_QUORUM_AFTER_MS);
+            // Web pages must not reach the nodes under other host names.
+            config.allowed_hosts = Some(Vec::new());
+        }
         for (member, peer) in announced.iter().enumerate() {
-            let (peer, http) = (Some(peer.to_string()), Some(http[member].to_string()));
+            let port = client_ports.as_ref().map_or(http[member].port(), |ports| ports[member]);
+            let http = Some(SocketAddr::new(http[member].ip(), port).to_string());
+            let peer = Some(peer.to_string());
             let etcd = has_etcd.then(|| etcd[member].to_string());
             config.members.push(Member { node: member as u64, peer, http, etcd, kafka: None, zone: None });
         }

@@ -1,6 +1,7 @@
 //! Injects faults: each begins at its time, is undone at its end, and is recorded with the nodes that it hit.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -12,7 +13,9 @@ use tokio::{
 };
 
 use super::{
-    Operator, PlannedFault, Victim, changes, kind, pairs,
+    Operator, PlannedFault, Victim,
+    action::Action,
+    changes, kind, pairs,
     partitions::{self, LossMode},
 };
 use crate::{
@@ -21,6 +24,9 @@ use crate::{
     network::{Disturbance, Effect, Place},
     observer::Observer,
 };
+
+/// Largest number of problems that are kept. A node that cannot start fails several times a second.
+const PROBLEMS_MAX: usize = 100;
 
 /// A fault that happened.
 #[derive(Clone, Debug)]
@@ -37,16 +43,23 @@ pub struct FaultRecord {
     pub words: String,
 }
 
+/// The records of faults, by their numbers.
+#[derive(Debug, Default)]
+struct FaultLog {
+    next: usize,
+    records: BTreeMap<usize, FaultRecord>,
+}
+
 /// Injects the faults of a schedule and records them.
 #[derive(Clone, Debug)]
 pub struct Injector {
-    cluster: Arc<Cluster>,
+    pub(super) cluster: Arc<Cluster>,
     observer: Arc<Observer>,
     operator: Arc<Operator>,
-    clock: Clock,
+    pub(super) clock: Clock,
     /// Becomes true when all faults must end.
     over: watch::Receiver<bool>,
-    happened: Arc<Mutex<Vec<FaultRecord>>>,
+    happened: Arc<Mutex<FaultLog>>,
     problems: Arc<Mutex<Vec<String>>>,
     said: mpsc::UnboundedSender<String>,
 }
@@ -72,7 +85,13 @@ impl Injector {
 
     /// Returns the faults that have happened so far.
     pub fn happened(&self) -> Vec<FaultRecord> {
-        self.happened.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.happened.lock().unwrap_or_else(PoisonError::into_inner).records.values().cloned().collect()
+    }
+
+    /// Drops the records of the faults that have ended.
+    pub fn forget_ended(&self) {
+        let mut happened = self.happened.lock().unwrap_or_else(PoisonError::into_inner);
+        happened.records.retain(|_, record| record.ended_ms.is_none());
     }
 
     /// Returns the failures of the injector itself, for instance a node that did not stop or a process that did not
@@ -95,7 +114,7 @@ impl Injector {
     }
 
     /// Waits for a time. Returns false immediately when all faults must end.
-    async fn rest(&self, time: Duration) -> bool {
+    pub(super) async fn rest(&self, time: Duration) -> bool {
         let mut over = self.over.clone();
         // An error means that the sender was dropped, which also ends all faults.
         timeout(time, over.wait_for(|over| *over)).await.is_err()
@@ -109,35 +128,53 @@ impl Injector {
         let present = self.cluster.present();
         let victim = if present.contains(&victim) { victim } else { present[victim % present.len()] };
         let mut dice = fastrand::Rng::with_seed(planned.dice);
-        let index = self.begin(planned);
+        let index = self.open_record(planned.fault, planned.lane);
         let words = self.suffer(planned, victim, index, &mut dice).await;
-        let mut happened = self.happened.lock().unwrap_or_else(PoisonError::into_inner);
-        happened[index].ended_ms = Some(self.clock.ms());
-        happened[index].words = words;
+        self.update_record(index, |record| (record.ended_ms, record.words) = (Some(self.clock.ms()), words));
     }
 
-    fn begin(&self, planned: &PlannedFault) -> usize {
+    /// Records the start of a fault in the first free lane from `lane` on, and returns the number of the record.
+    pub(super) fn open_record(&self, fault: Fault, mut lane: usize) -> usize {
         let mut happened = self.happened.lock().unwrap_or_else(PoisonError::into_inner);
-        happened.push(FaultRecord {
-            fault: planned.fault,
-            lane: planned.lane,
-            began_ms: self.clock.ms(),
-            ended_ms: None,
-            words: String::new(),
+        while happened.records.values().any(|record| record.lane == lane && record.ended_ms.is_none()) {
+            lane += 1;
+        }
+        let (index, began_ms) = (happened.next, self.clock.ms());
+        happened.next += 1;
+        let record = FaultRecord { fault, lane, began_ms, ended_ms: None, words: String::new() };
+        happened.records.insert(index, record);
+        index
+    }
+
+    pub(super) fn update_record(&self, index: usize, update: impl FnOnce(&mut FaultRecord)) {
+        let mut happened = self.happened.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(record) = happened.records.get_mut(&index) {
+            update(record);
+        }
+    }
+
+    pub(super) fn tell(&self, index: usize, words: &str) {
+        self.update_record(index, |record| {
+            record.words = words.to_owned();
+            // The receiver is dropped after the run.
+            let _ = self.said.send(format!("{}: {words}", record.fault));
         });
-        happened.len() - 1
     }
 
-    fn tell(&self, index: usize, words: &str) {
-        let mut happened = self.happened.lock().unwrap_or_else(PoisonError::into_inner);
-        happened[index].words = words.to_owned();
-        // The receiver is dropped after the run.
-        let _ = self.said.send(format!("{}: {words}", happened[index].fault));
+    pub(super) fn problem(&self, words: String) {
+        let mut problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
+        if problems.len() < PROBLEMS_MAX {
+            let _ = self.said.send(words.clone());
+            problems.push(words);
+        }
     }
 
-    fn problem(&self, words: String) {
-        let _ = self.said.send(words.clone());
-        self.problems.lock().unwrap_or_else(PoisonError::into_inner).push(words);
+    /// Keeps an action in effect for a time. Returns false if all faults must end.
+    async fn hold(&self, action: Action, time: Duration) -> bool {
+        let active = self.begin(action).await;
+        let continues = self.rest(time).await;
+        self.end(active).await;
+        continues
     }
 
     async fn suffer(
@@ -162,9 +199,7 @@ impl Injector {
             _ => {
                 let (hurts, words) = self.hurts(planned.fault, victim, dice);
                 self.tell(index, &words);
-                let applied = self.cluster.network.apply(hurts).await;
-                self.rest(lasts).await;
-                self.cluster.network.lift(applied).await;
+                self.hold(Action::Disturb(hurts), lasts).await;
                 words
             }
         }
@@ -262,9 +297,8 @@ impl Injector {
         self.tell(index, &words);
         let mut times = 0;
         while self.clock.elapsed() < end {
-            let applied = self.cluster.network.apply(hurts.clone()).await;
-            let continues = self.rest(Duration::from_millis(dice.u64(200..=1_000))).await;
-            self.cluster.network.lift(applied).await;
+            let time = Duration::from_millis(dice.u64(200..=1_000));
+            let continues = self.hold(Action::Disturb(hurts.clone()), time).await;
             times += 1;
             if !continues || !self.rest(Duration::from_millis(dice.u64(100..=700))).await {
                 break;
@@ -280,20 +314,16 @@ impl Injector {
         index: usize,
         dice: &mut fastrand::Rng,
     ) -> String {
-        let node = &self.cluster.nodes[victim];
         let mut words = format!("node {victim}");
         self.tell(index, &words);
         match planned.fault {
             Fault::Pause => {
-                node.pause().await;
-                self.rest(planned.lasts).await;
-                node.resume().await;
+                self.hold(Action::Pause(vec![victim]), planned.lasts).await;
             }
             Fault::CrashLoop => {
                 let (end, mut times) = (self.clock.elapsed() + planned.lasts, 0);
                 while self.clock.elapsed() < end {
-                    node.take_down(false).await;
-                    self.released(victim).await;
+                    self.end(self.begin(Action::Kill(vec![victim])).await).await;
                     times += 1;
                     if !self.rest(Duration::from_millis(dice.u64(30..=900))).await {
                         break;
@@ -302,27 +332,19 @@ impl Injector {
                 words = format!("node {victim}, {times} times");
             }
             Fault::PauseThenKill => {
-                node.pause().await;
+                // The kill ends the pause.
+                drop(self.begin(Action::Pause(vec![victim])).await);
                 self.rest(planned.lasts / 2).await;
-                node.take_down(false).await;
-                self.rest(planned.lasts / 2).await;
-                self.released(victim).await;
+                self.hold(Action::Kill(vec![victim]), planned.lasts / 2).await;
             }
-            fault => {
-                if !node.take_down(fault == Fault::Restart).await {
-                    self.problem(format!("node {victim} did not stop within 60 s of SIGTERM and was killed"));
-                }
-                self.rest(planned.lasts).await;
-                self.released(victim).await;
+            Fault::Restart => {
+                self.hold(Action::Stop(vec![victim]), planned.lasts).await;
+            }
+            _ => {
+                self.hold(Action::Kill(vec![victim]), planned.lasts).await;
             }
         }
         words
-    }
-
-    async fn released(&self, node: usize) {
-        if let Err(error) = self.cluster.nodes[node].release().await {
-            self.problem(format!("node {node}: {error}"));
-        }
     }
 
     async fn all_processes(&self, planned: &PlannedFault, index: usize) -> String {
@@ -330,23 +352,11 @@ impl Injector {
         let words = format!("all {} nodes", present.len());
         self.tell(index, &words);
         if planned.fault == Fault::KillEverywhere {
-            let mut kills = tokio::task::JoinSet::new();
-            for node in &self.cluster.nodes {
-                let node = Arc::clone(node);
-                kills.spawn(async move { node.take_down(false).await });
-            }
-            while kills.join_next().await.is_some() {}
-            self.rest(planned.lasts).await;
-            for node in 0..self.cluster.size() {
-                self.released(node).await;
-            }
+            self.hold(Action::Kill((0..self.cluster.size()).collect()), planned.lasts).await;
             return words;
         }
         for node in present.iter().copied() {
-            if !self.cluster.nodes[node].take_down(true).await {
-                self.problem(format!("node {node} did not stop within 60 s of SIGTERM and was killed"));
-            }
-            self.released(node).await;
+            self.end(self.begin(Action::Stop(vec![node])).await).await;
             // The next node stops when this one serves again, as in an operator's rolling restart.
             let back = self.observer.wait_until_serving(node, Duration::from_secs(10));
             let continues = tokio::select! {
@@ -362,15 +372,8 @@ impl Injector {
 
     async fn full_disk(&self, victim: usize, lasts: Duration, index: usize) -> String {
         let words = format!("node {victim}");
-        let Ok(disks) = &self.cluster.disks else { return words };
         self.tell(index, &words);
-        if let Err(error) = disks.fill(victim) {
-            self.problem(format!("the disk of node {victim} cannot be filled: {error}"));
-        }
-        self.rest(lasts).await;
-        if let Err(error) = disks.free(victim) {
-            self.problem(format!("the disk of node {victim} cannot be freed: {error}"));
-        }
+        self.hold(Action::FillDisk(victim), lasts).await;
         words
     }
 
@@ -381,26 +384,27 @@ impl Injector {
         index: usize,
         dice: &mut fastrand::Rng,
     ) -> String {
-        let Ok(clocks) = &self.cluster.clocks else { return String::new() };
         let most = if planned.fault == Fault::ClockSkew { 5_000 } else { 3_600_000 };
         let offset_ms = dice.i64(-most..=most);
         let words = format!("node {victim}, by {:+.1} s", offset_ms as f64 / 1000.0);
         self.tell(index, &words);
-        let set = |offset_ms| {
-            if let Err(error) = clocks.set(victim, offset_ms) {
-                self.problem(format!("the clock of node {victim} cannot be set: {error}"));
-            }
-        };
+        let shift = || self.begin(Action::ShiftClocks(vec![victim], offset_ms));
         let end = self.clock.elapsed() + planned.lasts;
-        set(offset_ms);
+        let mut shifted = Some(shift().await);
         while planned.fault == Fault::ClockStrobe && self.clock.elapsed() < end {
             if !self.rest(Duration::from_millis(dice.u64(20..=200))).await {
                 break;
             }
-            set(if dice.bool() { offset_ms } else { 0 });
+            match (dice.bool(), shifted.take()) {
+                (true, None) => shifted = Some(shift().await),
+                (false, Some(active)) => self.end(active).await,
+                (_, unchanged) => shifted = unchanged,
+            }
         }
         self.rest(end.saturating_sub(self.clock.elapsed())).await;
-        set(0);
+        if let Some(active) = shifted {
+            self.end(active).await;
+        }
         words
     }
 
@@ -432,11 +436,6 @@ impl Injector {
             && let Err(error) = disks.heal()
         {
             self.problem(format!("a disk cannot be freed: {error}"));
-        }
-        if let Ok(clocks) = &self.cluster.clocks
-            && let Err(error) = clocks.heal()
-        {
-            self.problem(format!("a clock cannot be set right: {error}"));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The links that a partition blocks, as pairs of sender and receiver.
 
-use scenario::Fault;
+use scenario::{Fault, node_list as list};
 
 use crate::network::{Disturbance, Effect, Place};
 
@@ -107,11 +107,6 @@ pub fn between(left: &[usize], right: &[usize], effect: Effect) -> Vec<Disturban
 /// Returns every ordered pair of nodes.
 pub fn pairs(nodes: usize) -> impl Iterator<Item = (usize, usize)> {
     (0..nodes).flat_map(move |a| (0..nodes).filter(move |b| *b != a).map(move |b| (a, b)))
-}
-
-fn list(nodes: &[usize]) -> String {
-    let numbers: Vec<String> = nodes.iter().map(usize::to_string).collect();
-    format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, numbers.join(", "))
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ pub enum Effect {
         /// Whether bytes sent meanwhile are lost.
         lost: bool,
     },
+    /// No bytes pass, as with `Silent`, but relays still make new connections, so the other direction works.
+    Swallowed,
     /// All bytes are delayed by `delay` and up to `jitter` more, in order.
     Late {
         /// Smallest delay.
@@ -28,8 +30,7 @@ pub enum Effect {
         /// Number of damaged chunks in a thousand.
         per_mille: u16,
     },
-    /// Some packets are lost and retransmitted by TCP. This is only possible between namespaces, since relays see
-    /// no packets.
+    /// Some packets are lost and retransmitted by TCP. Relays see no packets, so they only stall as TCP would.
     Lossy {
         /// Number of lost packets in a thousand.
         per_mille: u16,
@@ -42,7 +43,7 @@ pub enum Effect {
 
 impl Effect {
     pub(super) fn loses_bytes(self) -> bool {
-        matches!(self, Effect::Silent { lost: true } | Effect::HalfOpen)
+        matches!(self, Effect::Silent { lost: true } | Effect::Swallowed | Effect::HalfOpen)
     }
 }
 
@@ -51,6 +52,8 @@ impl Effect {
 pub struct DirectionState {
     /// Whether no bytes pass.
     pub silent: bool,
+    /// Whether new connections wait until the link is restored.
+    pub blocks_connections: bool,
     /// Whether connections are closed and refused.
     pub refused: bool,
     /// Delay of all bytes.
@@ -68,7 +71,8 @@ pub struct DirectionState {
 impl DirectionState {
     pub(super) fn with(mut self, effect: Effect) -> DirectionState {
         match effect {
-            Effect::Silent { .. } => self.silent = true,
+            Effect::Silent { .. } => (self.silent, self.blocks_connections) = (true, true),
+            Effect::Swallowed => self.silent = true,
             Effect::Late { delay, jitter } => {
                 self.delay = self.delay.max(delay);
                 self.jitter = self.jitter.max(jitter);
@@ -100,7 +104,7 @@ impl Condition {
         self.out.refused || self.back.refused
     }
 
-    pub(super) fn silent(&self) -> bool {
-        self.out.silent || self.back.silent
+    pub(super) fn blocks_connections(&self) -> bool {
+        self.out.blocks_connections || self.back.blocks_connections
     }
 }

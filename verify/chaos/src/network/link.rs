@@ -35,6 +35,10 @@ const CONNECTIONS_MAX: usize = 1024;
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// Longest time for which one side may keep a connection open that the other side has closed.
 const CLOSE_WITHIN: Duration = Duration::from_secs(30);
+/// Linux's shortest timeout for a retransmission. It doubles with each further loss of the same packet.
+const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
+/// Largest number of losses of one chunk.
+const LOSSES_MAX: u32 = 4;
 
 /// Target of a link.
 #[derive(Clone, Debug)]
@@ -91,27 +95,30 @@ pub struct Link {
 struct AcceptTask(JoinHandle<()>);
 
 impl Link {
-    /// Listens on a free port of 127.0.0.1.
+    /// Listens on a port of 127.0.0.1; on a free one if `port` is 0.
     ///
     /// # Errors
-    /// If there is no free port.
-    pub async fn listen(target: impl Into<Target>) -> io::Result<Link> {
-        let links = Link::listen_for(1, target.into(), |_, _| Some(0)).await?;
+    /// If the port is in use.
+    pub async fn listen(port: u16, target: impl Into<Target>) -> io::Result<Link> {
+        let links = Link::listen_for(port, 1, target.into(), |_, _| Some(0)).await?;
         Ok(links.into_iter().next().expect("one was asked for"))
     }
 
-    /// Listens on one free port of 127.0.0.1 for several links. `which` returns the link of a connection from the
+    /// Like [`Link::listen`], for several links on one port. `which` returns the link of a connection from the
     /// addresses of its dialer and of the listener. Connections of unknown dialers are closed, since they would escape
     /// the faults.
     ///
     /// # Errors
-    /// If there is no free port.
+    /// If the port is in use.
     pub async fn listen_for(
+        port: u16,
         count: usize,
         target: Target,
         which: impl Fn(SocketAddr, SocketAddr) -> Option<usize> + Send + 'static,
     ) -> io::Result<Vec<Link>> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+            .await
+            .map_err(|error| io::Error::new(error.kind(), format!("127.0.0.1:{port}: {error}")))?;
         let address = listener.local_addr()?;
         let orders: Vec<_> = (0..count).map(|_| watch::channel(LinkState::default())).collect();
         let seen: Vec<watch::Receiver<LinkState>> = orders.iter().map(|(_, seen)| seen.clone()).collect();
@@ -195,7 +202,7 @@ async fn carry(
     orders: &mut watch::Receiver<LinkState>,
 ) {
     // No connection can be made over a silent link.
-    if orders.wait_for(|orders| !orders.condition.silent()).await.is_err() {
+    if orders.wait_for(|orders| !orders.condition.blocks_connections()).await.is_err() {
         return;
     }
     let Ok(Ok(mut far)) = timeout(CONNECT_WITHIN, target.dial()).await else { return };
@@ -259,8 +266,10 @@ async fn pump(
                 Ok(bytes) => bytes,
                 Err(_) => return End::Failed,
             };
-            let DirectionState { delay, jitter, .. } = way(&reading.borrow().condition);
-            let due = Instant::now() + delay + jitter.mul_f64(fastrand::f64());
+            let DirectionState { delay, jitter, lost_per_mille, .. } = way(&reading.borrow().condition);
+            let losses = (0..LOSSES_MAX).take_while(|_| fastrand::u16(0..1000) < lost_per_mille).count();
+            let stall = RETRANSMIT_AFTER * ((1_u32 << losses) - 1);
+            let due = Instant::now() + delay + jitter.mul_f64(fastrand::f64()) + stall;
             if chunks.send((due, buffer[..bytes].to_vec())).await.is_err() {
                 return End::Failed;
             }

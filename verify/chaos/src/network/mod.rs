@@ -40,6 +40,8 @@ pub type Disturbance = (Place, Place, Effect);
 #[derive(Debug, Default)]
 pub struct Network {
     links: BTreeMap<(Place, Place), Link>,
+    /// Ports of the relays that must not listen on just any free port.
+    ports: BTreeMap<(Place, Place), u16>,
     /// Relays into namespaces, which are never disturbed themselves.
     entries: Vec<Link>,
     active: Arc<Mutex<ActiveDisturbances>>,
@@ -74,6 +76,11 @@ impl Network {
         self.namespaces.as_deref()
     }
 
+    /// Sets the port of a relay that is created later.
+    pub fn fix_port(&mut self, from: Place, to: Place, port: u16) {
+        self.ports.insert((from, to), port);
+    }
+
     /// Creates the link from a place to a target. Returns the address to connect to.
     ///
     /// # Errors
@@ -89,7 +96,7 @@ impl Network {
                 }
             };
         }
-        let link = Link::listen(target).await?;
+        let link = Link::listen(self.ports.get(&(from, to)).copied().unwrap_or(0), target).await?;
         let address = link.address();
         self.links.insert((from, to), link);
         Ok(address)
@@ -110,7 +117,7 @@ impl Network {
     }
 
     async fn enter(&mut self, target: Target) -> io::Result<SocketAddr> {
-        let entry = Link::listen(target).await?;
+        let entry = Link::listen(0, target).await?;
         let address = entry.address();
         self.entries.push(entry);
         Ok(address)
@@ -133,7 +140,8 @@ impl Network {
             let dials = who(dialer, relay)?;
             places.iter().position(|place| *place == dials)
         };
-        let links = Link::listen_for(from.len(), target.into(), which).await?;
+        let port = from.iter().find_map(|from| self.ports.get(&(*from, to))).copied().unwrap_or(0);
+        let links = Link::listen_for(port, from.len(), target.into(), which).await?;
         let address = links.first().map(Link::address);
         self.links.extend(from.iter().map(|from| (*from, to)).zip(links));
         address.ok_or_else(|| io::Error::other("a shared link needs somebody who dials"))

@@ -10,7 +10,7 @@ use crate::{
     faults::pairs,
     network::Place,
     observer::{LinkMark, Sample},
-    run::Outcome,
+    outcome::Outcome,
 };
 
 const SIZE: f64 = 360.0;

@@ -10,8 +10,8 @@ mod text;
 use std::fmt::Write as _;
 
 use crate::{
+    outcome::Outcome,
     plan::Links,
-    run::Outcome,
     verdict::{Validity, Verdict},
 };
 use text::{escape, number};
@@ -39,7 +39,7 @@ pub fn html(outcome: &Outcome) -> String {
     section(&mut page, "Results of operations", RESULTS_NOTE);
     page.push_str(&tables::operations(outcome));
     page.push_str(&tables::troubles(outcome));
-    section(&mut page, "Faults", "In order of time. The seed determined the schedule before the run.");
+    section(&mut page, "Faults", "In order of time.");
     page.push_str(&tables::faults(outcome));
     section(
         &mut page,
@@ -115,7 +115,7 @@ fn head(page: &mut String, outcome: &Outcome) {
         (
             "Clients",
             format!(
-                "{clients}, each with its own connections, and a random node for each request; values of up to {} bytes",
+                "{clients}, each with its own connections; values of up to {} bytes",
                 number(outcome.settings.value_bytes as u64)
             ),
         ),

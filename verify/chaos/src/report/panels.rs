@@ -13,7 +13,7 @@ use crate::{
     faults::{FaultRecord, kind},
     network::{DirectionState, Place},
     observer::Sample,
-    run::Outcome,
+    outcome::Outcome,
 };
 
 const LANE: f64 = 22.0;

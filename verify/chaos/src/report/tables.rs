@@ -9,7 +9,7 @@ use super::{
 use crate::{
     cluster::{Membership, ProcessState},
     faults::kind,
-    run::Outcome,
+    outcome::Outcome,
 };
 
 fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {

@@ -11,9 +11,9 @@ use crate::{
     measure::SecondStats,
     network::{DirectionState, Place},
     observer::{LinkMark, NodeReport, Sample},
+    outcome::Outcome,
     plan::Links,
     record::Counts,
-    run::Outcome,
     verdict::{Validity, Verdict},
     work::ClientSettings,
 };

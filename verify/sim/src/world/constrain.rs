@@ -275,7 +275,15 @@ fn fits_changing_nodes(scenario: &Scenario) -> Result<(), String> {
 
 /// Checks that the scenario can be simulated and does not contradict itself.
 fn fits(scenario: &Scenario) -> Result<(), String> {
-    let Scenario { cluster, workload, disk, .. } = scenario;
+    let Scenario { cluster, workload, disk, timeline, .. } = scenario;
+    if !timeline.is_empty() {
+        return Err("timeline: the simulator only draws faults; use `quorate chaos run`".into());
+    }
+    if workload.side_by_side {
+        return Err(
+            "workload.side_by_side: the simulator lacks these clients; use `quorate chaos run`".into()
+        );
+    }
     let drift_ppm = cluster.clock_drift_ppm.iter().flatten().copied().max().unwrap_or(0);
     if drift_ppm > WIDE_CLOCK_DRIFT_PPM {
         return Err(format!(

@@ -87,6 +87,8 @@ fn scenarios_that_cannot_be_simulated_are_refused() {
         ("[faults]\nkinds = [\"add_node\", \"disk_loss\"]", "\"disk_loss\" needs fixed nodes"),
         ("[cluster]\nnodes = [7]\n[faults]\nkinds = [\"add_node\"]", "begins with 5 at most"),
         ("[workload]\nkinds = [\"leaderless\"]\n[faults]\nkinds = [\"replace_disk\"]", "loses writes"),
+        ("[[timeline]]\nstart_ms = 1\nfault = { kind = \"kill\", nodes = [0] }", "only draws faults"),
+        ("[workload]\nside_by_side = true", "lacks these clients"),
     ];
     for (text, said) in refused {
         let read = scenario::parse("bad", &format!("about = \"x\"\n{text}")).expect("it can be read");

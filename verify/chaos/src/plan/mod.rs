@@ -1,14 +1,17 @@
 //! Plan of a run: a scenario with the caller's settings. Everything that the scenario leaves open is drawn from the
 //! seed, and settings that real processes cannot have are reported.
 
+mod fit;
+
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
-use scenario::{Fault, Kind, Scenario, Span};
+use scenario::{Fault, Kind, Scenario, Span, TimedFault};
 use types::limits::VOTERS_MAX;
 
 use crate::{
     ChaosError,
     checkers::Checkers,
+    contracts::Contract,
     faults::{
         Palette,
         changes::SPARES,
@@ -24,6 +27,8 @@ pub const CHAOS_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 const PROGRESS_WITHIN: Duration = Duration::from_secs(20);
 /// Shortest pause between two faults of a lane, in milliseconds. Without it, no election would ever end.
 const GAP_MS_MIN: u64 = 400;
+/// Time for which a run continues after its timeline, in seconds, unless the scenario sets its length.
+const AFTER_TIMELINE_S: u64 = 2;
 
 /// The system to test.
 #[derive(Clone, Debug)]
@@ -47,6 +52,13 @@ pub enum Target {
         /// IDs of its processes in the order of the endpoints, if faults may affect them.
         pids: Vec<u32>,
     },
+}
+
+impl Target {
+    /// Whether clients use Quorate's HTTP API.
+    pub(crate) fn is_http(&self) -> bool {
+        matches!(self, Target::Quorate { entrance: ClientApi::Http, .. })
+    }
 }
 
 /// The API of Quorate that clients use. Other systems have only one API.
@@ -110,8 +122,12 @@ pub struct RunPlan {
     pub nodes: usize,
     /// Parameters of the faults, before it is known which ones the machine permits.
     pub palette: Palette,
-    /// Kinds of operation, as far as this program has clients for them.
+    /// Faults with fixed targets and times.
+    pub timeline: Vec<TimedFault>,
+    /// Kinds of operation whose clients move between the nodes.
     pub kinds: Vec<Kind>,
+    /// Contracts that get a keyspace, and a client for each node.
+    pub contracts: Vec<Contract>,
     /// Whether the nodes have several lanes, and each history has its own keyspace.
     pub threads: bool,
     /// Number of clients with registers.
@@ -128,7 +144,7 @@ pub struct RunPlan {
     pub skipped: Vec<SkippedPart>,
 }
 
-/// Kinds of operation that this program has clients for.
+/// Kinds of operation whose clients move between the nodes. A scenario that names no clients has all of them.
 pub const KINDS: [Kind; 7] = [
     Kind::Registers,
     Kind::Transactions,
@@ -142,7 +158,7 @@ pub const KINDS: [Kind; 7] = [
 /// Draws the parameters that the scenario leaves open.
 ///
 /// # Errors
-/// If the scenario names an unknown checker, or the run would take too long.
+/// If the scenario names an unknown checker, its timeline is impossible, or the run would take too long.
 pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     let scenario = &request.scenario;
     let mut dice = fastrand::Rng::with_seed(request.seed ^ 0x7363_656e_6172_696f);
@@ -163,7 +179,9 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     let keys = within(&mut dice, scenario.workload.keys, 3, 6) as usize;
     let value_bytes = one_of(&mut dice, &scenario.workload.value_bytes, 200) as usize;
     let think = Duration::from_millis(within(&mut dice, scenario.workload.think_ms, 10, 30));
-    let chaos_s = within(&mut dice, scenario.duration.chaos_s, 60, 60);
+    let last_ms = scenario.timeline.iter().map(TimedFault::last_ms).max();
+    let usual_s = last_ms.map_or(60, |ms| ms.div_ceil(1_000) + AFTER_TIMELINE_S);
+    let chaos_s = within(&mut dice, scenario.duration.chaos_s, usual_s, usual_s);
     let total = request.chaos.unwrap_or(Duration::from_secs(chaos_s));
     if total > CHAOS_MAX {
         return Err(ChaosError::usage(format!("a run has at most {} hours", CHAOS_MAX.as_secs() / 3600)));
@@ -171,6 +189,11 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     let checkers = Checkers::named(&scenario.checkers.names);
     let checkers = checkers.map_err(|words| ChaosError::usage(format!("checkers.names: {words}")))?;
     let (faults, mut skipped) = faults_of(scenario, nodes);
+    let timeline = timeline_of(request, nodes)?;
+    if last_ms.is_some_and(|ms| Duration::from_millis(ms) > total) {
+        let (what, why) = ("the end of the timeline".to_owned(), format!("faults end after {total:?}"));
+        skipped.push(SkippedPart { what, why, instead: None });
+    }
     if let left_out @ [_, ..] = checkers.left_out().as_slice() {
         let what = format!("judges: {}", left_out.join(", "));
         let why = "the scenario names others under [checkers]".to_owned();
@@ -190,7 +213,10 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
         total,
         nodes: if has_changes { nodes + SPARES } else { nodes },
     };
-    let asked = scenario.workload.kinds.clone().unwrap_or_else(|| KINDS.to_vec());
+    let usual = if scenario.workload.side_by_side { Vec::new() } else { KINDS.to_vec() };
+    let mut asked = scenario.workload.kinds.clone().unwrap_or(usual);
+    asked.retain(|kind| !matches!(kind, Kind::Degrade | Kind::Leaderless));
+    let contracts = contracts_of(request, has_changes, &mut skipped);
     let has = |kind: &Kind| match request.target {
         Target::Quorate { entrance: ClientApi::Http, .. } => KINDS.contains(kind),
         _ => matches!(kind, Kind::Registers | Kind::Transactions | Kind::Locks | Kind::Watches),
@@ -207,7 +233,7 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
         skipped.push(SkippedPart { what, why: why.to_owned(), instead: None });
     }
     // Without a kind of operation there would be nothing to check.
-    let kinds = if kinds.is_empty() { vec![Kind::Registers] } else { kinds };
+    let kinds = if kinds.is_empty() && contracts.is_empty() { vec![Kind::Registers] } else { kinds };
     let has_keyspaces =
         matches!(request.target, Target::Quorate { entrance: ClientApi::Http, .. }) && kinds.len() > 1;
     if scenario.cluster.threads && !has_keyspaces {
@@ -235,7 +261,9 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     Ok(RunPlan {
         nodes,
         palette,
+        timeline,
         kinds,
+        contracts,
         threads: scenario.cluster.threads && has_keyspaces,
         clients,
         settings: ClientSettings {
@@ -251,9 +279,67 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     })
 }
 
+/// Returns the contracts whose workloads the scenario names, and records them if they are impossible.
+fn contracts_of(request: &RunRequest, has_changes: bool, skipped: &mut Vec<SkippedPart>) -> Vec<Contract> {
+    let workload = &request.scenario.workload;
+    let has = |kind: Kind| workload.kinds.as_ref().is_some_and(|kinds| kinds.contains(&kind));
+    let named: [(bool, &str, &[Contract]); 3] = [
+        (workload.side_by_side, "side_by_side", &Contract::ALL),
+        (has(Kind::Degrade), Kind::Degrade.name(), &[Contract::Degrade]),
+        (has(Kind::Leaderless), Kind::Leaderless.name(), &[Contract::Accept]),
+    ];
+    let why_not = match request.target.is_http() {
+        true => {
+            has_changes.then_some("its clients are bound to fixed nodes, and the scenario changes the nodes")
+        }
+        false => Some("etcd's API has no contracts"),
+    };
+    let mut contracts = Vec::new();
+    for (_, name, wanted) in named.into_iter().filter(|(is_named, ..)| *is_named) {
+        match why_not {
+            None => contracts.extend_from_slice(wanted),
+            Some(why) => {
+                let what = format!("workload: {name}");
+                skipped.push(SkippedPart { what, why: why.to_owned(), instead: None });
+            }
+        }
+    }
+    contracts.sort_unstable();
+    contracts.dedup();
+    contracts
+}
+
+/// Returns the scenario's timeline for this number of nodes.
+fn timeline_of(request: &RunRequest, nodes: usize) -> Result<Vec<TimedFault>, ChaosError> {
+    let mut timeline = Vec::new();
+    for (at, timed) in request.scenario.timeline.iter().enumerate() {
+        let fault = timed.fault.clone().in_cluster(nodes);
+        let fault = fault.map_err(|why| ChaosError::usage(format!("timeline, entry {}: {why}", at + 1)))?;
+        timeline.push(TimedFault { start_ms: timed.start_ms, end_ms: timed.end_ms, fault });
+    }
+    replayable(&timeline, |fault| {
+        let mut skipped = Vec::new();
+        of_target(vec![fault], &request.target, &mut skipped);
+        skipped.pop().map(|part| part.why)
+    })?;
+    Ok(timeline)
+}
+
+/// Checks that every fault of a timeline is possible. Without one of its faults, a replay would test something else.
+///
+/// # Errors
+/// If `why_not` has a reason against a fault.
+fn replayable(timeline: &[TimedFault], why_not: impl Fn(Fault) -> Option<String>) -> Result<(), ChaosError> {
+    timeline.iter().try_for_each(|timed| match why_not(timed.fault.kind) {
+        Some(why) => Err(ChaosError::usage(format!("timeline: {} is impossible: {why}", timed.fault.kind))),
+        None => Ok(()),
+    })
+}
+
 fn faults_of(scenario: &Scenario, nodes: usize) -> (Vec<Fault>, Vec<SkippedPart>) {
     let (mut faults, mut skipped) = (Vec::new(), Vec::new());
-    for named in scenario.faults.kinds.clone().unwrap_or_else(kind::by_default) {
+    let usual = if scenario.timeline.is_empty() { kind::by_default() } else { Vec::new() };
+    for named in scenario.faults.kinds.clone().unwrap_or(usual) {
         let mut skip = |why: &str, instead| {
             skipped.push(SkippedPart { what: named.name().to_owned(), why: why.to_owned(), instead });
         };
@@ -349,117 +435,4 @@ fn not_of_links(scenario: &Scenario, links: Links) -> Option<SkippedPart> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use super::*;
-
-    fn request(scenario: Scenario, nodes: Option<usize>) -> RunRequest {
-        RunRequest {
-            scenario,
-            nodes,
-            chaos: None,
-            seed: 7,
-            history: None,
-            budget: 1,
-            target: Target::Quorate { binary: PathBuf::new(), entrance: ClientApi::Http },
-            links: Links::Proxy,
-            again: String::new(),
-        }
-    }
-
-    #[test]
-    fn every_scenario_of_the_simulator_can_be_run_or_says_what_is_skipped() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sim/scenarios");
-        for part in ["fast", "slow"] {
-            for scenario in scenario::load_folder(&folder.join(part)).expect("they can be read") {
-                let name = scenario.name.clone();
-                let asked = scenario.faults.kinds.clone().unwrap_or_default().len();
-                let drawn =
-                    draw(&request(scenario, Some(5))).unwrap_or_else(|error| panic!("{name}: {error}"));
-                let done = drawn.palette.faults.len() + drawn.skipped.len();
-                assert!(done >= asked.min(1), "{name}: its faults are neither done nor named");
-                assert!(!drawn.kinds.is_empty(), "{name}: nothing would be checked");
-            }
-        }
-    }
-
-    #[test]
-    fn faults_for_five_nodes_are_skipped_with_three_and_each_kind_of_link_skips_its_own() {
-        let scenario = |faults: &str| {
-            let text = format!("about = \"a test\"\n[faults]\nkinds = [{faults}]\n");
-            scenario::parse("test", &text).expect("it is one")
-        };
-        let drawn = draw(&request(scenario("\"bridge\", \"kill\""), Some(3))).expect("drawn");
-        assert_eq!(drawn.palette.faults, [Fault::Kill]);
-        assert_eq!(drawn.skipped[0].what, "bridge");
-        let both = scenario("\"half_open\", \"loss\", \"split\"");
-        let by_relays = draw(&request(both.clone(), None)).expect("drawn");
-        let by_kernel = draw(&RunRequest { links: Links::Namespaces, ..request(both, None) }).expect("drawn");
-        assert_eq!(by_relays.palette.faults, [Fault::HalfOpen, Fault::Split]);
-        assert_eq!(by_kernel.palette.faults, [Fault::Loss, Fault::Split]);
-        assert!(by_relays.skipped[0].what == "loss" && by_kernel.skipped[0].what == "half_open");
-    }
-
-    #[test]
-    fn through_the_etcd_door_all_faults_are_done_and_work_that_its_clients_have_no_words_for_is_named() {
-        let all = || scenario::parse("test", "about = \"a test\"\n").expect("it is one");
-        let target = Target::Quorate { binary: PathBuf::new(), entrance: ClientApi::Etcd };
-        let http = draw(&request(all(), Some(5))).expect("drawn");
-        let etcd = draw(&RunRequest { target, ..request(all(), Some(5)) }).expect("drawn");
-        assert_eq!(etcd.palette.faults, http.palette.faults);
-        assert_eq!(etcd.kinds, [Kind::Registers, Kind::Transactions, Kind::Locks, Kind::Watches]);
-        let named = |what: &str| etcd.skipped.iter().any(|skipped| skipped.what == what);
-        assert!(named("workload: sessions") && named("workload: counters"), "{:?}", etcd.skipped);
-    }
-
-    #[test]
-    fn threads_are_skipped_if_all_clients_share_one_keyspace() {
-        for (kinds, entrance, has_threads) in [
-            (r#""registers", "locks""#, ClientApi::Http, true),
-            (r#""registers", "locks""#, ClientApi::Etcd, false),
-            (r#""registers""#, ClientApi::Http, false),
-        ] {
-            let text = format!("about = 'a test'\ncluster.threads = true\nworkload.kinds = [{kinds}]\n");
-            let target = Target::Quorate { binary: PathBuf::new(), entrance };
-            let request =
-                RunRequest { target, ..request(scenario::parse("test", &text).expect("a scenario"), None) };
-            let drawn = draw(&request).expect("drawn");
-            assert_eq!(drawn.threads, has_threads);
-            assert_eq!(drawn.skipped.iter().any(|skipped| skipped.what == "cluster: threads"), !has_threads);
-        }
-    }
-
-    #[test]
-    fn nodes_change_only_if_the_scenario_says_so_and_the_cluster_allows_it() {
-        let parse = |faults: &str| {
-            scenario::parse("test", &format!("about = 'a test'\n{faults}")).expect("it is one")
-        };
-        let usual = draw(&request(parse(""), Some(3))).expect("drawn").palette;
-        assert!(!usual.has_changes() && usual.nodes == 3);
-        let changing = || parse("faults.kinds = ['add_node', 'kill', 'disk_full']");
-        let palette = draw(&request(changing(), Some(3))).expect("drawn").palette;
-        assert_eq!((palette.faults, palette.nodes), (vec![Fault::AddNode, Fault::Kill], 3 + SPARES));
-        let target = Target::StartEtcd { binary: PathBuf::new() };
-        let etcd = RunRequest { target, ..request(changing(), Some(3)) };
-        for impossible in [request(changing(), Some(2)), request(changing(), Some(VOTERS_MAX + 1)), etcd] {
-            let drawn = draw(&impossible).expect("drawn");
-            assert!(!drawn.palette.has_changes() && drawn.skipped.iter().any(|part| part.what == "add_node"));
-        }
-    }
-
-    #[test]
-    fn a_cluster_that_was_not_started_here_is_never_killed() {
-        let all = kind::injectable();
-        let endpoints = vec!["127.0.0.1:1".parse().expect("an address")];
-        for pids in [Vec::new(), vec![1]] {
-            let target = Target::Etcd { endpoints: endpoints.clone(), pids: pids.clone() };
-            let kept = of_target(all.clone(), &target, &mut Vec::new());
-            assert!(
-                kept.iter().all(|fault| *fault == Fault::Pause || !kind::needs_processes(*fault)),
-                "{kept:?}"
-            );
-            assert_eq!(kept.contains(&Fault::Pause), !pids.is_empty());
-        }
-    }
-}
+mod tests;

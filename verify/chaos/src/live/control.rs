@@ -1,0 +1,196 @@
+//! Faults on request, and the present state of a live run.
+
+use std::{
+    net::SocketAddr,
+    sync::{MutexGuard, PoisonError},
+};
+
+use scenario::ConcreteFault;
+use serde::Serialize;
+
+use super::LiveRun;
+use crate::{
+    ChaosError,
+    cluster::ProcessState,
+    contracts::KeyspaceLoad,
+    faults::{ActiveFault, LiveFault, kind, pairs, scenario_text},
+    network::{DirectionState, Place},
+    observer::NodeReport,
+};
+
+/// Largest number of requested faults that are active at once.
+const ACTIVE_MAX: usize = 32;
+/// Largest number of requested faults that are remembered. Their saved timeline fits into one run of a scenario.
+const REMEMBERED_MAX: usize = 150;
+
+/// A node of a live run.
+#[derive(Clone, Debug, Serialize)]
+pub struct LiveNode {
+    /// Number of the node.
+    pub node: usize,
+    /// State of its process.
+    pub state: ProcessState,
+    /// ID of its process.
+    pub pid: Option<u32>,
+    /// Address for clients, which faults affect.
+    pub client: SocketAddr,
+    /// Address of the HTTP API without a relay.
+    pub direct: SocketAddr,
+    /// The node's status in the keyspace `default`; `None` if it does not respond.
+    pub report: Option<NodeReport>,
+}
+
+/// A disturbed direction of a link between nodes.
+#[derive(Clone, Debug, Serialize)]
+pub struct LiveLink {
+    /// The sender.
+    pub from: usize,
+    /// The receiver.
+    pub to: usize,
+    /// Whether no bytes pass.
+    pub cut: bool,
+    /// Delay of all bytes.
+    pub delay_ms: u64,
+    /// Number of lost packets in a thousand.
+    pub loss_per_mille: u16,
+    /// Largest throughput; 0 is unlimited.
+    pub bytes_per_s: u64,
+}
+
+impl LiveRun {
+    /// Returns the time since the load began. All times of the run count from there.
+    pub fn elapsed_ms(&self) -> u64 {
+        self.setup.clock.ms()
+    }
+
+    /// Returns the nodes.
+    pub fn nodes(&self) -> Vec<LiveNode> {
+        let cluster = &self.setup.cluster;
+        let live = |node: usize| {
+            let (process, report) = (&cluster.nodes[node], self.observer.report(node));
+            let state = process.life();
+            LiveNode {
+                node,
+                state,
+                pid: process.process_id().filter(|_| state != ProcessState::Down),
+                client: cluster.doors[node],
+                direct: cluster.direct[node],
+                report: report.filter(|_| state == ProcessState::Up),
+            }
+        };
+        (0..cluster.nodes.len()).map(live).collect()
+    }
+
+    /// Returns the disturbed directions of the links between nodes.
+    pub fn links(&self) -> Vec<LiveLink> {
+        let cluster = &self.setup.cluster;
+        let disturbed = |(from, to): (usize, usize)| {
+            let way = cluster.network.way(Place::Node(from), Place::Node(to));
+            (way != DirectionState::default()).then_some(LiveLink {
+                from,
+                to,
+                cut: way.silent,
+                delay_ms: way.delay.as_millis() as u64,
+                loss_per_mille: way.lost_per_mille,
+                bytes_per_s: way.bytes_per_s,
+            })
+        };
+        pairs(cluster.size()).filter_map(disturbed).collect()
+    }
+
+    /// Returns the node that recently led the keyspace `default` in the highest term.
+    pub fn leader(&self) -> Option<usize> {
+        self.observer.leader()
+    }
+
+    /// Returns the reason why wall clocks cannot be shifted, if they cannot.
+    pub fn no_clocks(&self) -> Option<&str> {
+        self.setup.cluster.clocks.as_ref().err().map(String::as_str)
+    }
+
+    /// Returns the results of each keyspace's requests in the last whole seconds, for at most five minutes.
+    pub fn load(&self, seconds: usize) -> Vec<KeyspaceLoad> {
+        let (setup, nodes) = (&self.setup, self.setup.cluster.size());
+        setup.plan.contracts.iter().map(|contract| setup.tally.load(*contract, nodes, seconds)).collect()
+    }
+
+    fn remembered(&self) -> MutexGuard<'_, Vec<LiveFault>> {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the active faults and the newest ended faults, the oldest first.
+    pub fn faults(&self) -> Vec<LiveFault> {
+        self.remembered().clone()
+    }
+
+    /// Returns a scenario file with the faults so far as its timeline.
+    pub fn timeline(&self) -> String {
+        scenario_text(self.setup.cluster.size(), &self.faults(), self.elapsed_ms())
+    }
+
+    pub(super) fn ensure_running(&self) -> Result<(), ChaosError> {
+        if *self.done.borrow() { Err(ChaosError::usage("the nodes were stopped")) } else { Ok(()) }
+    }
+
+    /// Begins a fault, and returns its ID when it is in effect.
+    ///
+    /// # Errors
+    /// If the fault is invalid or impossible on this machine, or too many faults are active. Then nothing was done.
+    pub async fn begin(&self, fault: ConcreteFault) -> Result<u64, ChaosError> {
+        let fault = fault.in_cluster(self.setup.cluster.size()).map_err(ChaosError::usage)?;
+        if let Some(why) = self.no_clocks().filter(|_| kind::needs_clocks(fault.kind)) {
+            return Err(ChaosError::usage(format!("no clock can be shifted: {why}; then start again")));
+        }
+        let mut active = self.active.lock().await;
+        self.ensure_running()?;
+        if active.len() >= ACTIVE_MAX {
+            return Err(ChaosError::usage(format!("{ACTIVE_MAX} faults are active; end one first")));
+        }
+        let began_ms = self.elapsed_ms();
+        let begun = self.injector.begin_fault(&fault, 0).await;
+        let id = self.remember(fault, began_ms);
+        active.insert(id, begun);
+        Ok(id)
+    }
+
+    fn remember(&self, fault: ConcreteFault, began_ms: u64) -> u64 {
+        let mut faults = self.remembered();
+        let id = faults.last().map_or(1, |last| last.id + 1);
+        if faults.len() >= REMEMBERED_MAX
+            && let Some(oldest) = faults.iter().position(|fault| fault.ended_ms.is_some())
+        {
+            faults.remove(oldest);
+        }
+        faults.push(LiveFault { id, words: fault.to_string(), fault, began_ms, ended_ms: None });
+        id
+    }
+
+    /// Ends a fault. Returns false if no such fault is active.
+    pub async fn end(&self, id: u64) -> bool {
+        let mut active = self.active.lock().await;
+        let Some(fault) = active.remove(&id) else { return false };
+        self.finish(id, fault).await;
+        true
+    }
+
+    /// Ends all faults, and returns their number. Nodes that start again may not serve yet.
+    pub async fn heal(&self) -> usize {
+        let mut active = self.active.lock().await;
+        let count = active.len();
+        while let Some((id, fault)) = active.pop_first() {
+            self.finish(id, fault).await;
+        }
+        count
+    }
+
+    async fn finish(&self, id: u64, fault: ActiveFault) {
+        // After the stop, the end of a fault must not start a node.
+        if self.ensure_running().is_ok() {
+            self.injector.end_fault(fault).await;
+        }
+        let mut faults = self.remembered();
+        if let Some(fault) = faults.iter_mut().find(|fault| fault.id == id) {
+            fault.ended_ms = Some(self.elapsed_ms());
+        }
+    }
+}
