@@ -10,11 +10,13 @@ use std::{
 };
 
 /// File of the package, and its place in the file tree of the machine.
-const FILES: [(&str, &str, u32); 7] = [
+const FILES: [(&str, &str, u32); 9] = [
     ("packaging/quorate.service", "usr/lib/systemd/system/quorate.service", 0o644),
     ("packaging/quorate-backup.service", "usr/lib/systemd/system/quorate-backup.service", 0o644),
     ("packaging/quorate-backup.timer", "usr/lib/systemd/system/quorate-backup.timer", 0o644),
     ("packaging/backup.env", "usr/share/quorate/backup.env", 0o644),
+    ("packaging/monitoring/alerts.yml", "usr/share/quorate/monitoring/alerts.yml", 0o644),
+    ("packaging/monitoring/dashboard.json", "usr/share/quorate/monitoring/dashboard.json", 0o644),
     ("packaging/sysusers.conf", "usr/lib/sysusers.d/quorate.conf", 0o644),
     ("README.md", "usr/share/doc/quorate/README.md", 0o644),
     ("LICENSE", "usr/share/doc/quorate/copyright", 0o644),
@@ -65,7 +67,7 @@ fn control(version: &str, architecture: &str, libc: (u32, u32)) -> String {
     let (major, minor) = libc;
     format!(
         "Package: quorate\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: The Quorate maintainers\n\
-         Section: database\nPriority: optional\nDepends: libc6 (>= {major}.{minor})\n\
+         Section: database\nPriority: optional\nDepends: libc6 (>= {major}.{minor})\nRecommends: libfaketime\n\
          Description: replicated data store that states every guarantee it gives\n \
          Serves the clients of etcd and Redis, and an HTTP API. Write /etc/quorate/quorate.toml,\n \
          then start quorate.service.\n"

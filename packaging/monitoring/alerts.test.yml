@@ -1,0 +1,121 @@
+# `promtool test rules alerts.test.yml` checks when the main alerts fire, and that healthy series stay silent.
+rule_files: [alerts.yml]
+evaluation_interval: 15s
+
+tests:
+  - name: a node is down for more than a minute, and another node only restarts
+    interval: 15s
+    input_series:
+      - { series: 'up{job="quorate", instance="a"}', values: 1 0x10 }
+      - { series: 'up{job="quorate", instance="b"}', values: 1 0 0 1x8 }
+      - { series: 'up{job="other", instance="c"}', values: 0x11 }
+    alert_rule_test:
+      - { alertname: QuorateNodeDown, eval_time: 30s }
+      - alertname: QuorateNodeDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: quorate, instance: a }
+            exp_annotations: { summary: a does not answer }
+
+  - name: an election is silent, and a lost majority is not
+    interval: 15s
+    input_series:
+      - { series: 'quorate_raft_has_leader{instance="a", keyspace="orders"}', values: 1 0 1 0 0 }
+      - { series: 'quorate_paxos_majority{instance="a", keyspace="flags"}', values: 1 1 1 0 0 }
+    alert_rule_test:
+      - { alertname: QuorateNoLeader, eval_time: 15s }
+      - alertname: QuorateNoLeader
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, keyspace: orders }
+            exp_annotations: { summary: a reaches no leader or majority for keyspace orders }
+          - exp_labels: { severity: critical, instance: a, keyspace: flags }
+            exp_annotations: { summary: a reaches no leader or majority for keyspace flags }
+
+  - name: findings that several nodes report fire once
+    interval: 1m
+    input_series:
+      - { series: 'quorate_replica_differs{instance="a", keyspace="orders", group="1", replica="2"}', values: 0 1 }
+      - { series: 'quorate_replica_differs{instance="b", keyspace="orders", group="1", replica="2"}', values: 0 1 }
+      - { series: 'quorate_lost_writes{instance="a"}', values: 0 3 }
+      - { series: 'quorate_lost_writes{instance="b"}', values: 0 3 }
+    alert_rule_test:
+      - { alertname: QuorateReplicaDiffers, eval_time: 30s }
+      - { alertname: QuorateLostWrites, eval_time: 30s }
+      - alertname: QuorateReplicaDiffers
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, keyspace: orders, group: "1", replica: "2" }
+            exp_annotations: { summary: the state of keyspace orders on node 2 differs from the other replicas }
+      - alertname: QuorateLostWrites
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: 3 acknowledged writes did not survive a failover }
+
+  - name: a warning precedes a full disk
+    interval: 1m
+    input_series:
+      - { series: 'quorate_disk_free_bytes{instance="a"}', values: 4096x5 1536x6 512 }
+      - { series: 'quorate_disk_required_bytes{instance="a"}', values: 1024x13 }
+      - { series: 'quorate_disk_has_space{instance="a"}', values: 1x12 0 }
+    alert_rule_test:
+      - { alertname: QuorateDiskShort, eval_time: 10m }
+      - { alertname: QuorateDiskFull, eval_time: 12m }
+      - alertname: QuorateDiskShort
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "a will soon refuse puts: 1.5kiB of disk space are free" }
+      - alertname: QuorateDiskFull
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations: { summary: a has too little disk space for puts }
+
+  - name: refused writes fire, but conflicts and refused reads do not
+    interval: 1m
+    input_series:
+      - { series: 'quorate_http_requests_total{instance="a", method="PUT", status="503"}', values: 0+120x12 }
+      - { series: 'quorate_http_requests_total{instance="b", method="PUT", status="412"}', values: 0+120x12 }
+      - { series: 'quorate_http_requests_total{instance="b", method="GET", status="503"}', values: 0+120x12 }
+    alert_rule_test:
+      - alertname: QuorateRefusesWrites
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, status: "503" }
+            exp_annotations: { summary: a answers 2 changes a second with status 503 }
+
+  - name: a degraded node fills its provisional log with pending and held writes
+    interval: 1m
+    input_series:
+      - { series: 'quorate_degraded_groups{instance="a"}', values: 0 2 2 }
+      - { series: 'quorate_provisional_pending{instance="a", keyspace="orders"}', values: 0 4000 7000 }
+      - { series: 'quorate_provisional_held{instance="a", keyspace="orders"}', values: 2000x2 }
+    alert_rule_test:
+      - { alertname: QuorateDegraded, eval_time: 30s }
+      - { alertname: QuorateProvisionalLogFills, eval_time: 1m }
+      - alertname: QuorateDegraded
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: a serves 2 shards without a majority }
+      - alertname: QuorateProvisionalLogFills
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, keyspace: orders }
+            exp_annotations: { summary: a will soon refuse provisional writes to keyspace orders }
+
+  - name: only the clock of a connected peer counts
+    interval: 1m
+    input_series:
+      - { series: 'quorate_peer_clock_ahead_milliseconds{instance="a", peer="1"}', values: -3000x2 }
+      - { series: 'quorate_peer_connected{instance="a", peer="1"}', values: 1x2 }
+      - { series: 'quorate_peer_clock_ahead_milliseconds{instance="a", peer="2"}', values: 3000x2 }
+      - { series: 'quorate_peer_connected{instance="a", peer="2"}', values: 0x2 }
+    alert_rule_test:
+      - alertname: QuorateClocksDisagree
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, peer: "1" }
+            exp_annotations: { summary: the wall clocks of a and node 1 differ by 3000 ms }

@@ -1,0 +1,121 @@
+# Quorate's alert rules for Prometheus. docs/operating/metrics.md says what to do about each alert.
+groups:
+  - name: quorate
+    rules:
+      - alert: QuorateNodeDown
+        expr: up{job="quorate"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+
+      - alert: QuorateNoLeader
+        expr: quorate_raft_has_leader == 0 or quorate_paxos_majority == 0
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} reaches no leader or majority for keyspace {{ $labels.keyspace }}"
+
+      - alert: QuorateReplicaDiffers
+        expr: max by (keyspace, group, replica) (quorate_replica_differs) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            the state of keyspace {{ $labels.keyspace }} on node {{ $labels.replica }} differs from the other replicas
+
+      - alert: QuorateDiskFull
+        expr: quorate_disk_has_space == 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has too little disk space for puts"
+
+      - alert: QuorateDiskShort
+        expr: quorate_disk_free_bytes < 2 * quorate_disk_required_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse puts: {{ $value | humanize1024 }}B of disk space are free"
+
+      - alert: QuorateCertificateExpires
+        expr: quorate_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+
+      - alert: QuorateReplicaLags
+        expr: max by (keyspace, group, replica) (quorate_raft_replica_lag_milliseconds) > 10000
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "node {{ $labels.replica }} is {{ $value }} ms behind in keyspace {{ $labels.keyspace }}"
+
+      - alert: QuorateRefusesWrites
+        expr: |
+          sum by (instance, status) (
+            rate(quorate_http_requests_total{method!~"GET|HEAD", status=~"429|503|504|507"}[5m])
+          ) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.instance }} answers {{ $value | humanize }} changes a second with status {{ $labels.status }}
+
+      - alert: QuorateLostWrites
+        expr: max(quorate_lost_writes) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} acknowledged writes did not survive a failover"
+
+      - alert: QuorateDegraded
+        expr: quorate_degraded_groups > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} serves {{ $value }} shards without a majority"
+
+      - alert: QuorateProvisionalLogFills
+        expr: >-
+          quorate_provisional_pending + quorate_provisional_held > 8000 or quorate_provisional_pending_bytes > 12 * 2^20
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse provisional writes to keyspace {{ $labels.keyspace }}"
+
+      - alert: QuorateReconciliationStalled
+        expr: quorate_provisional_stalled_milliseconds > 60000
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            provisional writes to keyspace {{ $labels.keyspace }} stay pending on {{ $labels.instance }} despite a leader
+
+      - alert: QuorateDifferences
+        expr: max by (keyspace, group) (quorate_provisional_differences) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $value }} provisional writes to keyspace {{ $labels.keyspace }} wait for a decision or acknowledgement
+
+      - alert: QuorateProvisionalDropped
+        expr: increase(quorate_provisional_dropped_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "provisional writes on {{ $labels.instance }} were deleted with their keyspace"
+
+      - alert: QuorateClocksDisagree
+        expr: abs(quorate_peer_clock_ahead_milliseconds) > 1000 and on (instance, peer) quorate_peer_connected == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "the wall clocks of {{ $labels.instance }} and node {{ $labels.peer }} differ by {{ $value }} ms"
+
+      - alert: QuorateSlowLog
+        expr: increase(quorate_slow_log_hand_overs[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} transferred its leadership because its disk is slow"
+
+      - alert: QuorateBackupOld
+        expr: time() - max by (job) (quorate_last_backup_timestamp_seconds) > 26 * 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "no complete backup of the cluster has ended in the last 26 hours"
