@@ -124,6 +124,33 @@ def partitions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "the reserved counter is 100 again; held, pending and superseded writes and Kafka's users are restored"
 
 
+def missed_spends(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """Nodes 3 and 4 are cut off. Node 3 has a copy of node 4's first spend, and only the dead node 4 has the second."""
+    relays, pen = Relays(), f"{SPACES}/stock/reservations/pen"
+    with BackupCluster(options.binary, folder, "old", nodes=5, relays=relays, tables="") as old:
+        for node in range(5):
+            old.admin("PUT", f"{SPACES}/stock", {**DEGRADE, "values": "counter", "reconcile": "merge"}, node)
+        old.cli.run("value incr pen 100 --keyspace stock")
+        for node, amount in (3, 10), (4, 40):
+            old.admin("POST", pen, {"reserve": amount}, node)
+        old.wait_same_hash("stock")
+        relays.split([3, 4])
+        first = old.admin("POST", pen, {"spend": 3}, 4)["provisional"]["id"]
+        outcome = f"{SPACES}/stock/provisional/{first}"
+        wait_until("the copy", lambda: b'"pending"' in old.http(None, "GET", outcome, node=3).body, WAIT_S)
+        relays.split([4])
+        old.admin("POST", pen, {"spend": 5}, 4)
+        old.kill(4)
+        old.wait_ready(range(3))
+        equal([each["names"] for each in old.cli.json("backup all.qbk")["omitted"]], [["node 4"]])
+    with BackupCluster(options.binary, folder, "new") as new:
+        notes = new.cli.run("restore all.qbk")[1]
+        equal(new.admin("GET", f"{SPACES}/stock/values/pen")["value"], 60)
+        equal(new.admin("GET", f"{SPACES}/stock/differences")["items"], [])
+        assert "`quorate value incr pen 37 --keyspace stock`" in notes, notes
+    return "the known spend is applied, and the rest of the missed node's reservation stays subtracted"
+
+
 def lost(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     def listed(cluster: BackupCluster) -> list[tuple[str, str, str]]:
         (items,) = wait_until("the list is settled", lambda: lost_writes.settled(cluster), WAIT_S)
@@ -225,6 +252,7 @@ def json_lines(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 PARTS: dict[str, harness.Part] = {
     "users": users,
     "partitions": partitions,
+    "missed-spends": missed_spends,
     "lost-writes": lost,
     "last-node": last_node,
     "old-release": old_release,

@@ -14,6 +14,10 @@ use crate::{
 pub const CLUSTER_STATE: &str = "cluster_state";
 /// The data outside of keyspaces, for messages.
 pub const CLUSTER_STATE_NOUNS: &str = "the cluster's users, roles, protections, Kafka users and lost writes";
+/// The kind of omission for the provisional writes of nodes that did not send them.
+const PENDING_WRITE: &str = "pending_write";
+/// The name in such an omission that stands for any node.
+const UNKNOWN_NODES: &str = "unknown nodes";
 
 /// An omission whose items were not counted. `keyspace` is empty for data of the whole cluster.
 pub fn uncounted(keyspace: &str, kind: &str) -> Omission {
@@ -24,6 +28,24 @@ pub fn uncounted(keyspace: &str, kind: &str) -> Omission {
 pub fn named(keyspace: &str, kind: &str, names: &[String]) -> Option<Omission> {
     let (count, first) = (Some(names.len() as u64), names.iter().take(NAMES_MAX).cloned().collect());
     (!names.is_empty()).then(|| Omission { count, names: first, ..uncounted(keyspace, kind) })
+}
+
+/// An omission of the provisional writes of these nodes, and perhaps of unknown nodes; `None` without any node.
+pub fn pending_writes(keyspace: &str, nodes: &[u64], has_unknown_nodes: bool) -> Option<Omission> {
+    let mut names: Vec<String> = nodes.iter().copied().map(node_name).collect();
+    names.extend(has_unknown_nodes.then(|| UNKNOWN_NODES.to_owned()));
+    (!names.is_empty()).then(|| Omission { names, ..uncounted(keyspace, PENDING_WRITE) })
+}
+
+/// Whether the omissions include a node's provisional writes to a keyspace.
+pub fn lacks_pending_writes(omissions: &[Omission], keyspace: &str, node: u64) -> bool {
+    let omitted = omissions.iter().filter(|found| found.keyspace == keyspace && found.kind == PENDING_WRITE);
+    omitted.flat_map(|found| &found.names).any(|name| name == UNKNOWN_NODES || *name == node_name(node))
+}
+
+/// A node's name in an omission. Part of the backup's format.
+fn node_name(node: u64) -> String {
+    format!("node {node}")
 }
 
 /// A shard that was read without a majority.
@@ -134,8 +156,17 @@ mod tests {
     fn an_omission_names_its_items_or_its_nodes() {
         let streams = named("shop", "stream", &["orders".to_owned()]).unwrap();
         assert_eq!(described(&streams), "the 1 stream of keyspace shop (orders)");
-        let pending = Omission { names: vec!["node 2".to_owned()], ..uncounted("stock", "pending_write") };
+        let pending = pending_writes("stock", &[2], false).unwrap();
         assert_eq!(described(&pending), "any pending writes of keyspace stock on node 2");
         assert!(named("shop", "stream", &[]).is_none());
+    }
+
+    #[test]
+    fn unknown_nodes_stand_for_every_node() {
+        let omissions =
+            [("stock", false), ("seats", true)].map(|(name, any)| pending_writes(name, &[2], any).unwrap());
+        let asked = [("stock", 2), ("stock", 1), ("seats", 1), ("other", 2)];
+        let lacks = asked.map(|(keyspace, node)| lacks_pending_writes(&omissions, keyspace, node));
+        assert_eq!(lacks, [true, false, true, false]);
     }
 }

@@ -10,7 +10,7 @@ use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::{caveats::Caveats, input::Input};
+use super::{caveats::Caveats, input::Input, withheld::PendingDraws};
 use crate::{failure::Failure, output::say, provisional::words::counted, tree::progress::Progress};
 
 /// A backup that was read to its end without an error.
@@ -37,6 +37,8 @@ pub struct KeyspaceDetails {
     pub format: u32,
     /// Size of all sections in bytes.
     pub bytes: u64,
+    /// The amounts that pending writes take from reservations.
+    pub draws: PendingDraws,
 }
 
 impl VerifiedBackup {
@@ -56,6 +58,7 @@ impl VerifiedBackup {
             Kind::Groups => {
                 details.groups.extend(section.records::<GroupRecord>().flatten().map(|group| group.name));
             }
+            Kind::Pending => details.draws.add(section),
             _ => {}
         }
     }

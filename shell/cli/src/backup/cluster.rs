@@ -157,11 +157,8 @@ impl ClusterSource {
                 read.insert(*node);
             }
             let missed = survey.members.iter().flatten().filter(|member| !read.contains(&member.node));
-            let mut names: Vec<String> = missed.map(|member| format!("node {}", member.node)).collect();
-            names.extend(survey.members.is_none().then(|| "unknown nodes".to_owned()));
-            if !names.is_empty() {
-                self.omissions.push(Omission { names, ..caveats::uncounted(name, "pending_write") });
-            }
+            let missed: Vec<u64> = missed.map(|member| member.node).collect();
+            self.omissions.extend(caveats::pending_writes(name, &missed, survey.members.is_none()));
         }
     }
 

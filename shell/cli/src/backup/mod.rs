@@ -17,6 +17,7 @@ mod save;
 mod stopped;
 mod target;
 mod voters;
+mod withheld;
 
 use std::time::Duration;
 

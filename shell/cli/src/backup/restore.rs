@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use backup::{Kind, LocatedSection, Row, Shard};
+use backup::{Kind, LocatedSection, Omission, Row, Shard};
 use bytes::Bytes;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -15,6 +15,7 @@ use super::{
     interruption::Interruption,
     prepare::{KeyspaceRestore, prepare},
     target::Target,
+    withheld::{WithheldAmount, has_spends},
 };
 use crate::{
     args::Restore,
@@ -64,11 +65,14 @@ struct Transfer<'a> {
     target: &'a Target,
     chosen: &'a [KeyspaceRestore<'a>],
     args: &'a Restore,
+    omissions: &'a [Omission],
     under_way: JoinSet<Result<SectionResult, Failure>>,
     /// Number of restored keys of each chosen keyspace.
     keys: Vec<u64>,
     /// Keys whose values exceed a limit, each with the reason.
     skipped: Vec<String>,
+    /// The parts of reservations that stay subtracted from their counters.
+    withheld: Vec<WithheldAmount>,
     /// Sentences for the user.
     notes: Vec<String>,
     /// Whether the keyspaces have all their sections.
@@ -105,9 +109,11 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         target: &target,
         chosen: &chosen,
         args: &args,
+        omissions: verified.contents.start.as_ref().map(|start| &start.omissions[..]).unwrap_or_default(),
         under_way: JoinSet::new(),
         keys: vec![0; chosen.len()],
         skipped: Vec::new(),
+        withheld: Vec::new(),
         notes,
         is_ending: false,
     };
@@ -116,9 +122,9 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
     let sent = Interruption::listen()?.guard(transfer.send(&input, &progress)).await;
     progress.finish();
     sent.map_err(|failure| transfer.stopped(failure))?;
-    let Transfer { keys, skipped, mut notes, .. } = transfer;
+    let Transfer { keys, skipped, withheld, mut notes, .. } = transfer;
     let keys: u64 = keys.iter().sum();
-    notes.extend(chosen.iter().flat_map(provisional_notes));
+    notes.extend(chosen.iter().flat_map(|chosen| provisional_notes(chosen, &withheld)));
     if !skipped.is_empty() {
         let lines = [&skipped[..], &notes].concat().join("\n  ");
         let message = format!(
@@ -134,9 +140,10 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
     let groups: u64 = chosen.iter().map(|chosen| chosen.details.groups.len() as u64).sum();
     if json {
         let names: Vec<&str> = chosen.iter().map(|chosen| chosen.name).collect();
+        let withheld: Vec<_> = withheld.iter().map(WithheldAmount::json).collect();
         let event = json!({
             "event": "restored", "keyspaces": names, "keys": keys, "streams": streams, "groups": groups,
-            "notes": notes, "seconds": seconds,
+            "withheld": withheld, "notes": notes, "seconds": seconds,
         });
         say!("{}", caveats.added_to(event));
     } else {
@@ -166,10 +173,15 @@ fn choose<'a>(verified: &'a VerifiedBackup, args: &'a Restore) -> Result<Vec<Key
 }
 
 /// Describes the effect of a restore on a keyspace's reservations and pending writes.
-fn provisional_notes(KeyspaceRestore { content, name, .. }: &KeyspaceRestore<'_>) -> Vec<String> {
-    let reservations: u64 = content.shards.iter().map(|shard| shard.state.reservations).sum();
+fn provisional_notes(
+    KeyspaceRestore { content, name, .. }: &KeyspaceRestore<'_>,
+    withheld: &[WithheldAmount],
+) -> Vec<String> {
+    let mut notes: Vec<String> =
+        withheld.iter().filter(|amount| amount.keyspace == *name).map(WithheldAmount::note).collect();
+    let saved: u64 = content.shards.iter().map(|shard| shard.state.reservations).sum();
+    let reservations = saved.saturating_sub(notes.len() as u64);
     let pending: u64 = content.shards.iter().map(|shard| shard.state.pending_writes).sum();
-    let mut notes = Vec::new();
     if reservations > 0 {
         let reservations = counted(reservations, "reservation");
         notes.push(format!(
@@ -227,6 +239,14 @@ impl Transfer<'_> {
             self.under_way.spawn(async move {
                 Ok(SectionResult { place, keys, skipped: target.section(&name, shard, bytes).await? })
             });
+        } else if kind == Kind::Reservations {
+            let (KeyspaceRestore { content, details, .. }, omissions) = (self.chosen[place], self.omissions);
+            let (sections, withheld) =
+                details.draws.split(&found.section, name, |node| has_spends(omissions, content, shard, node));
+            self.withheld.extend(withheld);
+            for section in sections {
+                self.target.section(name, shard, section.encode().into()).await?;
+            }
         } else if kind != Kind::Users {
             let skipped = self.target.section(name, shard, found.bytes).await?;
             self.notes.extend(skipped.iter().map(|data| format!("keyspace {name}: not restored: {data}")));

@@ -63,6 +63,39 @@ async fn the_last_node_gives_a_backup_that_says_what_it_may_lack() {
     }
 }
 
+#[tokio::test]
+async fn a_reservation_of_a_node_that_the_backup_missed_does_not_return_by_itself() {
+    let mut cluster = Cluster::new();
+    cluster.start(&[0, 1, 2]);
+    cluster
+        .until("keyspace create stock --values counter --on-partition degrade --json", "\"created\":")
+        .await;
+    cluster.run(0, "value incr pen 100 --ack all --idempotency-key fill --keyspace stock").await;
+    for (node, amount) in [(0, 30), (2, 40)] {
+        cluster.run(0, &format!("value reserve pen --node {node} --amount {amount} --keyspace stock")).await;
+    }
+    cluster.run(0, "value incr ink --ack all --idempotency-key replicated --keyspace stock").await;
+    cluster.kill(&[2]).await;
+    cluster.endpoints.truncate(2);
+    cluster.run(0, "backup running.qbk --keyspace stock").await;
+    cluster.kill(&[0, 1]).await;
+    cluster.run(0, "backup stopped.qbk --keyspace stock --data-dir node-0").await;
+    let (new, _) = Cluster::single(2);
+    for name in ["running", "stopped"] {
+        let file = format!("{name}.qbk");
+        std::fs::copy(cluster.path(&file), new.path(&file)).unwrap();
+        let restored = new.json(0, &format!("restore {file} --keyspace stock --as {name}")).await;
+        let (show, incr) =
+            (format!("value show pen --keyspace {name}"), format!("value incr pen 40 --keyspace {name}"));
+        let command = format!("quorate {incr}");
+        let withheld = json!({"keyspace": name, "key": "pen", "node": 2, "amount": 40, "command": command});
+        assert_eq!(restored["withheld"], json!([withheld]));
+        assert_eq!(new.run(0, &show).await.trim(), "60");
+        new.run(0, &incr).await;
+        assert_eq!(new.run(0, &show).await.trim(), "100");
+    }
+}
+
 async fn only_a_whole_backup_is_reported(cluster: &Cluster) {
     let client = quorate::Client::new(&cluster.endpoints).unwrap();
     let part = cluster.json(0, "backup shop.qbk --keyspace shop").await;
