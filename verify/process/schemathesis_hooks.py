@@ -3,12 +3,14 @@
 import re
 
 import schemathesis
+from schemathesis.openapi.checks import RejectedPositiveData
 
 WAITING = {"acquireLock", "campaign", "observeElection"}
 WITH_ADDRESSES = {"addNode", "updateNode"}
 HEADER = "Quorate-Timeout-Ms"
 LONGEST_MS = 60_000
 ENOUGH_MS = 300
+SYSTEM_KEYSPACE = "quorate.system"
 
 
 @schemathesis.hook
@@ -39,3 +41,12 @@ def filter_case(context, case):
     accepts no writes, which no schema can express.
     """
     return case.method in ("GET", "HEAD") or case.path_parameters.get("keyspace") != "meta"
+
+
+@schemathesis.hook
+def filter_failure(context, failure, case, response):
+    """Expects 403 for a valid request to the keyspace of the audit log, which no schema can express. All other checks
+    apply to that response, and 403 stays a finding for every other keyspace.
+    """
+    is_denial = isinstance(failure, RejectedPositiveData) and response.status_code == 403
+    return not (is_denial and case.path_parameters.get("keyspace") == SYSTEM_KEYSPACE)

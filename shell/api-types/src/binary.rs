@@ -23,8 +23,9 @@ impl From<&[u8]> for Text {
 #[schemars(inline)]
 struct InBase64 {
     /// The bytes, in base64.
+    // The unused bits of the last character before the padding must be 0.
     #[schemars(
-        pattern(r"^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$"),
+        pattern(r"^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$"),
         extend("contentEncoding" = "base64")
     )]
     base64: String,

@@ -64,8 +64,10 @@ pub(crate) const WAIT_MS: Parameter = Parameter::query(
     "Maximum time to wait for a record, in milliseconds. The request's deadline is extended by this time.",
 );
 
-const EVENTS_FOR_MS: Parameter = FOR_MS
-    .described("End the stream of server-sent events after this time, in milliseconds; default: never.");
+const EVENTS_FOR_MS: Parameter = FOR_MS.described(
+    "End the stream of server-sent events after this time, in milliseconds; default: never. A longer time than a year \
+     counts as a year.",
+);
 
 const LAST_OFFSET: Parameter = Parameter::header(
     "Last-Event-ID",
