@@ -2,7 +2,7 @@
 
 # These steps measure time or use all processors. The full tier runs them last, with nothing beside them.
 on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join large_backup revocation
-    access_bugs fuzz)
+    access_bugs large_ui fuzz)
 
 # The commits of the releases 0.1.0 and 0.2.0.
 releases=(b7708da 66cad2e)
@@ -68,15 +68,22 @@ step_planted() {
     sim_tests --no-fail-fast --test raft --test node --test leaderless -- planted noticed
 }
 
-step packages "the binary has no planted bugs, and runs from its Debian package" quorate
+step packages "the binary has no planted bugs; its Debian package has the console and the lab, without a network" \
+    quorate chromium playwright ip mount
 step_packages() {
     process no_planted
     rm -rf target/dist
     build --bin xtask
     target/debug/xtask dist "$quorate"
-    dpkg-deb --extract target/dist/*.deb target/dist/unpacked
-    target/dist/unpacked/usr/bin/quorate version
-    ls target/dist/unpacked/usr/{lib/systemd/system/quorate-backup.{service,timer},share/quorate/backup.env}
+    local usr=$logs/unpacked/usr
+    dpkg-deb --extract target/dist/*.deb "$logs/unpacked"
+    dpkg-deb --field target/dist/*.deb Recommends | grep libfaketime
+    "$usr/bin/quorate" version
+    ls "$usr"/lib/systemd/system/quorate-backup.{service,timer} \
+        "$usr"/share/quorate/{backup.env,monitoring/{alerts.yml,dashboard.json}}
+    # The namespaces have only loopback, and empty folders in place of the pages' and the lessons' sources.
+    local isolate='ip link set lo up; mount -t tmpfs none shell/console; mount -t tmpfs none docs; exec "$@"'
+    unshare --net --mount sh -ec "$isolate" sh "$venv/python3" verify/process/packaged.py "$usr/bin/quorate"
 }
 
 step failover "imports while leaders are killed, and failover time" quorate mount
@@ -149,11 +156,39 @@ step_agents() {
     process agents/agents
 }
 
-step more_chaos "fault injection on five nodes, with several lanes, and with changing nodes" quorate faketime mount
+step more_chaos "fault injection: five nodes, several lanes, changing nodes, degrade and leaderless keyspaces" \
+    quorate faketime mount
 step_more_chaos() {
     "$quorate" chaos run all --nodes 5 --minutes 0.4 --report target/chaos-5.html
     "$quorate" chaos run threads --minutes 0.4 --report target/chaos-threads.html
     "$quorate" chaos run topology --minutes 1 --report target/chaos-topology.html
+    "$quorate" chaos run degrade --minutes 0.5 --report target/chaos-degrade.html
+    "$quorate" chaos run leaderless --minutes 0.5 --report target/chaos-leaderless.html
+}
+
+step console "all tests of the console and the lab's page, in Chromium" "${browser[@]}" faketime
+step_console() {
+    process_in_venv console/console
+}
+
+step large_ui "the console's pages with 100,000 keys, 1,000 streams and five nodes" "${browser[@]}"
+step_large_ui() {
+    process_in_venv console/console --only large
+}
+
+step lab "the lab's commands and routes, and the replay of its timeline" quorate faketime
+step_lab() {
+    process lab
+}
+
+step tutorial "all lessons, replayed from the tutorial's text" quorate faketime curl jq
+step_tutorial() {
+    process tutorial
+}
+
+step monitoring "the alert rules and the dashboard's queries, with promtool and Prometheus" quorate prometheus
+step_monitoring() {
+    process monitoring
 }
 
 step api "the HTTP API against its OpenAPI document" quorate schemathesis

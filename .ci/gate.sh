@@ -49,6 +49,13 @@ step_types() {
     done
 }
 
+step javascript "tsc and the linter on the console" npm console-packages
+step_javascript() {
+    cd shell/console
+    npm run --silent types
+    npm run --silent lint
+}
+
 step tidy "layout, rules of the architecture, links"
 step_tidy() {
     build --bin xtask
@@ -79,6 +86,14 @@ step_clients() {
     process etcd_clients/etcdctl
     process redis_clients/clients --only python
     process_in_venv kafka_clients/clients --only with_kcat
+}
+
+# The needs of the tests that drive a browser.
+browser=(quorate chromium playwright npm console-packages)
+
+step browser "one short pass through the console, in Chromium" "${browser[@]}"
+step_browser() {
+    process_in_venv console/console --only smoke
 }
 
 step permissions "the permissions of every call of every API, and their page" quorate curl

@@ -4,6 +4,7 @@
 declare -A debian=(
     [c++]="g++"
     [cc]="gcc libc6-dev"
+    [chromium]="chromium"
     [curl]="curl"
     [etcd]="etcd-server"
     [etcdctl]="etcd-client"
@@ -16,6 +17,7 @@ declare -A debian=(
     [mount]="mount"
     [npm]="npm"
     [openssl]="openssl"
+    [prometheus]="prometheus"
     [redis-cli]="redis-tools"
     [redis-server]="redis-server"
     [tclsh]="tcl"
@@ -29,6 +31,7 @@ venv=$PWD/target/ci-venv/bin
 declare -A pypi=(
     [kafka-libraries]="-r verify/process/kafka_clients/requirements.txt"
     [mypy]="mypy==2.4.1"
+    [playwright]="playwright==1.66.1"
     [pytest]="pytest==9.2.0"
     [python-client]="-e clients/python"
     [ruff]="ruff==0.17.7"
@@ -100,6 +103,7 @@ step_tools() {
                 { echo "$need is missing: install it, or micromamba" >&2 && return 1; }
             ;;
         cargo-deny) is_installed cargo-deny || from_conda cargo-deny || cargo install --locked --debug cargo-deny ;;
+        console-packages) (cd shell/console && npm install --no-package-lock --no-audit --no-fund --loglevel error) ;;
         *) [ -d "target/$need" ] || .ci/download "$need" "target/$need" ;;
         esac
     done
