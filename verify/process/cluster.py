@@ -49,7 +49,7 @@ class Timeout(Exception):
     """A condition did not become true in time."""
 
 
-def wait_until(what, condition, seconds=30.0):
+def wait_until(what, condition, seconds=30.0, every=0.02):
     """Polls until `condition()` is truthy, and returns its value."""
     deadline = time.monotonic() + seconds
     while True:
@@ -58,7 +58,7 @@ def wait_until(what, condition, seconds=30.0):
             return value
         if time.monotonic() > deadline:
             raise Timeout(f"{what}: not within {seconds} s")
-        time.sleep(0.02)
+        time.sleep(every)
 
 
 class Cluster:

@@ -200,6 +200,9 @@ fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
 
 /// Completes when standard input ends. Standard input is read on a thread, since such a read cannot be cancelled.
 fn stdin_closed() -> oneshot::Receiver<()> {
+    // A paused node cannot notice the end of its input, so its parent's death continues it.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT));
     let (closed, receiver) = oneshot::channel();
     thread::spawn(move || {
         let mut buffer = [0; 256];

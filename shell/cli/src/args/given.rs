@@ -182,6 +182,9 @@ impl GivenOptions {
             Command::Dev(args) if args.command.is_some() => {
                 rule(&["nodes", "http_port", "kafka", "no_restart"], "the running `quorate dev` decides this")
             }
+            Command::Lab(args) if args.command.is_some() => {
+                rule(&["nodes", "http_port"], "the running `quorate lab` decides this")
+            }
             Command::Status(_) => rule(&TIMEOUT, "the command asks each node once, with a fixed time limit"),
             Command::Plan(args) if args.nodes.is_some() => rule(&HTTP, "a plan with --nodes asks no cluster"),
             Command::Backup(args) if args.check => {
