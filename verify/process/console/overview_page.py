@@ -1,0 +1,106 @@
+"""The Overview, while nodes die, are cut off, join and leave under the open page."""
+
+import argparse
+import re
+import subprocess
+from pathlib import Path
+from random import Random
+
+from playwright.sync_api import Locator, expect
+
+import harness
+from browser import Tab, open_console
+from cluster import Cluster, free_base
+from lab_process import WAIT_S, Lab
+
+SAFETY, TOLERANCE = "Is my data safe now?", "What can still fail?"
+
+
+def answer(tab: Tab, question: str) -> Locator:
+    return tab.page.locator(".answer", has_text=question).locator("strong")
+
+
+def drawn(tab: Tab, node: int) -> Locator:
+    return tab.page.locator(f".drawing [data-node='{node}']")
+
+
+def expect_healthy(tab: Tab, nodes: int) -> None:
+    expect(tab.page.locator(".drawing [data-node]")).to_have_count(nodes)
+    expect(answer(tab, SAFETY)).to_have_text("Yes")
+    expect(answer(tab, TOLERANCE)).to_have_text("1 node")
+
+
+def overview(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    with (
+        Cluster(options.binary, str(Path(scratch, "dev")), restart=False).start() as cluster,
+        open_console(options, f"http://127.0.0.1:{cluster.base}") as tab,
+    ):
+        tab.go("overview")
+        expect_healthy(tab, 3)
+        tab.review("overview")
+
+        tab.press_until(drawn(tab, 1))
+        tab.page.keyboard.press("Enter")
+        drawn(tab, 2).click()
+        prediction = tab.page.locator(".prediction")
+        expect(prediction).to_contain_text("NO_QUORUM")
+        expect(prediction).to_contain_text("--lose 1,2")
+        tab.review("overview-prediction")
+        tab.page.get_by_role("button", name="Clear").click()
+
+        cluster.kill(2)
+        expect(drawn(tab, 2)).to_contain_text("silent")
+        expect(answer(tab, SAFETY)).to_have_text("Yes, with fewer copies")
+        expect(answer(tab, TOLERANCE)).to_have_text("No node")
+        tab.review("overview-node-down")
+
+        with tab.expecting(503, offline=True):
+            cluster.kill(0)
+            expect(tab.page.locator("#banner")).to_contain_text(re.compile("does not respond.* ago"))
+            expect(drawn(tab, 1)).to_be_visible()
+            tab.screenshot("overview-lost")
+            # The page would keep trying after this block.
+            tab.page.goto("about:blank")
+    return "the page predicts a loss, shows a dead node, and says when its own node is gone"
+
+
+def cut_off(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    with Lab(options.binary, scratch) as lab, open_console(options, lab.endpoint(0)) as tab:
+        tab.go("overview")
+        expect_healthy(tab, 3)
+        expect(tab.page.get_by_role("navigation").get_by_role("link", name="Lab")).to_have_count(0)
+        lab.quorate("lab cut 0")
+        expect(answer(tab, SAFETY)).to_have_text("No majority in reach")
+        tab.page.reload()
+        expect(answer(tab, SAFETY)).to_have_text("No majority in reach")
+        for node in 1, 2:
+            expect(drawn(tab, node)).to_contain_text("silent")
+        expect(tab.page.locator("#banner")).to_be_empty()
+        tab.review("overview-cut-off")
+        lab.quorate("lab heal")
+        expect_healthy(tab, 3)
+    return "a node without a majority serves the page, which says so and recovers after the heal"
+
+
+def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    data_dir = str(Path(scratch, "dev"))
+
+    def change(*arguments: str) -> None:
+        subprocess.run([options.binary, "dev", *arguments, "--data-dir", data_dir], check=True, timeout=WAIT_S)
+
+    with (
+        Cluster(options.binary, data_dir, base=free_base(4)).start() as cluster,
+        open_console(options, f"http://127.0.0.1:{cluster.base}") as tab,
+    ):
+        tab.go("overview")
+        expect_healthy(tab, 3)
+        change("add")
+        expect(drawn(tab, 3)).to_contain_text(re.compile("follower|lead"))
+        expect_healthy(tab, 4)
+        change("remove", "1")
+        expect(drawn(tab, 1)).to_have_count(0)
+        expect_healthy(tab, 3)
+    return "the open page shows a node that joins, and drops a node that leaves"
+
+
+PARTS: dict[str, harness.Part] = {"overview": overview, "cut_off": cut_off, "members": members}
