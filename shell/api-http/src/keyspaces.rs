@@ -1,5 +1,7 @@
 //! Keyspaces and their contracts: create, alter, delete, show and list. A contract's entity tag is its version.
 
+mod check;
+
 use axum::{
     body::Body,
     http::{HeaderMap, Method, StatusCode, Uri},
@@ -11,7 +13,10 @@ use quorate_api::keyspaces::{
     self as api, Keyspace, KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails, Keyspaces,
 };
 use tokio::time::Instant;
-use types::{Contract, ErrorCode, Receipt, contract::Explanation};
+use types::{
+    Contract, ErrorCode, Receipt,
+    contract::{Changes, Explanation},
+};
 
 use super::{HttpProblem, RequestState, body, conditions, idempotency, options, params, path, receipt};
 use crate::route::{
@@ -42,6 +47,7 @@ pub(super) fn routes() -> Vec<Route> {
     let altered = "The contract was changed, and the new contract is in effect on this node.";
     let deleted = "The keyspace was deleted. The body describes the keyspace as it was before the deletion.";
     vec![
+        check::route(),
         Route::new(Method::GET, "/v1/keyspaces", list, "listKeyspaces", list_summary)
             .parameters(&[READ_OF_CATALOG, SESSION, DEADLINE])
             .response(200, Content::json::<Keyspaces>("All keyspaces, sorted by name."))
@@ -148,10 +154,7 @@ async fn alter(
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let version = conditions::of_contract(&headers)?.flatten();
     let bytes = body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes;
-    let changes = serde_json::from_slice(&bytes).map_err(|error| {
-        let step = "send a JSON object with the fields to change; null unsets a field";
-        HttpProblem::invalid(format!("the changes are invalid: {error}"), step)
-    })?;
+    let changes = parse_changes(&bytes)?;
     let time_limit = deadline.saturating_duration_since(Instant::now());
     let op = CatalogOp::Alter { to: ContractChange::But(changes), version };
     let (answer, receipt) = ask(&state, name, op, time_limit).await?;
@@ -178,6 +181,13 @@ fn parse(bytes: &[u8]) -> Result<Contract, HttpProblem> {
     serde_json::from_slice(bytes).map_err(|error| {
         let step = "send a JSON object with the fields that differ from their defaults, or no body";
         HttpProblem::invalid(format!("the contract is invalid: {error}"), step)
+    })
+}
+
+fn parse_changes(bytes: &[u8]) -> Result<Changes, HttpProblem> {
+    serde_json::from_slice(bytes).map_err(|error| {
+        let step = "send a JSON object with the fields to change; null unsets a field";
+        HttpProblem::invalid(format!("the changes are invalid: {error}"), step)
     })
 }
 
@@ -235,7 +245,7 @@ fn described(KeyspaceInfo { name, group, version, contract, .. }: KeyspaceInfo) 
 }
 
 /// The settings of a contract that are set.
-fn settings(contract: Contract) -> api::Contract {
+pub(crate) fn settings(contract: Contract) -> api::Contract {
     api::Contract {
         replication: Some(contract.replication.to_string()),
         on_partition: Some(contract.on_partition.to_string()),

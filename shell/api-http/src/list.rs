@@ -1,24 +1,40 @@
 //! Lists keys by range or prefix, in pages.
 
+mod folders;
+
+use std::time::Duration;
+
 use axum::{
     http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
-use gateway::unexpected;
+use gateway::{NodeHandle, unexpected};
 use keyspace::{Item, KeyRange, Query, QueryAnswer};
-use node::{Reply, ReplyBody, Request};
+use node::{Options, Reply, ReplyBody, Request};
 use quorate_api::keys::{self as api, Page};
-use types::limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX};
+use types::{
+    Receipt,
+    limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
+};
 
 use super::{HttpProblem, RequestState, options, params, past, path, receipt};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route,
-    parameters::{CURSOR, DEADLINE, END, KEYSPACE, LIMIT, PREFIX, READ, REVISION, SESSION, START, flag},
+    parameters::{
+        CURSOR, DEADLINE, END, KEYSPACE, LIMIT, PREFIX, READ, REVISION, SESSION, START, flag, text,
+    },
 };
 
-const PARAMETERS: &str = "prefix, start, end, limit, cursor, values, read, revision";
+const PARAMETERS: &str = "prefix, start, end, delimiter, limit, cursor, values, read, revision";
 
 const VALUES: Parameter = Parameter::query("values", flag, "Include the values.");
+
+const DELIMITER: Parameter = Parameter::query(
+    "delimiter",
+    text,
+    "Group the keys that contain these bytes after `prefix` into `folders`. A folder counts as one item of the page, \
+     however many keys it has.",
+);
 
 pub(super) fn routes() -> Vec<Route> {
     let summary =
@@ -26,7 +42,8 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/v1/keyspaces/{keyspace}/keys", list, "listKeys", summary)
             .parameters(&[
-                KEYSPACE, PREFIX, START, END, LIMIT, CURSOR, VALUES, READ, REVISION, SESSION, DEADLINE,
+                KEYSPACE, PREFIX, START, END, DELIMITER, LIMIT, CURSOR, VALUES, READ, REVISION, SESSION,
+                DEADLINE,
             ])
             .response(200, Content::json::<Page>("A page of keys."))
             .errors(READ_ERRORS)
@@ -41,21 +58,60 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let mut query = params::Query::of(&uri)?;
     let limit = query.number("limit", RANGE_ITEMS_MAX)?;
     let values = query.flag("values")?;
-    let range = range(&mut query)?;
+    let prefix = query.bytes("prefix").unwrap_or_default();
+    let delimiter = query.bytes("delimiter").unwrap_or_default();
+    let prefix_bytes = prefix.len();
+    let range = range_within(prefix, &mut query)?;
     let options = options::of_plain_read(&mut query, &headers)?;
     let revision = query.revision("revision")?;
     query.end(PARAMETERS)?;
-    let op = past::op(revision, Query::Range { range, limit, keys_only: !values });
-    let request = Request { keyspace, op, options };
-    let Reply { body, receipt } =
-        state.node()?.request_with_room(request, RANGE_BYTES_MAX, time_limit).await?;
-    past::check(&body, &receipt)?;
-    let ReplyBody::Answer(QueryAnswer::Range { items, next, .. }) = body else {
-        return Err(unexpected().into());
+    let reader = RangeReader { node: state.node()?, keyspace, revision, values, options };
+    let Listing { items, folders, next, receipt } = match delimiter.is_empty() {
+        true => reader.read(range, limit, time_limit).await?,
+        false => folders::read(reader, range, prefix_bytes, &delimiter, limit, time_limit).await?,
     };
-    let items = items.into_iter().map(|item| listed(item, values)).collect();
-    let page = Page { items, next: next.map(|key| hex(&key)), receipt: receipt::in_body(&receipt) };
+    let folder =
+        |prefix: Vec<u8>| api::Folder { prefix_encoded: path::encode(&prefix), prefix: prefix.into() };
+    let page = Page {
+        items: items.into_iter().map(|item| listed(item, values)).collect(),
+        folders: folders.into_iter().map(folder).collect(),
+        next: next.map(|key| hex(&key)),
+        receipt: receipt::in_body(&receipt),
+    };
     Ok(receipt::json(StatusCode::OK, page, &receipt))
+}
+
+/// The settings that all reads of one page share.
+struct RangeReader {
+    node: NodeHandle,
+    keyspace: String,
+    revision: Option<u64>,
+    values: bool,
+    options: Options,
+}
+
+/// The content of a page.
+struct Listing {
+    items: Vec<Item>,
+    folders: Vec<Vec<u8>>,
+    /// First key of the next page.
+    next: Option<Vec<u8>>,
+    receipt: Receipt,
+}
+
+impl RangeReader {
+    /// Reads the first keys of a range with one request to the node.
+    async fn read(&self, range: KeyRange, limit: u32, time_limit: Duration) -> Result<Listing, HttpProblem> {
+        let op = past::op(self.revision, Query::Range { range, limit, keys_only: !self.values });
+        let request = Request { keyspace: self.keyspace.clone(), op, options: self.options.clone() };
+        let Reply { body, receipt } =
+            self.node.request_with_room(request, RANGE_BYTES_MAX, time_limit).await?;
+        past::check(&body, &receipt)?;
+        let ReplyBody::Answer(QueryAnswer::Range { items, next, .. }) = body else {
+            return Err(unexpected().into());
+        };
+        Ok(Listing { items, folders: Vec::new(), next, receipt })
+    }
 }
 
 pub(super) fn listed(item: Item, values: bool) -> api::Item {
@@ -72,7 +128,10 @@ pub(super) fn listed(item: Item, values: bool) -> api::Item {
 
 /// The keys from `start` on and before `end` that begin with `prefix`, from `cursor` on.
 pub(super) fn range(query: &mut params::Query) -> Result<KeyRange, HttpProblem> {
-    let prefix = query.bytes("prefix").unwrap_or_default();
+    range_within(query.bytes("prefix").unwrap_or_default(), query)
+}
+
+fn range_within(prefix: Vec<u8>, query: &mut params::Query) -> Result<KeyRange, HttpProblem> {
     let start = query.bytes("start").unwrap_or_default();
     let cursor = query.hex("cursor")?.unwrap_or_default();
     let ends = [query.bytes("end").filter(|end| !end.is_empty()), after(&prefix)];

@@ -70,16 +70,32 @@ pub struct ProvisionalAck {
     pub disks: Vec<u64>,
 }
 
-/// A page of keys in order, read at one moment.
+/// A page of keys in order. Without a delimiter, each shard's keys are read at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Page {
     /// The items of the page.
     pub items: Vec<Item>,
+    /// With the parameter `delimiter`: the folders of the page, in order. The field is absent if the page has none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub folders: Vec<Folder>,
     /// Position at which the next page starts; null on the last page.
     pub next: Option<String>,
     /// The consistency and durability guarantees that apply to this response.
     pub receipt: Receipt,
+}
+
+/// The common prefix of at least one key, up to and including a delimiter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct Folder {
+    /// The prefix, percent-encoded.
+    #[serde(rename = "prefix")]
+    pub prefix_encoded: String,
+    /// The prefix's bytes, in base64.
+    #[serde(rename = "prefix_base64", with = "in_base64")]
+    #[schemars(with = "String")]
+    pub prefix: Bytes,
 }
 
 /// A key with its value.

@@ -150,6 +150,32 @@ pub struct KeyspaceDeleted {
     pub receipt: Receipt,
 }
 
+/// The cluster's verdict on a contract that is not in effect yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ContractChecked {
+    /// The contract, with the defaults of omitted fields.
+    pub contract: Contract,
+    /// Reason why the cluster would reject the contract; null if the contract is valid.
+    pub refusal: Option<ContractRefusal>,
+    /// Describes how the keyspace would behave under failures; null if the contract is not valid.
+    pub explanation: Option<Explanation>,
+    /// The fields that differ from the existing or the default contract, each as `field: old value -> new value`.
+    pub changes: Vec<String>,
+    /// The possible values of each field whose value is one of a few words.
+    pub choices: BTreeMap<String, Vec<String>>,
+}
+
+/// Reason why a contract cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ContractRefusal {
+    /// The contradiction, or the exceeded limit.
+    pub reason: String,
+    /// The suggested correction, in words.
+    pub next_step: String,
+    /// The contract with the fewest changes that has no contradiction; null if the refusal has another cause.
+    pub nearest: Option<Contract>,
+}
+
 /// Behaviour of a keyspace under failures.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

@@ -152,6 +152,11 @@ impl ReadCall<Page> {
         self
     }
 
+    /// Groups the keys that contain `delimiter` after the prefix into the page's `folders`.
+    pub fn delimiter(self, delimiter: impl AsRef<[u8]>) -> ReadCall<Page> {
+        self.parameter("delimiter", delimiter)
+    }
+
     /// Omits the values.
     pub fn without_values(mut self) -> ReadCall<Page> {
         self.outgoing.ask("values", "false");

@@ -14,7 +14,7 @@ use crate::{
         backup::SectionRestored,
         conflicts::Conflicts,
         keys::{Compacted, Compaction},
-        keyspaces::{KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails},
+        keyspaces::{ContractChecked, KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails},
         replicas::RebuildStarted,
         rewind::{KeyDifferences, RevisionAtTime, RewindRequest, Rewound},
     },
@@ -91,6 +91,19 @@ impl Keyspace {
     /// Changes the fields of the contract that `changes` has as a JSON object. A null unsets its field.
     pub fn alter(&self, changes: &impl Serialize) -> WriteCall<KeyspaceAltered> {
         self.client.administer(self.of_contract(Class::Write, Method::PATCH).json(changes))
+    }
+
+    /// Asks whether the keyspace could be created with this contract, and how it would behave under failures. A
+    /// contradiction is a result, not an error.
+    pub fn check_contract(&self, contract: &impl Serialize) -> ReadCall<ContractChecked> {
+        let outgoing = Outgoing::new("", Class::Read, Method::POST, "/v1/contracts/check".to_owned());
+        ReadCall::new(self.client.clone(), outgoing.json(contract), answers::json)
+            .parameter("keyspace", self.name())
+    }
+
+    /// Like [`Keyspace::check_contract`], for the changes that [`Keyspace::alter`] takes.
+    pub fn check_changes(&self, changes: &impl Serialize) -> ReadCall<ContractChecked> {
+        self.check_contract(changes).parameter("alter", "true")
     }
 
     /// Deletes the keyspace with all its data.

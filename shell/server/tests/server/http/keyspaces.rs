@@ -200,3 +200,34 @@ async fn a_leaderless_keyspace_says_what_was_reached_and_what_it_cannot_do() {
     assert_eq!(read.bytes().await.unwrap(), "x", "it serves on, and nothing was changed");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_check_predicts_the_response_to_a_creation_or_a_change() {
+    let (_directory, node) = node().await;
+    let cases = [
+        (Method::PUT, "new", r#"{"on_partition": "accept"}"#, false),
+        (Method::PUT, "new", r#"{"replicas": 3}"#, false),
+        (Method::PUT, "new", r#"{"replication": "paxos", "ack": "all"}"#, false),
+        (Method::PUT, "New", "{}", false),
+        (Method::PUT, "new", r#"{"read": "causal"}"#, true),
+        (Method::PATCH, "new", r#"{"shards": 2}"#, false),
+        (Method::PATCH, "new", r#"{"ack": "leader", "quota_bytes": 9}"#, false),
+        (Method::PATCH, "new", r#"{"ack": "all"}"#, true),
+    ];
+    for (method, name, body, is_valid) in cases {
+        let check = format!("/v1/contracts/check?keyspace={name}&alter={}", method == Method::PATCH);
+        let checked = json(send(&node, Method::POST, &check, &[], body.into()).await).await;
+        let path = format!("/v1/keyspaces/{name}");
+        let response = send(&node, method, &path, &[], body.into()).await;
+        assert_eq!(checked["refusal"].is_null(), is_valid, "{checked}");
+        if is_valid {
+            let shown = json(get(&node, &path, &[]).await).await;
+            assert_eq!(checked["contract"], shown["contract"]);
+            assert_eq!(checked["explanation"], shown["explanation"]);
+        } else {
+            let refused = problem(response, 422, "INVALID_ARGUMENT").await;
+            assert_eq!(checked["refusal"]["reason"], refused["detail"]);
+        }
+    }
+    node.stop().await;
+}

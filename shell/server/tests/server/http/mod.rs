@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+mod folders;
 mod keyspaces;
 mod locks;
 

@@ -1,0 +1,142 @@
+//! Checks and explains a contract before it takes effect. The node answers from its own replica of the catalog.
+
+use std::collections::BTreeMap;
+
+use access::Need;
+use axum::{
+    Json,
+    body::Body,
+    http::{HeaderMap, Method, Uri},
+};
+use gateway::unexpected;
+use node::{CatalogAnswer, CatalogOp, Op, Options, Request};
+use quorate_api::keyspaces::{self as api, ContractChecked, ContractRefusal};
+use tokio::time::Instant;
+use types::{
+    Contract,
+    contract::{Ack, OnPartition, Read, Reconcile, Replication, Values, check_name},
+};
+
+use super::{CONTRACT_BYTES_MAX, catalog_answer, explained, parse_changes, settings};
+use crate::{
+    HttpProblem, RequestState, body, params,
+    route::{
+        Content, Parameter, READ_ERRORS, Route,
+        parameters::{DEADLINE, flag, text},
+    },
+};
+
+const NAME: Parameter = Parameter::query("keyspace", text, "Name of the keyspace, which is checked too.");
+
+const ALTER: Parameter = Parameter::query(
+    "alter",
+    flag,
+    "Treat the body as changes of the existing keyspace's contract. By default, the body is the contract of a new \
+     keyspace.",
+);
+
+pub(super) fn route() -> Route {
+    let summary = "Check a contract without applying it, and explain how a keyspace with this contract behaves under \
+        failures";
+    Route::new(Method::POST, "/v1/contracts/check", check, "checkContract", summary)
+        .parameters(&[NAME, ALTER, DEADLINE])
+        .body(Content::json::<api::Contract>("The contract, or the fields to change."))
+        .response(200, Content::json::<ContractChecked>("The verdict, also if the contract is not valid."))
+        .errors(READ_ERRORS)
+}
+
+/// `POST /v1/contracts/check`.
+async fn check(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<ContractChecked>, HttpProblem> {
+    let mut query = params::Query::of(&uri)?;
+    let is_change = query.flag("alter")?;
+    let name = query.bytes("keyspace").or_else(|| is_change.then(Vec::new));
+    let name = name.map(|name| String::from_utf8_lossy(&name).into_owned());
+    query.end("keyspace, alter")?;
+    let deadline = Instant::now() + params::time_limit(&headers)?;
+    let time_left = || deadline.saturating_duration_since(Instant::now());
+    let node = state.node()?;
+    node.check(&[Need::Known]).await?;
+    let bytes = body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes;
+    let changes = parse_changes(&bytes)?;
+
+    let bad_name = name.as_deref().and_then(|name| check_name(name).err());
+    let mut existing = None;
+    if let Some(keyspace) = name.clone().filter(|_| is_change && bad_name.is_none()) {
+        let options = Options { read: Some(Read::Eventual), ..Options::default() };
+        let request = Request { keyspace, op: Op::Catalog(CatalogOp::Show), options };
+        let (answer, _) = catalog_answer(node.request(request, time_left()).await?)?;
+        let CatalogAnswer::Shown(found) = answer else { return Err(unexpected().into()) };
+        existing = Some(found.contract);
+    }
+    let nodes = node.show_nodes(true, time_left()).await?.0.topology.size();
+    let version = state.view()?.cluster_version();
+
+    let before = existing.unwrap_or_default();
+    let wanted = changes.apply(before);
+    let resolved = wanted.resolved(nodes);
+    let refusal = bad_name
+        .map(|problem| refused(problem.message, problem.next_step))
+        .or_else(|| fixed_field(name.as_deref()?, &existing?, &resolved))
+        .or_else(|| contradiction(&wanted, existing, nodes))
+        .or_else(|| unsupported(&wanted, nodes, version));
+    Ok(Json(ContractChecked {
+        explanation: refusal.is_none().then(|| explained(resolved.explain(nodes))),
+        refusal,
+        changes: before.resolved(nodes).differences(&resolved),
+        contract: settings(resolved),
+        choices: choices(),
+    }))
+}
+
+fn refused(reason: String, next_step: String) -> ContractRefusal {
+    ContractRefusal { reason, next_step, nearest: None }
+}
+
+fn fixed_field(name: &str, existing: &Contract, wanted: &Contract) -> Option<ContractRefusal> {
+    let (field, reason) = existing.refuses_change(wanted)?;
+    Some(refused(
+        format!("{field} of keyspace {name:?} cannot be changed: {reason}"),
+        "create a keyspace with the other contract, and copy the values to it".to_owned(),
+    ))
+}
+
+fn contradiction(wanted: &Contract, existing: Option<Contract>, nodes: u32) -> Option<ContractRefusal> {
+    let refusal = wanted.check(nodes).err()?;
+    let nearest = *refusal.nearest;
+    let is_reachable = existing.is_none_or(|old| old.refuses_change(&nearest.resolved(nodes)).is_none());
+    Some(ContractRefusal {
+        reason: refusal.reason,
+        next_step: format!("change it, for example {}", refusal.changes.join(", ")),
+        nearest: is_reachable.then(|| settings(nearest)),
+    })
+}
+
+fn unsupported(wanted: &Contract, nodes: u32, version: u32) -> Option<ContractRefusal> {
+    let needed = wanted.cluster_version();
+    if needed > version {
+        return Some(refused(
+            format!("the contract needs cluster version {needed}, and the cluster is at {version}"),
+            "once all nodes run this release, finalize the upgrade: quorate upgrade finalize".to_owned(),
+        ));
+    }
+    let setting = wanted.unsupported(nodes)?;
+    Some(refused(setting.to_string(), format!("choose another value for {}", setting.field)))
+}
+
+fn choices() -> BTreeMap<String, Vec<String>> {
+    fn words(field: &str, all: &[impl ToString]) -> (String, Vec<String>) {
+        (field.to_owned(), all.iter().map(ToString::to_string).collect())
+    }
+    BTreeMap::from([
+        words("replication", Replication::ALL),
+        words("on_partition", OnPartition::ALL),
+        words("ack", Ack::ALL),
+        words("values", Values::ALL),
+        words("reconcile", Reconcile::ALL),
+    ])
+}
