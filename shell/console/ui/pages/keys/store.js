@@ -1,0 +1,106 @@
+// A keyspace as the Keys page uses it: the selection in the URL, and requests that share one session.
+
+import { path, request } from '../../lib/api.js';
+import { command } from '../../lib/explain.js';
+import { fromBase64, hex, toBase64, toBytes, toText } from '../../lib/value.js';
+
+/** @typedef {Record<string, string | Uint8Array | null>} Selection */
+
+/** Parameters of the URL that hold bytes. Bytes that are not text are in base64, under the name plus `64`. */
+const BINARY = ['key', 'prefix', 'start', 'end'];
+
+/** @param {Uint8Array} bytes */
+export const toHex = (bytes) => Array.from(bytes, hex).join(' ');
+
+/** The text of bytes that survive a command line and a one-line input; otherwise null. @param {Uint8Array} bytes */
+export const plainText = (bytes) => (bytes.some((byte) => byte < 32) ? null : toText(bytes));
+
+/** @param {Uint8Array} bytes */
+export const toPercent = (bytes) =>
+  Array.from(bytes, (byte) => String.fromCharCode(byte).replace(/[^\w./-]/, `%${hex(byte)}`)).join('');
+
+/** @param {string} text */
+export function fromPercent(text) {
+  if (/%(?![\da-f]{2})/i.test(text)) throw new Error('Each % needs two hexadecimal digits. Write % itself as %25.');
+  const parts = text.split(/%([\da-f]{2})/i);
+  return Uint8Array.from(parts.flatMap((part, at) => (at % 2 ? [parseInt(part, 16)] : [...toBytes(part)])));
+}
+
+export class Store {
+  session = '';
+
+  /** @param {import('../../lib/router.js').Page} page @param {string} name @param {Record<string, any>} contract */
+  constructor(page, name, contract) {
+    this.page = page;
+    this.name = name;
+    this.contract = contract;
+    /** @type {string} */
+    this.kind = contract.values;
+    this.isTyped = this.kind !== 'register';
+    this.isRaft = contract.replication === 'raft';
+    this.hasListing = contract.replication !== 'paxos';
+    this.hasConditions = contract.replication !== 'leaderless';
+    this.hasHistory = this.isRaft && !this.isTyped;
+    this.url = path`/v1/keyspaces/${name}`;
+  }
+
+  /** A parameter of the URL. @param {string} name */
+  bytes(name) {
+    const base64 = this.page.params.get(`${name}64`);
+    return base64 ? fromBase64(base64) : toBytes(this.page.params.get(name) ?? '');
+  }
+
+  get level() {
+    return this.page.params.get('read') || null;
+  }
+
+  get revision() {
+    return (this.hasHistory && this.page.params.get('revision')) || null;
+  }
+
+  /** The URL's parameters after a change of the selection. @param {Selection} changes */
+  params(changes) {
+    const params = { ...Object.fromEntries(this.page.params), keyspace: this.name };
+    const entries = new Map(Object.entries(params));
+    for (const [name, value] of Object.entries(changes)) {
+      entries.delete(name);
+      if (BINARY.includes(name)) entries.delete(`${name}64`);
+      if (!value?.length) continue;
+      const text = typeof value === 'string' ? value : plainText(value);
+      if (text === null) entries.set(`${name}64`, toBase64(toBytes(value)));
+      else entries.set(name, text);
+    }
+    return Object.fromEntries(entries);
+  }
+
+  /** @param {'keys' | 'values'} route @param {Uint8Array} key */
+  urlOf(route, key) {
+    if (/^\.\.?$/.test(toText(key) ?? '')) throw new Error('Browsers cannot send this key. Use the command line.');
+    return `${this.url}/${route}/${path`${key}`}`;
+  }
+
+  /** @param {string} method @param {string} url @param {Parameters<typeof request>[2]} [options] */
+  async send(method, url, options = {}) {
+    const headers = { ...options.headers, ...(this.session && { 'Quorate-Session': this.session }) };
+    const response = await request(method, url, { signal: this.page.signal, ...options, headers });
+    this.session = response.receipt?.session ?? this.session;
+    return response;
+  }
+
+  /**
+   * The `quorate` command for a key.
+   * @param {string[]} verb @param {Uint8Array} key @param {string[]} words
+   * @param {Record<string, string | boolean | null | undefined>} flags
+   */
+  command(verb, key, words, flags) {
+    const text = plainText(key);
+    const all = { ...flags, percent: text === null, keyspace: this.name !== 'default' && this.name };
+    const options = Object.entries(all).flatMap(([flag, value]) =>
+      value === true ? [`--${flag}`] : value ? [`--${flag}`, value] : [],
+    );
+    const rest = [text ?? toPercent(key), ...words];
+    return rest.some((word) => word.startsWith('-'))
+      ? command(verb, options, '--', rest)
+      : command(verb, rest, options);
+  }
+}
