@@ -1,0 +1,227 @@
+"""The page Keys."""
+
+import argparse
+import random
+import urllib.parse
+
+from playwright.sync_api import Locator, expect
+
+import harness
+from browser import HTML, Tab, open_console
+from fixture import AccessCluster
+
+LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "eventual"}
+
+
+def key_path(key: str | bytes, keyspace: str = "default", route: str = "keys") -> str:
+    return f"/v1/keyspaces/{keyspace}/{route}/{urllib.parse.quote(key, safe='')}"
+
+
+def entry(tab: Tab, name: str) -> Locator:
+    """A key or a folder of the tree."""
+    return (
+        tab.page.get_by_role("list", name="Keys").get_by_role("link").filter(has=tab.page.get_by_text(name, exact=True))
+    )
+
+
+def value(tab: Tab) -> Locator:
+    return tab.page.locator(".value")
+
+
+def press(tab: Tab, name: str) -> None:
+    tab.page.get_by_role("button", name=name, exact=True).last.click()
+
+
+def write(tab: Tab, opener: str, **inputs: str) -> None:
+    """Fills the dialog's inputs by their labels, and writes."""
+    press(tab, opener)
+    form = tab.page.get_by_role("dialog")
+    for label, text in inputs.items():
+        form.get_by_role("textbox", name=label, exact=True).fill(text)
+    press(tab, "Write")
+    expect(form).to_have_count(0)
+
+
+def browse(tab: Tab, cluster: AccessCluster) -> None:
+    """Walks the tree with the keyboard, and shows a value in each form."""
+    puts = [{"put": {"key": f"users/{number:03}", "value": "v"}} for number in range(60)]
+    cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": puts})
+    cluster.admin("PUT", key_path(f"{HTML}/{HTML}"), HTML.encode())
+    cluster.admin("PUT", key_path("config"), b'{"retries":3,"id":12345678901234567890}')
+    tab.go("keys")
+    expect(tab.page.get_by_role("list", name="Keys").get_by_role("link")).to_have_count(3)
+    for name in f"{HTML}/", HTML:
+        tab.press_until(entry(tab, name))
+        tab.page.keyboard.press("Enter")
+    expect(value(tab)).to_contain_text(HTML)
+    tab.review("keys-html")
+
+    tab.go("keys", prefix="users/")
+    expect(entry(tab, "049")).to_be_visible()
+    press(tab, "Next")
+    entry(tab, "059").click()
+    expect(value(tab)).to_be_visible()
+    expect(entry(tab, "059")).to_have_attribute("aria-current", "true")
+    expect(entry(tab, "049")).to_have_count(0)
+
+    tab.go("keys", key="config")
+    expect(value(tab)).to_contain_text('"id": 12345678901234567890')
+    tab.page.get_by_label("Read level").select_option("eventual")
+    expect(tab.page.get_by_text("get config --read eventual")).to_be_visible()
+    expect(tab.page.locator(".receipt").last).to_contain_text('"requested": "eventual"')
+
+
+def change(tab: Tab, cluster: AccessCluster) -> None:
+    """Writes with conditions, watches, reads old revisions and deletes."""
+    page, form = tab.page, tab.page.get_by_role("dialog")
+    tab.go("keys", key="config")
+    press(tab, "Watch")
+    expect(page.locator(".card", has_text="Live changes").locator(".receipt")).to_be_visible()
+    press(tab, "Edit")
+    cluster.admin("PUT", key_path("config"), b"theirs")
+    form.get_by_role("textbox", name="Value").fill("mine")
+    expect(form).to_contain_text("put config mine --if-revision")
+    with tab.expecting(412):
+        press(tab, "Write")
+        expect(form).to_contain_text("CONFLICT")
+    tab.review("keys-conflict")
+    press(tab, "Cancel")
+    expect(page.get_by_role("table", name="Changes")).to_contain_text("theirs")
+    expect(value(tab)).to_contain_text("theirs")
+    write(tab, "Edit", Value="mine")
+    expect(page.locator(".card", has_text="Wrote config").locator(".receipt")).to_contain_text("linearizable")
+    expect(value(tab)).to_contain_text("mine")
+    assert cluster.http(cluster.root, "GET", key_path("config")).body == b"mine"
+    tab.review("keys")
+    press(tab, "Stop")
+
+    page.get_by_role("link", name="Show the previous version").click()
+    expect(value(tab)).to_contain_text("theirs")
+    expect(page.get_by_role("button", name="Edit")).to_have_count(0)
+    page.get_by_role("link", name="Show the newest").click()
+    press(tab, "Delete")
+    form.get_by_label("to confirm").fill("config")
+    with tab.expecting(404):
+        page.keyboard.press("Enter")
+        expect(page.get_by_text("The key does not exist")).to_be_visible()
+    expect(entry(tab, "config")).to_have_count(0)
+
+
+def binary(tab: Tab, cluster: AccessCluster) -> None:
+    """Bytes that are not text survive the form, the URL and a reload."""
+    form = tab.page.get_by_role("dialog")
+    tab.go("keys")
+    press(tab, "New key")
+    form.get_by_label("Percent-encoded").check()
+    form.get_by_role("textbox", name="Key").fill("a%00%fe")
+    form.get_by_label("Bytes in hex").check()
+    form.get_by_role("textbox", name="Value").fill("00 ff 0d")
+    press(tab, "Write")
+    expect(entry(tab, "a\\x00\\xfe")).to_be_visible()
+    assert cluster.http(cluster.root, "GET", key_path(b"a\0\xfe")).body == b"\0\xff\r"
+    tab.page.reload()
+    expect(value(tab)).to_contain_text("00 ff 0d")
+    expect(tab.page.get_by_text("get a%00%fe --percent")).to_be_visible()
+
+
+def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
+    with (
+        AccessCluster(options.binary, scratch, enforced=False) as cluster,
+        open_console(options, cluster.endpoint()) as tab,
+    ):
+        browse(tab, cluster)
+        change(tab, cluster)
+        binary(tab, cluster)
+        with tab.expecting(offline=True):
+            cluster.kill(0)
+            expect(tab.page.get_by_text("does not respond")).to_be_visible()
+            expect(value(tab)).to_contain_text("00 ff 0d")
+            tab.page.goto("about:blank")
+    return "keys are listed, read, written, watched and deleted"
+
+
+def kinds_of_keyspaces(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
+    # The inputs of a first write, and a text that the value then shows.
+    typed = {
+        "counter": ({"Amount": "1234"}, "1,234"),
+        "set": ({"Member": HTML}, HTML),
+        "map": ({"Field": "name", "Value": HTML}, HTML),
+        "sorted_set": ({"Member": HTML, "Score": "2.5"}, "2.5"),
+        "siblings": ({"Value": HTML}, HTML),
+    }
+    with (
+        AccessCluster(options.binary, scratch, enforced=False) as cluster,
+        open_console(options, cluster.endpoint()) as tab,
+    ):
+        page = tab.page
+        cluster.admin("PUT", "/v1/keyspaces/paxos", {"replication": "paxos"})
+        cluster.admin("PUT", "/v1/keyspaces/leaderless", LEADERLESS)
+        for kind in typed:
+            cluster.admin("PUT", f"/v1/keyspaces/{kind}", {"values": kind} | (LEADERLESS if kind == "siblings" else {}))
+
+        def choose(keyspace: str) -> None:
+            page.get_by_label("Keyspace").select_option(keyspace)
+            expect(page.get_by_role("button", name="Refresh")).to_be_visible()
+            expect(page.get_by_text("No key is selected")).to_be_visible()
+
+        tab.go("keys", keyspace="paxos")
+        expect(page.get_by_text("has no listing")).to_be_visible()
+        for keyspace in "paxos", "leaderless":
+            choose(keyspace)
+            write(tab, "New key", Key="a", Value="first")
+            expect(value(tab)).to_contain_text("first")
+            write(tab, "Edit", Value="second")
+            expect(value(tab)).to_contain_text("second")
+            press(tab, "Watch")
+            cluster.admin("PUT", key_path("a", keyspace), b"third")
+            expect(value(tab)).to_contain_text("third")
+
+        for kind, (inputs, shown) in typed.items():
+            choose(kind)
+            write(tab, "New key", Key="k", **inputs)
+            expect(page.locator(".stat, table").first).to_contain_text(shown)
+        cluster.admin("POST", key_path("k", "siblings", "values"), {"operations": [{"set": {"value": "other"}}]})
+        press(tab, "Refresh")
+        expect(page.get_by_text("written concurrently")).to_be_visible()
+        tab.review("keys-siblings")
+        write(tab, "Edit", Value="merged")
+        siblings = cluster.admin("GET", key_path("k", "siblings", "values"))["value"]
+        assert [sibling["value"] for sibling in siblings] == ["merged"], siblings
+
+        members = [f"m{number:02}" for number in range(30)]
+        cluster.admin("POST", key_path("many", "set", "values"), {"operations": [{"add": {"members": members}}]})
+        tab.go("keys", keyspace="set", key="many")
+        press(tab, "Next")
+        expect(page.get_by_role("table").get_by_role("cell")).to_have_text(members[25:])
+    return "Paxos and leaderless keyspaces, and five kinds of typed values"
+
+
+def prefix_reader(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
+    with AccessCluster(options.binary, scratch) as cluster:
+        for key in "shop/cart", "payroll/ada":
+            cluster.admin("PUT", key_path(key), f"value of {key}".encode())
+        clerk = cluster.add_user("clerk", [{"action": "read", "keyspace": "default", "prefix": "shop/"}])
+        with open_console(options, cluster.endpoint(), clerk.token) as tab:
+            page = tab.page
+            tab.allow(403)
+            tab.go("keys")
+            expect(page.get_by_text("lacks read on the keys")).to_be_visible()
+            expect(page.locator("body")).not_to_contain_text("payroll")
+            tab.review("keys-denied")
+            page.get_by_role("link", name="shop/").click()
+            entry(tab, "cart").click()
+            expect(value(tab)).to_contain_text("value of shop/cart")
+            press(tab, "Edit")
+            press(tab, "Write")
+            expect(page.get_by_role("dialog")).to_contain_text("lacks write")
+            press(tab, "Cancel")
+            tab.go("keys", prefix="shop/", key="payroll/ada")
+            expect(page.get_by_text("A permission is missing")).to_be_visible()
+            expect(value(tab)).to_have_count(0)
+            tab.go("keyspaces", keyspace="default")
+            expect(page.get_by_text("lacks monitor")).to_be_visible()
+            expect(page.get_by_text("When something fails")).to_be_visible()
+    return "a user reads one prefix, and learns which permissions are missing"
+
+
+PARTS: dict[str, harness.Part] = {"keys": keys, "keys-kinds": kinds_of_keyspaces, "keys-prefix": prefix_reader}
