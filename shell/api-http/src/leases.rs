@@ -22,7 +22,9 @@ use types::{LeaseId, Receipt, limits::RANGE_ITEMS_MAX};
 use super::{HttpProblem, RequestState, body, idempotency, keys, options, params, path, receipt};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
-    parameters::{AFTER, DEADLINE, KEYSPACE, LIMIT, OF_READ, OF_WRITE, SESSION, SHARD, lease_id},
+    parameters::{
+        AFTER, DEADLINE, KEYSPACE, LIMIT, OF_READ, OF_WRITE, OPTIONAL_LIMIT, SESSION, SHARD, lease_id,
+    },
 };
 
 /// Largest document of a request about leases, in bytes; it has a few short fields.
@@ -30,6 +32,7 @@ const DOCUMENT_BYTES_MAX: usize = 64 * 1024;
 
 const LEASE: Parameter = Parameter::path("lease", lease_id, "ID of the lease, in hexadecimal.");
 const AFTER_LEASE: Parameter = Parameter { schema: lease_id, ..AFTER };
+const KEYS: Parameter = OPTIONAL_LIMIT.described("Maximum number of keys to show; default: all.");
 
 pub(super) fn routes() -> Vec<Route> {
     let (all, one) = ("/v1/keyspaces/{keyspace}/leases", "/v1/keyspaces/{keyspace}/leases/{lease}");
@@ -55,7 +58,7 @@ pub(super) fn routes() -> Vec<Route> {
             .errors(WRITE_ERRORS)
             .errors(&[409]),
         Route::new(Method::GET, one, show, "getLease", "Show a lease, its remaining time and its keys")
-            .parameters(&[KEYSPACE, LEASE, SESSION, DEADLINE])
+            .parameters(&[KEYSPACE, LEASE, KEYS, SESSION, DEADLINE])
             .response(200, Content::json::<LeaseDetails>("The lease."))
             .errors(READ_ERRORS),
         Route::new(Method::DELETE, one, revoke, "revokeLease", revoke_summary)
@@ -99,8 +102,9 @@ async fn grant(
 async fn keep_alive(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     idempotency::none(&headers, "keeping alive is idempotent by itself", "omit the header")?;
     let (keyspace, id) = lease(&uri, "/keepalive")?;
+    params::Query::of(&uri)?.end("none")?;
     let LiveLease { ttl_ms, remaining_ms, receipt, .. } =
-        ask(&state, &uri, &headers, keyspace, LeaseQuery::KeepAlive { id }).await?;
+        ask(&state, &headers, keyspace, LeaseQuery::KeepAlive { id }).await?;
     let renewal = LeaseRenewal { id: in_body(id), ttl_ms, remaining_ms, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, renewal, &receipt))
 }
@@ -108,10 +112,13 @@ async fn keep_alive(state: RequestState, uri: Uri, headers: HeaderMap) -> Result
 /// `GET /v1/keyspaces/{keyspace}/leases/{lease}`.
 async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (keyspace, id) = lease(&uri, "")?;
+    let mut query = params::Query::of(&uri)?;
+    let limit = query.optional_limit()?.unwrap_or(usize::MAX);
+    query.end("limit")?;
     let LiveLease { ttl_ms, remaining_ms, keys, receipt } =
-        ask(&state, &uri, &headers, keyspace, LeaseQuery::Show { id }).await?;
+        ask(&state, &headers, keyspace, LeaseQuery::Show { id }).await?;
     let key = |key: Vec<u8>| LeasedKey { key_encoded: path::encode(&key), key: key.into() };
-    let keys = keys.into_iter().map(key).collect();
+    let keys = keys.into_iter().take(limit).map(key).collect();
     let details =
         LeaseDetails { id: in_body(id), ttl_ms, remaining_ms, keys, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, details, &receipt))
@@ -169,13 +176,11 @@ struct LiveLease {
 /// Sends the leader a request about a lease that must exist.
 async fn ask(
     state: &RequestState,
-    uri: &Uri,
     headers: &HeaderMap,
     keyspace: String,
     query: LeaseQuery,
 ) -> Result<LiveLease, HttpProblem> {
     let time_limit = params::time_limit(headers)?;
-    params::Query::of(uri)?.end("none")?;
     let options = Options { session: options::session(headers)?, ..Options::default() };
     let request = Request { keyspace, op: Op::Query(Query::Lease(query)), options };
     let Reply { body, receipt } = state.node()?.request(request, time_limit).await?;

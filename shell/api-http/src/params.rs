@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, str::FromStr, time::Duration};
 use axum::http::{HeaderMap, HeaderName, Uri};
 
 use stream::limits::STREAM_PARTITIONS_MAX;
-use types::limits::SHARDS_MAX;
+use types::limits::{RANGE_ITEMS_MAX, SHARDS_MAX};
 
 use super::{HttpProblem, path};
 
@@ -82,6 +82,14 @@ impl Query {
             Some(value) if (1..=max).contains(&value) => Ok(value),
             _ => Err(malformed(name, &format!("one whole number from 1 to {max}"))),
         }
+    }
+
+    /// The `limit` of a list that is complete, or has the node's own page size, without that parameter.
+    pub(super) fn optional_limit(&mut self) -> Result<Option<usize>, HttpProblem> {
+        if !self.0.contains_key("limit") {
+            return Ok(None);
+        }
+        Ok(Some(self.number("limit", RANGE_ITEMS_MAX)? as usize))
     }
 
     /// A revision, from 1 on.

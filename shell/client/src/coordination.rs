@@ -85,3 +85,11 @@ impl Keyspace {
 fn election_path(name: impl AsRef<[u8]>) -> String {
     format!("elections/{}", encode(name.as_ref()))
 }
+
+impl ReadCall<LeaseDetails> {
+    /// Sets the maximum number of keys in the response, 1 to 1,000.
+    pub fn limit(mut self, limit: u32) -> ReadCall<LeaseDetails> {
+        self.outgoing.ask("limit", limit.to_string());
+        self
+    }
+}

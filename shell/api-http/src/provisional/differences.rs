@@ -28,7 +28,10 @@ use super::{
     reading,
     writes::{is_full, wrong_state},
 };
-use crate::route::{Content, Parameter, Route, parameters::KEYSPACE};
+use crate::route::{
+    Content, Parameter, Route,
+    parameters::{KEYSPACE, OPTIONAL_LIMIT},
+};
 use crate::{HttpProblem, RequestState, idempotency, keys, options, params, receipt};
 
 /// Longest excerpt of a value in an error message, in characters.
@@ -63,7 +66,7 @@ pub(super) fn routes() -> Vec<Route> {
     let undo = Route::new(Method::POST, path, undo, "undoDifference", summary);
     let undone = "The reconciliation was undone, and the write was removed from the list of differences.";
     vec![
-        reading(list, &[KEYSPACE, AFTER_CURSOR])
+        reading(list, &[KEYSPACE, AFTER_CURSOR, OPTIONAL_LIMIT])
             .response(200, Content::json::<Differences>("A page of the list.")),
         changing(remove_all, &[KEYSPACE, THROUGH]).response(200, Content::json::<Acknowledged>(removed)),
         changing(remove_one, &[KEYSPACE, ID]).response(200, Content::json::<Acknowledged>(removed)),
@@ -75,7 +78,8 @@ pub(super) fn routes() -> Vec<Route> {
 async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
     let after = query.bytes("after");
-    query.end("after")?;
+    let limit = query.optional_limit()?.unwrap_or(usize::MAX);
+    query.end("after, limit")?;
     let call = Call::reading(&state, &uri, &headers)?;
     let contract = call.contract().await?;
     let mut cursor = Cursor::parse(after.as_deref().unwrap_or(OLDEST), contract.shards)?;
@@ -83,19 +87,20 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let (mut total, mut held, mut pending, mut away, mut receipts) = (0, 0, 0, Vec::new(), Vec::new());
     for (shard, position) in (0..).zip(&mut cursor.0) {
         // Once the page is full, the remaining shards only add to the counts.
-        let is_beyond = is_full(page.len(), bytes);
+        let is_beyond = is_full(page.len(), bytes) || page.len() == limit;
         let after = if is_beyond { u64::MAX } else { *position };
         let (answer, receipt) = call.look_up(Lookup::Differences { shard, after }).await?;
         let LookupAnswer::Differences { differences, more, status, absent } = answer else {
             return Err(unexpected().into());
         };
-        for difference in &differences {
+        let room = limit - page.len();
+        for difference in differences.iter().take(room) {
             *position = difference.decision.number;
             bytes += difference.write.encode().len();
             bytes += difference.found.as_ref().map_or(0, |found| found.value_bytes as usize);
             page.push(answer::difference(difference, contract.values));
         }
-        has_more |= more || is_beyond && status.differences > 0;
+        has_more |= more || differences.len() > room || is_beyond && status.differences > 0;
         (total, held, pending) = (total + status.differences, held + status.held, pending + status.pending);
         away = absent;
         receipts.push(receipt);

@@ -177,6 +177,10 @@ pub(crate) const LIMIT: Parameter = Parameter::query(
     "Maximum number of items; a page may have fewer.",
 );
 
+/// A limit without a default.
+pub(crate) const OPTIONAL_LIMIT: Parameter =
+    Parameter { schema: || json!({"type": "integer", "minimum": 1, "maximum": RANGE_ITEMS_MAX}), ..LIMIT };
+
 pub(crate) const CURSOR: Parameter = Parameter::query(
     "cursor",
     || json!({"type": "string", "pattern": "^([0-9a-f]{2})+$"}),
@@ -186,8 +190,11 @@ pub(crate) const CURSOR: Parameter = Parameter::query(
 pub(crate) const AFTER: Parameter =
     Parameter::query("after", text, "To get the next page, send the value of `next` from the previous page.");
 
-pub(crate) const FOR_MS: Parameter =
-    Parameter::query("for_ms", positive, "End the stream after this time, in milliseconds; default: never.");
+pub(crate) const FOR_MS: Parameter = Parameter::query(
+    "for_ms",
+    || json!({"type": "integer", "minimum": 1, "maximum": u64::MAX}),
+    "End the stream after this time, in milliseconds; default: never. A longer time than a year counts as a year.",
+);
 
 pub(crate) const CLIENT: Parameter = Parameter::header(
     "Quorate-Client",

@@ -185,11 +185,12 @@ impl Call {
     }
 }
 
-/// The only further parameter of a list.
-pub(super) fn after(mut query: Query) -> Result<Option<String>, HttpProblem> {
+/// The further parameters of a list: `after` and `limit`.
+pub(super) fn paging(mut query: Query) -> Result<(Option<String>, usize), HttpProblem> {
     let after = query.bytes("after").map(text).transpose()?;
-    query.end("after, read")?;
-    Ok(after)
+    let limit = query.optional_limit()?.unwrap_or(usize::MAX);
+    query.end("after, limit, read")?;
+    Ok((after, limit))
 }
 
 fn text(name: Vec<u8>) -> Result<String, HttpProblem> {

@@ -24,12 +24,14 @@ use super::{
 };
 use crate::route::{
     Content, Parameter, Route,
-    parameters::{AFTER, IF_MATCH, KEYSPACE},
+    parameters::{AFTER, IF_MATCH, KEYSPACE, OPTIONAL_LIMIT, number},
 };
 use crate::{HttpProblem, conditions, receipt, txn};
 
 const IF_VERSION: Parameter =
     IF_MATCH.described("Apply the request only if the stream's contract has this version (`\"2\"`).");
+const FIRST: Parameter = Parameter::query("first", number, "First partition to show; default: 0.");
+const PARTITIONS: Parameter = OPTIONAL_LIMIT.described("Maximum number of partitions to show; default: all.");
 
 pub(super) fn routes() -> Vec<Route> {
     let path = "/v1/keyspaces/{keyspace}/streams";
@@ -45,9 +47,10 @@ pub(super) fn routes() -> Vec<Route> {
     let path = "/v1/keyspaces/{keyspace}/streams/{stream}/trim";
     let trim = Route::new(Method::POST, path, trim, "trimStream", "Remove the oldest records of a partition");
     vec![
-        reading(list, &[KEYSPACE, AFTER])
+        reading(list, &[KEYSPACE, AFTER, OPTIONAL_LIMIT])
             .response(200, Content::json::<StreamPage>("A page of the list, sorted by name.")),
-        reading(show, &[KEYSPACE, STREAM]).response(200, Content::json::<StreamState>("The stream.")),
+        reading(show, &[KEYSPACE, STREAM, FIRST, PARTITIONS])
+            .response(200, Content::json::<StreamState>("The stream.")),
         changing(create, &[KEYSPACE, STREAM])
             .optional_body(Content::json::<api::Contract>(""))
             .response(200, Content::json::<StreamChanged>("The stream existed already."))
@@ -66,22 +69,27 @@ pub(super) fn routes() -> Vec<Route> {
 /// `GET streams`.
 async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem> {
     let access = call.listing()?;
-    let Answer::Streams { streams, more } =
-        access.query(Query::Streams { after: call::after(query)? }).await?
-    else {
+    let (after, limit) = call::paging(query)?;
+    let Answer::Streams { mut streams, more } = access.query(Query::Streams { after }).await? else {
         return Err(unexpected().into());
     };
+    let more = more || streams.len() > limit;
+    streams.truncate(limit);
     let next = streams.last().filter(|_| more).map(|last| last.name.clone());
     let streams = streams.into_iter().map(summary).collect();
     Ok(receipt::ok(&access.receipt()?, |receipt| StreamPage { streams, next, receipt }))
 }
 
 /// `GET streams/{stream}`.
-async fn show(call: Call) -> Result<Response, HttpProblem> {
+async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
+    let first = query.known("first")?.unwrap_or(0);
+    let limit = query.optional_limit()?.unwrap_or(usize::MAX);
+    query.end("first, limit, read")?;
     let (stream, partitions, receipt) = look_up(&call).await?;
     let partitions = (0..).zip(partitions).map(|(partition, Bounds { start, stable, end, bytes })| {
         api::Bounds { partition, start, stable, high_watermark: end, bytes }
     });
+    let partitions = partitions.filter(|bounds| u64::from(bounds.partition) >= first).take(limit);
     let (version, stream, partitions) = (stream.version, summary(stream), partitions.collect());
     let mut response = receipt::ok(&receipt, |receipt| StreamState { stream, partitions, receipt });
     receipt::insert_etag(response.headers_mut(), version);

@@ -1,9 +1,13 @@
 //! Consumer groups of all APIs: list, show with lag, set offsets, and delete.
 
+use std::cmp::Reverse;
+
 use axum::http::Method;
 use axum::{body::Body, response::Response};
 use gateway::{streams::age_ms, unexpected};
-use quorate_api::streams::{self as api, Confirmed, GroupPage, GroupState, Progress, ResetRequest};
+use quorate_api::streams::{
+    self as api, Confirmed, GroupPage, GroupState, Progress, ResetRequest, StreamLag,
+};
 use stream::{Answer, Change, GroupOffset, GroupSummary, Partition, Query, consume::Streams};
 
 use super::{
@@ -14,10 +18,15 @@ use super::{
     reading,
 };
 use crate::route::{
-    Content, Route,
-    parameters::{AFTER, KEYSPACE},
+    Content, Parameter, Route,
+    parameters::{AFTER, KEYSPACE, OPTIONAL_LIMIT},
 };
 use crate::{HttpProblem, receipt};
+
+const PARTITIONS: Parameter = OPTIONAL_LIMIT.described(
+    "Show only this number of partitions, greatest lag first, and add the totals of each stream. By default, the \
+     response has all partitions, in order.",
+);
 
 pub(super) fn routes() -> Vec<Route> {
     let path = "/v1/keyspaces/{keyspace}/groups";
@@ -32,9 +41,10 @@ pub(super) fn routes() -> Vec<Route> {
         consumers hold on the affected partitions";
     let reset = Route::new(Method::PUT, path, reset, "setOffsets", summary);
     vec![
-        reading(list, &[KEYSPACE, AFTER])
+        reading(list, &[KEYSPACE, AFTER, OPTIONAL_LIMIT])
             .response(200, Content::json::<GroupPage>("A page of the list, sorted by name.")),
-        reading(show, &[KEYSPACE, GROUP]).response(200, Content::json::<GroupState>("The group.")),
+        reading(show, &[KEYSPACE, GROUP, PARTITIONS])
+            .response(200, Content::json::<GroupState>("The group.")),
         changing(delete, &[KEYSPACE, GROUP])
             .response(200, Content::json::<Confirmed>("The group was deleted.")),
         changing(reset, &[KEYSPACE, GROUP])
@@ -46,25 +56,36 @@ pub(super) fn routes() -> Vec<Route> {
 /// `GET groups`.
 async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem> {
     let access = call.listing()?;
-    let Answer::Groups { groups, more } = access.query(Query::Groups { after: call::after(query)? }).await?
-    else {
+    let (after, limit) = call::paging(query)?;
+    let Answer::Groups { mut groups, more } = access.query(Query::Groups { after }).await? else {
         return Err(unexpected().into());
     };
+    let more = more || groups.len() > limit;
+    groups.truncate(limit);
     let next = groups.last().filter(|_| more).map(|(name, _)| name.clone());
     let groups = groups.into_iter().map(|(name, summary)| group(name, summary)).collect();
     Ok(receipt::ok(&access.receipt()?, |receipt| GroupPage { groups, next, receipt }))
 }
 
 /// `GET groups/{group}`.
-async fn show(call: Call) -> Result<Response, HttpProblem> {
+async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
+    let limit = query.optional_limit()?;
+    query.end("limit, read")?;
     let (access, name) = (call.streams()?, call.name());
     let Answer::Group { summary, .. } = access.query(Query::Group { group: name.clone() }).await? else {
         return Err(unexpected().into());
     };
-    let partitions = access.offsets(&name).await?.into_iter().map(progress).collect();
+    let mut partitions: Vec<Progress> = access.offsets(&name).await?.into_iter().map(progress).collect();
+    let mut streams = Vec::new();
+    if let Some(limit) = limit {
+        streams = partitions.chunk_by(|left, right| left.stream == right.stream).map(total).collect();
+        partitions.sort_by_key(|progress| Reverse(progress.lag));
+        partitions.truncate(limit);
+    }
     Ok(receipt::ok(&access.receipt()?, |receipt| GroupState {
         group: group(name, summary),
         partitions,
+        streams,
         receipt,
     }))
 }
@@ -87,6 +108,16 @@ async fn delete(call: Call) -> Result<Response, HttpProblem> {
 fn group(name: String, summary: GroupSummary) -> api::GroupSummary {
     let kind = if summary.kind.is_empty() { "native".to_owned() } else { summary.kind };
     api::GroupSummary { name, kind, generation: summary.generation, members: summary.members }
+}
+
+/// The total of one stream's partitions, of which there is at least one.
+fn total(partitions: &[Progress]) -> StreamLag {
+    StreamLag {
+        stream: partitions[0].stream.clone(),
+        partitions: partitions.len() as u64,
+        lag: partitions.iter().map(|progress| progress.lag).fold(0, u64::saturating_add),
+        lag_ms: partitions.iter().filter_map(|progress| progress.lag_ms).max().unwrap_or(0),
+    }
 }
 
 fn progress(offset: GroupOffset) -> Progress {

@@ -51,7 +51,7 @@ pub struct StreamState {
     /// Name and contract.
     #[serde(flatten)]
     pub stream: StreamSummary,
-    /// All partitions, in order.
+    /// The requested partitions, in order; by default all.
     pub partitions: Vec<Bounds>,
     /// The consistency and durability guarantees that apply to this response.
     pub receipt: Receipt,

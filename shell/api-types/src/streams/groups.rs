@@ -47,6 +47,9 @@ pub struct GroupState {
     pub group: GroupSummary,
     /// The group's progress in each partition of the streams that it consumes.
     pub partitions: Vec<Progress>,
+    /// The group's lag in each stream that it consumes. The field is present only if the request has a `limit`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub streams: Vec<StreamLag>,
     /// The consistency and durability guarantees that apply to this response.
     pub receipt: Receipt,
 }
@@ -54,13 +57,30 @@ pub struct GroupState {
 impl GroupState {
     /// Number of offsets that the group has yet to commit, in all partitions.
     pub fn lag(&self) -> u64 {
-        self.partitions.iter().map(|progress| progress.lag).fold(0, u64::saturating_add)
+        let listed = self.partitions.iter().map(|progress| progress.lag).fold(0, u64::saturating_add);
+        listed.max(self.streams.iter().map(|total| total.lag).fold(0, u64::saturating_add))
     }
 
     /// The greatest [`lag_ms`](Progress::lag_ms) of the partitions.
     pub fn lag_ms(&self) -> Option<u64> {
-        self.partitions.iter().filter_map(|progress| progress.lag_ms).max()
+        let listed = self.partitions.iter().filter_map(|progress| progress.lag_ms);
+        listed.chain(self.streams.iter().map(|total| total.lag_ms)).max()
     }
+}
+
+/// Lag of a group in all partitions of a stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct StreamLag {
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// Number of the stream's partitions.
+    pub partitions: u64,
+    /// Number of offsets that the group has not committed yet.
+    pub lag: u64,
+    /// Age of the group's oldest uncommitted record in milliseconds, accurate to ten seconds.
+    pub lag_ms: u64,
 }
 
 /// Progress of a group in a partition.

@@ -11,7 +11,7 @@ pub use delivery::{CommitRequest, PollAnswer, PollRequest};
 pub use descriptions::{
     Bounds, Confirmed, StreamChanged, StreamPage, StreamState, StreamSummary, TrimRequest, Trimmed,
 };
-pub use groups::{GroupPage, GroupState, GroupSummary, NewOffset, Progress, ResetRequest};
+pub use groups::{GroupPage, GroupState, GroupSummary, NewOffset, Progress, ResetRequest, StreamLag};
 pub use records::{
     AppendRequest, Appended, AppendedAll, Header, NewHeader, NewRecord, Position, ReadStarted, Record,
     Records,

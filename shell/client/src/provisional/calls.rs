@@ -90,6 +90,16 @@ impl Keyspace {
         self.query("differences", after).await
     }
 
+    /// Like [`Keyspace::differences`], with at most `limit` differences: 1 to 1,000.
+    ///
+    /// # Errors
+    /// If no node responds.
+    pub async fn differences_limited(&self, after: Option<&str>, limit: u32) -> Result<Differences, Error> {
+        let mut call = self.query::<Differences>("differences", after);
+        call.outgoing.ask("limit", limit.to_string());
+        call.await
+    }
+
     /// Decides a held write, and returns its final outcome. The outcome can differ from the decision: another client
     /// may have decided first, or the write may exceed a quota.
     ///

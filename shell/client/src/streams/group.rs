@@ -131,3 +131,11 @@ impl Group {
         format!("groups/{}{rest}", encode(self.name.as_bytes()))
     }
 }
+
+impl ReadCall<GroupState> {
+    /// Requests only the 1 to 1,000 partitions with the greatest lag, and the totals of each stream.
+    pub fn limit(mut self, limit: u32) -> ReadCall<GroupState> {
+        self.outgoing.ask("limit", limit.to_string());
+        self
+    }
+}

@@ -19,5 +19,6 @@ pub use stream::Stream;
 
 pub use crate::api::streams::{
     APPEND_RECORDS_MAX, Appended, AppendedAll, Bounds, Confirmed, Contract, Delivery, GroupState,
-    GroupSummary, Header, Position, Progress, Record, Records, StreamState, StreamSummary, Trimmed,
+    GroupSummary, Header, Position, Progress, Record, Records, StreamLag, StreamState, StreamSummary,
+    Trimmed,
 };

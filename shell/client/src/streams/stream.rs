@@ -126,3 +126,20 @@ impl ReadCall<Records> {
         self
     }
 }
+
+impl<T> ReadCall<Listing<T>> {
+    /// Sets the maximum number of items of the page, 1 to 1,000.
+    pub fn limit(mut self, limit: u32) -> ReadCall<Listing<T>> {
+        self.outgoing.ask("limit", limit.to_string());
+        self
+    }
+}
+
+impl ReadCall<StreamState> {
+    /// Requests only up to `limit` partitions, from the partition `first` on. `limit` is 1 to 1,000.
+    pub fn partitions(mut self, first: u32, limit: u32) -> ReadCall<StreamState> {
+        self.outgoing.ask("first", first.to_string());
+        self.outgoing.ask("limit", limit.to_string());
+        self
+    }
+}

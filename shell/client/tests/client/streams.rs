@@ -24,6 +24,7 @@ async fn streams_keep_order_and_delivery() {
         records_keep_their_bytes(&shop).await;
         a_lease_fences_its_former_owner(&shop).await;
         effects_happen_once(&shop).await;
+        limits_shorten_responses(&shop).await;
         a_reader_follows_many_and_new_partitions(&shop).await;
         a_failover_neither_loses_nor_repeats(nodes).await;
     };
@@ -89,6 +90,25 @@ async fn effects_happen_once(shop: &Keyspace) {
     assert!(!group.transact(&batch, effects).await.unwrap().succeeded);
     assert_eq!(shop.get("due").await.unwrap().text(), Some("30"));
     assert_eq!(shop.stream("invoices").fetch(0, Start::Earliest).await.unwrap().next, 1);
+}
+
+async fn limits_shorten_responses(shop: &Keyspace) {
+    let (stream, group) = (shop.stream("skewed"), shop.group("slow"));
+    stream.create(&Contract::new().partitions(4)).await.unwrap();
+    stream.append_all([1, 3, 3].map(|partition| NewRecord::new("x").partition(partition))).await.unwrap();
+    group.advance("skewed", [(0, 0)]).await.unwrap();
+    let shown = stream.describe().partitions(1, 2).await.unwrap();
+    assert_eq!(shown.partitions.iter().map(|bounds| bounds.partition).collect::<Vec<_>>(), [1, 2]);
+    let state = group.describe().limit(1).await.unwrap();
+    assert_eq!(state.partitions.iter().map(|at| (at.partition, at.lag)).collect::<Vec<_>>(), [(3, 2)]);
+    assert_eq!((state.lag(), state.streams[0].partitions), (3, 4));
+
+    let all = shop.streams(None).await.unwrap().items;
+    let first = shop.streams(None).limit(2).await.unwrap();
+    let rest = shop.streams(first.next.as_deref()).limit(all.len() as u32 - 2).await.unwrap();
+    assert_eq!(([first.items, rest.items].concat(), rest.next), (all, None));
+    let groups = shop.groups(None).limit(1).await.unwrap();
+    assert_eq!((groups.items.len(), groups.next.as_deref()), (1, Some("billing")));
 }
 
 async fn a_reader_follows_many_and_new_partitions(shop: &Keyspace) {
