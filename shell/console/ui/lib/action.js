@@ -1,0 +1,46 @@
+// Dialogs that change something, and show the equivalent command while the user types.
+import { whoami } from './api.js';
+import { confirmName, dialog } from './dialog.js';
+import { h } from './dom.js';
+import { command } from './explain.js';
+import { toast } from './ui.js';
+
+/** @typedef {import('./dom.js').Child} Child */
+/** @typedef {Record<string, string | number | boolean | null | undefined | string[]>} Options */
+
+/**
+ * A `quorate` command. Options that are empty or false are left out, and a list repeats its option.
+ * @param {string} name @param {Options} options @param {(string | number)[]} words
+ */
+export function cli(name, options, ...words) {
+  const flags = Object.entries(options).flatMap(([flag, values]) =>
+    [values].flat().flatMap((value) => {
+      if (!value && value !== 0 && !Array.isArray(values)) return [];
+      if (value === true) return [`--${flag}`];
+      return /^-./s.test(String(value)) ? [`--${flag}=${value}`] : [`--${flag}`, String(value)];
+    }),
+  );
+  const hasDash = words.some((word) => String(word).startsWith('-'));
+  return command(...name.split(' '), ...(hasDash ? [...flags, '--', ...words] : [...words, ...flags]));
+}
+
+/**
+ * Opens a dialog. With `name`, the action is destructive, and the user must type the name. `run` returns the
+ * sentence that reports its result.
+ * @param {{title: string, action: string, name?: string, body?: Child, command: () => Child,
+ *   run: () => Promise<string>, after?: () => unknown}} spec
+ */
+export async function act({ title, action, name, body, command: line, run, after }) {
+  const shown = h('div', line());
+  const update = () => shown.replaceChildren(h('div', line()));
+  const all = { title, action, run, body: h('div.stack', { oninput: update }, body, shown) };
+  const result = await (name === undefined ? dialog(all) : confirmName({ ...all, name }));
+  if (result === undefined) return;
+  toast(result, 'ok');
+  await after?.();
+}
+
+/** Tells a user without the role root that a list omits what the user may not see. @param {string} text */
+export async function scopeNote(text) {
+  return (await whoami()).root ? null : h('p.muted.small', text);
+}

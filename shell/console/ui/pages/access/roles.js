@@ -1,0 +1,167 @@
+// Roles and their grants.
+import { act, cli } from '../../lib/action.js';
+import { path } from '../../lib/api.js';
+import { h } from '../../lib/dom.js';
+import { list, plural } from '../../lib/format.js';
+import { button, card, empty, field, pager, select, table } from '../../lib/ui.js';
+import { printable, toBytes } from '../../lib/value.js';
+import { change } from './users.js';
+
+/** @typedef {import('../access.js').Context} Context */
+
+const OF_CLUSTER = ['monitor', 'audit', 'operate', 'backup'];
+
+/** The resource of a grant, in words. @param {any} grant */
+function resource({ keyspace, kind, name, prefix, start, end }) {
+  const place = keyspace === '*' ? 'every keyspace' : keyspace && `the keyspace ${keyspace}`;
+  const names =
+    name !== undefined
+      ? `named ${printable(name)}`
+      : prefix
+        ? `that begin with ${printable(prefix)}`
+        : start !== undefined && `from ${printable(start)}${end === undefined ? '' : ` to ${printable(end)}`}`;
+  if (!kind && !names) return place ?? 'the cluster';
+  return [!names && 'all', kind ?? 'keys', names, place && `in ${place}`].filter(Boolean).join(' ');
+}
+
+/** @param {string} verb @param {string} role @param {any} grant */
+function grantCommand(verb, role, { action, keyspace, kind, name, prefix, start, end }) {
+  const noun = (kind ?? 'keys').slice(0, -1);
+  const isWhole = name === undefined && start === undefined && end === undefined;
+  const names = Object.entries({
+    [noun]: name,
+    [noun === 'key' ? 'prefix' : `${noun}-prefix`]: prefix ?? (kind && isWhole ? '' : undefined),
+    from: start,
+    to: end,
+  }).filter(([, value]) => value !== undefined);
+  const hex = names.some(([, value]) => typeof value !== 'string' || /\p{Cc}/u.test(value));
+  // A list with one text keeps an option whose value is empty.
+  const options = names.map(([flag, value]) => [
+    flag,
+    [hex ? [...toBytes(value)].map((byte) => byte.toString(16).padStart(2, '0')).join('') : value],
+  ]);
+  const place = keyspace === '*' ? { 'all-keyspaces': true } : { keyspace };
+  return cli(`role ${verb}`, { ...place, ...Object.fromEntries(options), hex }, role, action);
+}
+
+/** @param {string} name @param {Context} context */
+function addGrant(name, { after }) {
+  const [role, keyspace, text] = [
+    h('input', { value: name, required: true }),
+    h('input', { value: 'default' }),
+    h('input'),
+  ];
+  const plain = (/** @type {(string | [string, string])[]} */ options, /** @type {string} */ first) =>
+    select(options, first, () => {});
+  const action = plain(['read', 'write', 'manage', 'admin', ...OF_CLUSTER], 'read');
+  const kind = plain([['', 'the whole keyspace'], 'keys', 'streams', 'groups', 'transactions', 'channels'], '');
+  const match = plain(
+    [
+      ['prefix', 'begin with'],
+      ['name', 'are exactly'],
+    ],
+    'prefix',
+  );
+  function grant() {
+    kind.disabled = [...OF_CLUSTER, 'admin'].includes(action.value);
+    const chosen = kind.disabled ? '' : kind.value;
+    keyspace.disabled = OF_CLUSTER.includes(action.value) || chosen === 'channels';
+    match.disabled = text.disabled = !chosen;
+    return {
+      action: action.value,
+      ...(!keyspace.disabled && { keyspace: keyspace.value }),
+      ...(chosen && { kind: chosen, [match.value]: text.value }),
+    };
+  }
+  return act({
+    title: 'Grant a permission',
+    action: 'Grant',
+    after,
+    body: [
+      h('div.form', field('Role', role, 'A new name creates a role.'), field('Action', action)),
+      h('div.form', field('Keyspace', keyspace, '* stands for every keyspace.'), field('Applies to', kind)),
+      h('div.form', field('Whose names', match), field('Text', text)),
+    ],
+    command: () => grantCommand('grant', role.value, grant()),
+    run: () => change('Granted the permission.', 'PATCH', path`/v1/roles/${role.value}`, { grant: [grant()] }),
+  });
+}
+
+/** @param {Context} context @returns {import('../access.js').Listing} */
+export function roles(context) {
+  const { isAdmin, after } = context;
+  const pages = pager(after);
+  /** @param {any} role */
+  function detail({ name, grants, users }) {
+    const url = path`/v1/roles/${name}`;
+    /** @param {any} grant */
+    const revoke = (grant) =>
+      button('Revoke', () =>
+        act({
+          title: 'Revoke a permission',
+          action: 'Revoke',
+          name,
+          after,
+          body: h('p', `The role loses ${grant.action} on ${resource(grant)}.`),
+          command: () => grantCommand('revoke', name, grant),
+          run: () => change('Revoked the permission.', 'PATCH', url, { revoke: [grant] }),
+        }),
+      );
+    const remove = () =>
+      act({
+        title: `Remove ${name}`,
+        action: 'Remove',
+        name,
+        after,
+        body: h('p', `The role is also taken from its ${plural(users.length, 'user')}, and from tokens.`),
+        command: () => cli('role remove', {}, name),
+        run: () => change('Removed the role.', 'DELETE', url, undefined),
+      });
+    const { rows, bar } = pages.slice(grants, 25);
+    return card(
+      name,
+      [
+        table(
+          [
+            { title: 'Allows', cell: (grant) => grant.action },
+            { title: 'On', class: 'wrap', cell: resource },
+            { title: '', class: 'num', cell: (grant) => isAdmin && revoke(grant) },
+          ],
+          /** @type {any[]} */ (rows),
+          {
+            label: 'Grants',
+            empty: empty(name === 'root' ? 'This role allows everything' : 'No grants'),
+          },
+        ),
+        bar,
+      ],
+      isAdmin &&
+        name !== 'root' && [
+          button('Grant', () => addGrant(name, context)),
+          button('Remove', remove, { kind: 'danger' }),
+        ],
+    );
+  }
+  return {
+    noun: 'role',
+    id: (role) => role.name,
+    add: isAdmin && button('Add role', () => addGrant('', context), { kind: 'primary', icon: 'plus' }),
+    detail,
+    columns: [
+      { title: 'Role', cell: (role) => role.name },
+      {
+        title: 'Allows',
+        cell: (role) =>
+          role.name === 'root'
+            ? 'everything'
+            : list([...new Set(/** @type {any[]} */ (role.grants).map((grant) => grant.action))]) || 'nothing',
+      },
+      {
+        title: 'Users',
+        cell: ({ users }) => (users.length > 3 ? plural(users.length, 'user') : users.join(', ') || '–'),
+      },
+      { title: 'Audited', cell: (role) => role.audit },
+      { title: 'Owner', cell: (role) => role.owner ?? 'root' },
+    ],
+  };
+}

@@ -1,0 +1,374 @@
+// Writes that need a person: held writes, differences, superseded writes and lost writes.
+import { act, cli, scopeNote } from '../lib/action.js';
+import { get, path, request } from '../lib/api.js';
+import { bodyOf, getAll } from '../lib/batch.js';
+import { h } from '../lib/dom.js';
+import { problemView } from '../lib/explain.js';
+import { ago, bytes, count, list, plural, sentence, time } from '../lib/format.js';
+import { badge, button, card, empty, header, live, notice, pager } from '../lib/ui.js';
+import { fromBase64, printable, valueView } from '../lib/value.js';
+
+/** @typedef {import('../lib/dom.js').Child} Child */
+/** @typedef {{pages: ReturnType<typeof pager>, inner: ReturnType<typeof pager>, after: () => void}} View */
+
+const [ITEMS, KEYSPACES, IDS_MAX] = [10, 20, 128];
+/** @type {Record<string, string>} */
+const EXPLANATIONS = {
+  held: 'The write waits for your decision.',
+  applied: 'The write replaced a value that its writer had not seen.',
+  merged: 'The operations ran on a value that another writer had changed.',
+  changed: 'Another writer had changed the key.',
+  after_refused: 'The previous write to this key was refused or is held.',
+  below_minimum: 'The write would take the counter below its minimum.',
+  over_quota: 'The write would exceed the quota.',
+  invalid_operation: 'The operations cannot run on the current value.',
+  key_reused: 'Another request used the same idempotency key.',
+  key_forgotten: 'The write may be a duplicate of a retry.',
+  declined: 'A client or an operator refused the held write.',
+};
+/** The keyspaces' contracts, by name. @type {Map<string, any>} */
+let contracts = new Map();
+
+/** @param {string} text */
+const muted = (text) => h('p.muted', text);
+/** @param {string} keyspace */
+const isPlain = (keyspace) => (contracts.get(keyspace)?.values ?? 'register') === 'register';
+/** @param {string} keyspace @param {any} value */
+const stored = (keyspace, value) => valueView(isPlain(keyspace) ? value : JSON.stringify(value));
+/** @param {string} label @param {Child} value */
+const side = (label, value) => h('div', h('p.muted.small', label), value);
+
+/** @param {string} key @param {string} title @param {Child} state @param {Child} body @param {Child[]} actions */
+const item = (key, title, state, body, ...actions) =>
+  h('div', { key }, card(title, h('div.stack', h('div.row', state), body), ...actions));
+
+/** The values that keys have now. @param {{keyspace: string, key: string}[]} keys The keys are percent-encoded. */
+async function currentValues(keys) {
+  const parts = await getAll(
+    keys.map(
+      ({ keyspace, key }) => `${path`/v1/keyspaces/${keyspace}`}/${isPlain(keyspace) ? 'keys' : 'values'}/${key}`,
+    ),
+  );
+  return parts.map(({ status, json, text, base64 }, at) => {
+    if (status !== 200)
+      return muted(json?.code === 'KEY_NOT_FOUND' ? 'The key does not exist.' : sentence(json?.detail));
+    if (!isPlain(keys[at].keyspace)) return valueView(JSON.stringify(json.value));
+    return valueView(base64 ? { base64 } : (text ?? ''));
+  });
+}
+
+/** @param {string} keyspace @param {any} difference @param {View} view */
+function differenceItem(keyspace, { id, outcome, reason, write, found }, { after }) {
+  const [base, key] = [path`/v1/keyspaces/${keyspace}`, printable(write.key, 80)];
+  const name = key === write.key ? key : id;
+  /** @param {'apply' | 'refuse'} decision @param {string} action @param {string} text */
+  const decide = (decision, action, text) =>
+    button(action, () =>
+      act({
+        title: `${action} the held write`,
+        action,
+        name,
+        after,
+        body: h('p', text),
+        command: () => cli(`provisional ${decision}`, { keyspace }, id),
+        async run() {
+          const { data } = await request('POST', `${base}/provisional/${id}/decision`, { json: { decision } });
+          if ((data.outcome === 'refused') === (decision === 'refuse')) return `The write is ${data.outcome}.`;
+          throw new Error(
+            `The write is ${data.outcome} instead. ${EXPLANATIONS[data.reason] ?? 'Another client decided first.'}`,
+          );
+        },
+      }),
+    );
+  const undo = () =>
+    act({
+      title: 'Undo the outcome',
+      action: 'Undo',
+      name,
+      after,
+      body: h(
+        'p',
+        outcome === 'refused' ? 'The refused write is applied.' : 'The key gets its earlier value again.',
+        ' The undo fails if the key has changed since.',
+      ),
+      command: () => cli('differences undo', { keyspace }, id),
+      run: async () => `Undone at revision ${(await request('POST', `${base}/differences/${id}/undo`)).data.revision}.`,
+    });
+  const acknowledge = () =>
+    act({
+      title: 'Acknowledge the outcome',
+      action: 'Acknowledge',
+      after,
+      body: h('p', 'No key changes. The difference leaves the list, and can no longer be undone.'),
+      command: () => cli('differences acknowledge', { keyspace }, id),
+      run: () => request('DELETE', `${base}/differences/${id}`).then(() => 'Acknowledged the difference.'),
+    });
+  const written =
+    write.op === 'put'
+      ? valueView(write.value)
+      : write.op === 'operate'
+        ? valueView(JSON.stringify(write.operations))
+        : muted(write.op === 'delete' ? 'The write deletes the key.' : `A ${write.op} of ${write.amount} reserved.`);
+  const met = !found
+    ? muted('The key did not exist.')
+    : found.value === null
+      ? muted('Compaction has removed the value.')
+      : stored(keyspace, found.value);
+  return item(
+    id,
+    key,
+    [badge(outcome, outcome === 'held' ? 'warn' : 'info'), EXPLANATIONS[reason ?? outcome]],
+    h(
+      'div.cols',
+      side(`Written on node ${write.node}${write.client && ` by ${write.client}`}, ${ago(write.time_ms)}`, written),
+      side(`The majority's value${found ? `, revision ${found.revision}` : ''}`, met),
+    ),
+    outcome === 'held'
+      ? [
+          decide('apply', 'Apply', 'The write is applied to the current value of the key.'),
+          decide('refuse', 'Refuse', 'The key keeps its current value, and the write has no effect.'),
+        ]
+      : [button('Undo', undo), button('Acknowledge', acknowledge)],
+  );
+}
+
+/** @param {string} keyspace @param {View} view */
+async function differences(keyspace, view) {
+  const url = path`/v1/keyspaces/${keyspace}/differences`;
+  const {
+    differences: items,
+    next,
+    total,
+    held,
+    pending,
+    absent,
+  } = await get(url, { after: view.pages.cursor, limit: ITEMS });
+  const all = () =>
+    act({
+      title: 'Acknowledge all differences',
+      action: 'Acknowledge all',
+      name: keyspace,
+      after: view.after,
+      body: h('p', 'No key changes. All differences leave the list, also those on other pages. Held writes stay.'),
+      command: () => cli('differences acknowledge', { all: true, keyspace }),
+      run: async () => `Acknowledged ${plural((await request('DELETE', url)).data.acknowledged, 'difference')}.`,
+    });
+  return [
+    h(
+      'div.row',
+      h('h2.grow', `Held writes and differences in ${keyspace}`),
+      total > held && button('Acknowledge all', all),
+    ),
+    (absent.length > 0 || pending > 0) &&
+      notice(
+        'warn',
+        'The list may grow',
+        absent.length > 0 && `Unreachable: ${list(absent.map((/** @type {any} */ { node }) => `node ${node}`))}. `,
+        pending > 0 && `Pending on this node: ${plural(pending, 'write')}.`,
+      ),
+    items.map((/** @type {any} */ one) => differenceItem(keyspace, one, view)),
+    !items.length && card(null, empty('No differences', 'A provisional write that meets a conflict appears here.')),
+    view.pages.view(next),
+  ];
+}
+
+/** The node's pages are long, so `inner` divides them. @param {any} data @param {View} view */
+function divide(data, { pages, inner }) {
+  /** @type {{rows: any[], bar: Child}} */
+  const { rows, bar } = inner.slice(data.items, ITEMS);
+  return { rows, bars: [bar, rows.at(-1) === data.items.at(-1) && pages.view(data.next)] };
+}
+
+/** @param {string} keyspace @param {any} data @param {View} view */
+async function superseded(keyspace, data, view) {
+  const { rows, bars } = divide(data, view);
+  const now = await currentValues(rows.map(({ key }) => ({ keyspace, key })));
+  return [
+    h('h2', `Superseded writes in ${keyspace}`),
+    muted(
+      'Two nodes wrote a key at the same time, and reads return the later write. ' +
+        'To keep a superseded value, write it again.' +
+        (data.dropped ? ` Dropped from the list: ${count(data.dropped)}.` : ''),
+    ),
+    rows.map((one, at) =>
+      item(
+        `${one.key}/${one.part}/${one.wall_ms}/${one.node}`,
+        printable(fromBase64(one.key_base64), 80),
+        [
+          badge('superseded', 'info'),
+          one.part !== null && `Part ${one.part}. `,
+          `Node ${one.by.node ?? 'unknown'} accepted the winning write at ${time(one.by.wall_ms)}.`,
+        ],
+        h(
+          'div.cols',
+          side(`Written on node ${one.node ?? 'unknown'}, ${ago(one.wall_ms)}`, [
+            valueView(fromBase64(one.value_base64)),
+            one.value_bytes > 1024 && muted(`Only the first 1 KiB of ${bytes(one.value_bytes)} is kept.`),
+          ]),
+          side('The value now', now[at]),
+        ),
+      ),
+    ),
+    !rows.length && card(null, empty('No superseded writes')),
+    bars,
+    cli('conflicts', { keyspace }),
+  ];
+}
+
+/** @param {any} loss */
+function lossText(loss) {
+  const nodes = list((loss.nodes ?? []).map((/** @type {number} */ node) => `node ${node}`));
+  if (loss.kind === 'more')
+    return `Up to ${plural(loss.writes, 'more write')} of node ${loss.leader} in term ${loss.term}.`;
+  if (loss.kind === 'recovery')
+    return `The cluster was recovered without ${nodes}. ${loss.risks.map(sentence).join(' ')}`;
+  if (loss.kind === 'bound') {
+    const elected = time(loss.elected_wall_ms);
+    return `Writes before the election at ${elected} may be lost. They are listed after the return of ${nodes}.`;
+  }
+  return (
+    `Node ${loss.leader} ${loss.acknowledged === 'yes' ? 'acknowledged' : 'may have acknowledged'} this ` +
+    `${loss.operation} in ${loss.keyspace} at ${time(loss.wall_ms)}.`
+  );
+}
+
+/** @param {any} data @param {View} view */
+async function lost(data, view) {
+  const { rows, bars } = divide(data, view);
+  const writes = rows.filter((loss) => loss.kind === 'write');
+  const now = await currentValues(writes);
+  /** @param {{id: string}[]} losses */
+  const remove = (losses) =>
+    request('DELETE', '/v1/lost-writes', { query: { ids: losses.map(({ id }) => id).join() } });
+  const body = () => h('p', 'No key changes. The record of the loss is removed for all users.');
+  const all = () =>
+    act({
+      title: `Acknowledge ${plural(data.items.length, 'item')}`,
+      action: 'Acknowledge all',
+      name: 'all',
+      body: body(),
+      after: view.after,
+      command: () => cli('lost-writes', { acknowledge: 'all' }),
+      async run() {
+        for (let at = 0; at < data.items.length; at += IDS_MAX) await remove(data.items.slice(at, at + IDS_MAX));
+        return `Acknowledged ${plural(data.items.length, 'item')}.`;
+      },
+    });
+  return [
+    h('div.row', h('h2.grow', 'Lost writes'), rows.length > 1 && button('Acknowledge all', all)),
+    rows.map((loss) =>
+      item(
+        loss.id,
+        loss.kind === 'write' ? printable(fromBase64(loss.key_base64), 80) : loss.keyspace,
+        [badge(loss.state ?? 'possibly lost', loss.state === 'lost' ? 'bad' : 'warn'), lossText(loss)],
+        loss.kind === 'write' &&
+          h(
+            'div.cols',
+            side(
+              'The lost write',
+              muted(
+                `Its value is not kept. Client: ${loss.client || 'unnamed'}. ` +
+                  `Request ID: ${loss.request_id || 'none'}.`,
+              ),
+            ),
+            side('The value now', now[writes.indexOf(loss)]),
+          ),
+        button('Acknowledge', () =>
+          act({
+            title: 'Acknowledge the loss',
+            action: 'Acknowledge',
+            body: body(),
+            after: view.after,
+            command: () => cli('lost-writes', { acknowledge: loss.id }),
+            run: () => remove([loss]).then(() => 'Acknowledged the loss.'),
+          }),
+        ),
+      ),
+    ),
+    !rows.length &&
+      card(
+        null,
+        empty(
+          'No lost writes to show',
+          'A failover can lose a write that was acknowledged with ack = leader. Such a write appears here.',
+        ),
+      ),
+    bars,
+  ];
+}
+
+/** @param {import('../lib/router.js').Page} page */
+export default async function show(page) {
+  const content = h('div.stack');
+  page.root.append(header('Attention', 'Writes that were lost, superseded, refused or held after a failure.'), content);
+  const note = await scopeNote('The lists need the permission read on a whole keyspace. Other keyspaces are left out.');
+  const [sources, inner] = [pager(() => refresh()), pager(() => refresh())];
+  const pages = pager(() => {
+    inner.reset();
+    refresh();
+  });
+  const view = { pages, inner, after: () => refresh() };
+  /** Counts of superseded writes. Each costs a long page, so only the selection's count is renewed. */
+  const counted = new Map();
+  /** @param {any} data @param {string} noun */
+  const amount = (data, noun) => data.items.length > 0 && `${count(data.items.length)}${data.next ? '+' : ''} ${noun}`;
+
+  const refresh = live(page.signal, content, 5000, async () => {
+    /** @type {{keyspaces: any[]}} */
+    const { keyspaces } = await get('/v1/keyspaces', { read: 'eventual' });
+    contracts = new Map(keyspaces.map(({ name, contract }) => [name, contract]));
+    /** @param {string} name */
+    const isLeaderless = (name) => contracts.get(name)?.replication === 'leaderless';
+    const names = [...contracts.keys()].filter(
+      (name) => isLeaderless(name) || contracts.get(name).on_partition === 'degrade',
+    );
+    const { rows, bar } = sources.slice(names, KEYSPACES);
+    const asked = rows.filter((name) => !isLeaderless(name) || !counted.has(name));
+    const [losses, ...parts] = await getAll([
+      '/v1/lost-writes',
+      ...asked.map((name) => path`/v1/keyspaces/${name}/` + (isLeaderless(name) ? 'conflicts' : 'differences?limit=1')),
+    ]);
+    for (const [at, { status, json }] of parts.entries()) {
+      const name = asked[at];
+      if (status !== 200) counted.set(name, 'unknown');
+      else if (isLeaderless(name)) counted.set(name, amount(json, 'superseded'));
+      else
+        counted.set(name, json.held ? `${count(json.held)} held` : json.total > 0 && plural(json.total, 'difference'));
+    }
+    counted.set('', losses.status === 200 ? amount(losses.json, 'lost') : 'unknown');
+    if (!page.params.has('keyspace') && !page.params.has('tab')) {
+      const first = ['', ...rows].find((name) => counted.get(name));
+      page.set(first ? { keyspace: first } : { tab: 'lost' });
+    }
+    const selected = page.params.get('keyspace') ?? '';
+    const detail = await (async () => {
+      if (!selected)
+        return lost(pages.cursor ? await get('/v1/lost-writes', { after: pages.cursor }) : bodyOf(losses), view);
+      if (!isLeaderless(selected)) return differences(selected, view);
+      const data = await get(path`/v1/keyspaces/${selected}/conflicts`, { cursor: pages.cursor });
+      if (!pages.cursor) counted.set(selected, amount(data, 'superseded'));
+      return superseded(selected, data, view);
+    })().catch(problemView);
+    const entries = ['', ...rows].map((name) =>
+      h(
+        'li',
+        { key: name },
+        h(
+          'button',
+          {
+            'aria-current': String(name === selected),
+            onclick() {
+              page.set({ keyspace: name || null, tab: name ? null : 'lost' });
+              pages.reset();
+              inner.reset();
+              refresh();
+            },
+          },
+          h('span.grow.clip', name || 'Lost writes'),
+          counted.get(name) ? badge(counted.get(name), 'warn') : h('span.muted.small', 'none'),
+        ),
+      ),
+    );
+    return h('div.split.index', h('div.stack', card(null, [h('ul.menu', entries), bar]), note), h('div.stack', detail));
+  });
+}

@@ -1,0 +1,116 @@
+// One stream: its contract, records, dead letters and partitions.
+import { act, cli } from '../../lib/action.js';
+import { path, request } from '../../lib/api.js';
+import { h, slot } from '../../lib/dom.js';
+import { bytes, count, duration, list, plural } from '../../lib/format.js';
+import { href } from '../../lib/router.js';
+import { button, card, facts, field, live, pager, table } from '../../lib/ui.js';
+import { localNotice, read } from './reads.js';
+import { recordsView } from './records.js';
+
+/** @typedef {import('../../lib/router.js').Page} Page */
+/** @typedef {{page: Page, signal: AbortSignal, keyspace: string, name: string}} Selection */
+
+const PARTITIONS = 16;
+/** @type {Record<string, string>} */
+const DELIVERY = {
+  at_most_once: 'At most once: a consumer that crashes loses its records.',
+  at_least_once: 'At least once: the records of a consumer that crashes are delivered again.',
+  exactly_once: 'Exactly once: a transaction commits the offset together with the effects.',
+};
+
+/** @param {any} contract */
+function cleanup({ cleanup: rules, retention_s, retention_bytes, groups }) {
+  const reasons = [
+    rules.includes('delete') && retention_s && `after ${duration(retention_s * 1000)}`,
+    rules.includes('delete') && retention_bytes && `beyond ${bytes(retention_bytes)} in a partition`,
+    rules.includes('compact') && 'when a newer record has the same key',
+    rules.includes('consumed') && `when committed by ${list(groups)}`,
+  ].filter(Boolean);
+  return reasons.length ? `Records are removed ${reasons.join(', or ')}.` : 'Records are kept forever.';
+}
+
+/** @param {Selection} selection @param {number} partitions @param {(partition: number) => void} appended */
+function append({ keyspace, name }, partitions, appended) {
+  const [key, value] = [h('input'), h('textarea.mono', { rows: 5 })];
+  const partition = h('input', { type: 'number', min: 0, max: partitions - 1, placeholder: 'by the key' });
+  return act({
+    title: `Append to ${name}`,
+    action: 'Append',
+    body: [h('div.form', field('Key', key), field('Partition', partition)), field('Value', value)],
+    command: () => cli('stream put', { key: key.value, partition: partition.value, keyspace }, name, value.value),
+    async run() {
+      const record = {
+        key: key.value || null,
+        value: value.value,
+        partition: partition.value ? +partition.value : null,
+      };
+      const url = path`/v1/keyspaces/${keyspace}/streams/${name}/records/batch`;
+      const [at] = (await request('POST', url, { json: { records: [record] } })).data.records;
+      appended(at.partition);
+      return `Appended at offset ${at.offset} of partition ${at.partition}.`;
+    },
+  });
+}
+
+/** @param {Selection} selection @param {HTMLElement} root */
+export function showStream(selection, root) {
+  const { page, signal, keyspace, name } = selection;
+  const pages = pager(() => refresh());
+  const [records, letters] = [slot('div'), slot('div')];
+  /** @type {((partition: number) => void) | undefined} */
+  let showPartition;
+  const content = root.appendChild(h('div.stack'));
+  const refresh = live(signal, content, 3000, async () => {
+    const first = Number(pages.cursor ?? 0);
+    const url = path`/v1/keyspaces/${keyspace}/streams/${name}`;
+    const { contract, partitions } = await read(url, { first, limit: PARTITIONS }, signal);
+    const { dead_letter: dead } = contract;
+    const start = Math.min(Number(page.params.get('partition')) || 0, contract.partitions - 1);
+    showPartition ??= recordsView(selection, records, 'Records', start, (partition) => page.set({ partition }));
+    if (dead && !letters.firstChild) recordsView({ ...selection, name: dead }, letters, 'Dead letters', 0);
+    const open = showPartition;
+    return [
+      localNotice(),
+      card(
+        name,
+        facts([
+          ['Delivery', DELIVERY[contract.delivery] ?? contract.delivery],
+          ['Retention', cleanup(contract)],
+          contract.ack && ['Acknowledged by', contract.ack],
+          dead && [
+            'Failed records',
+            [
+              `Moved after ${plural(contract.attempts_max, 'attempt')} to `,
+              h('a', { href: href('streams', { keyspace, stream: dead }) }, dead),
+            ],
+          ],
+        ]),
+        button('Append', () => append(selection, contract.partitions, open), { kind: 'primary', icon: 'plus' }),
+      ),
+      records,
+      dead && letters,
+      card(plural(contract.partitions, 'partition'), [
+        table(
+          [
+            { title: 'Partition', cell: (at) => at.partition },
+            { title: 'First offset', class: 'num', cell: (at) => count(at.start) },
+            { title: 'Next offset', class: 'num', cell: (at) => count(at.high_watermark) },
+            { title: 'In transactions', class: 'num', cell: (at) => count(at.high_watermark - at.stable) },
+            { title: 'Size', class: 'num', cell: (at) => bytes(at.bytes) },
+          ],
+          /** @type {any[]} */ (partitions),
+          {
+            label: 'Partitions',
+            key: (at) => String(at.partition),
+            onselect(at) {
+              open(at.partition);
+              records.scrollIntoView({ block: 'nearest' });
+            },
+          },
+        ),
+        pages.view(first + PARTITIONS < contract.partitions ? String(first + PARTITIONS) : null),
+      ]),
+    ];
+  });
+}
