@@ -1,0 +1,232 @@
+// Client of the public HTTP API.
+import { pageSignal } from './router.js';
+import { toBase64, toBytes } from './value.js';
+
+/** @typedef {Record<string, string | number | boolean | Uint8Array | null | undefined>} Query */
+/**
+ * @typedef {object} Options
+ * @property {Query} [query]
+ * @property {unknown} [json]
+ * @property {string | Uint8Array} [body]
+ * @property {Record<string, string | null | undefined | false>} [headers]
+ * @property {AbortSignal} [signal] The default is the signal of the page.
+ * @property {number} [waitMs] Time that the request takes on purpose.
+ * @property {boolean} [raw] Leaves the body unparsed.
+ */
+
+const CREDENTIAL = 'quorate.credential';
+/** Time that a response may take beyond the request's own deadline. */
+const PATIENCE_MS = 8000;
+
+export const isLab = document.documentElement.hasAttribute('data-lab');
+
+/** The console's connection. In the lab, `node` is the node that receives the requests. */
+export const connection = { node: 0, lost: false, heardAt: Date.now(), onchange() {} };
+
+/** An error of the API, or a request without a response (`UNREACHABLE`). */
+export class Problem extends Error {
+  /** @param {any} body */
+  constructor(body) {
+    super(body.detail);
+    this.body = body;
+    /** @type {string} */ this.code = body.code;
+    /** @type {number} */ this.status = body.status ?? 0;
+    /** @type {string} */ this.detail = body.detail ?? '';
+    /** @type {string | undefined} */ this.applied = body.applied;
+    /** @type {string} */ this.nextStep = body.next_step ?? '';
+    this.receipt = body.receipt;
+  }
+}
+
+/** @param {unknown} error */
+export const isAbort = (error) => error instanceof DOMException && error.name === 'AbortError';
+/** @param {unknown} error */
+export const isUnreachable = (error) => error instanceof Problem && error.code === 'UNREACHABLE';
+
+/** @param {string | number | boolean | Uint8Array} part */
+const encode = (part) =>
+  part instanceof Uint8Array
+    ? Array.from(part, (byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
+    : encodeURIComponent(part);
+
+/**
+ * Template tag that percent-encodes.
+ * @param {TemplateStringsArray} texts @param {...(string | number | Uint8Array)} parts
+ */
+export const path = (texts, ...parts) => String.raw(texts, ...parts.map(encode));
+
+/** Parses JSON. An integer that a number cannot hold becomes a string. @param {string} text @returns {any} */
+function parse(text) {
+  if (!/\d{16}/.test(text)) return JSON.parse(text);
+  const isLarge = (/** @type {string} */ token) => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
+  return JSON.parse(text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, (t) => (isLarge(t) ? `"${t}"` : t)));
+}
+
+/** @param {boolean} lost */
+function setLost(lost) {
+  if (!lost) connection.heardAt = Date.now();
+  if (connection.lost === lost) return;
+  connection.lost = lost;
+  connection.onchange();
+}
+
+/** @param {unknown} error @param {string} method */
+function failure(error, method) {
+  if (error instanceof Problem || isAbort(error)) return error;
+  setLost(true);
+  return new Problem({
+    code: 'UNREACHABLE',
+    detail: 'the node did not respond',
+    applied: method === 'GET' ? 'not_applied' : 'unknown',
+    next_step: 'check that the node runs, or open the console of another node',
+  });
+}
+
+/** @param {string} method @param {string} target @param {Options} options @param {AbortSignal} signal */
+async function send(method, target, { query = {}, json, body, headers = {} }, signal) {
+  const sent = new Headers();
+  const credential = sessionStorage.getItem(CREDENTIAL);
+  if (credential) sent.set('Authorization', credential);
+  if (json !== undefined) sent.set('Content-Type', 'application/json');
+  try {
+    for (const [name, value] of Object.entries(headers)) if (value) sent.set(name, value);
+  } catch {
+    throw new Problem({ code: 'INVALID_ARGUMENT', detail: 'a header of the request has an unsupported character' });
+  }
+  const search = Object.entries(query).flatMap(([name, value]) => (value == null ? [] : `${name}=${encode(value)}`));
+  const base = isLab && !target.startsWith('/lab/') ? `/nodes/${connection.node}` : '';
+  const response = await fetch(base + target + (search.length ? `?${search.join('&')}` : ''), {
+    method,
+    headers: sent,
+    body: json === undefined ? /** @type {BodyInit | undefined} */ (body) : JSON.stringify(json),
+    cache: 'no-store',
+    signal,
+  });
+  const isProblem = !response.ok && response.headers.get('Content-Type')?.includes('json');
+  // A proxy answers in this way for a node that is down.
+  if (response.status > 501 && !isProblem) throw new Error(response.statusText);
+  setLost(false);
+  if (response.ok) return response;
+  const { status } = response;
+  const text = await response.text();
+  throw new Problem({ code: `HTTP ${status}`, status, ...(isProblem && text ? parse(text) : { detail: text }) });
+}
+
+/** @param {string} method @param {string} target @param {Options} [options] */
+export async function request(method, target, options = {}) {
+  const waitMs = Number(options.waitMs ?? options.query?.wait_ms ?? options.headers?.['Quorate-Timeout-Ms'] ?? 0);
+  const signal = AbortSignal.any([options.signal ?? pageSignal(), AbortSignal.timeout(waitMs + PATIENCE_MS)]);
+  try {
+    const response = await send(method, target, options, signal);
+    const { status, headers } = response;
+    const bytes = new Uint8Array(await response.arrayBuffer());
+    const isJson = !options.raw && bytes.length > 0 && headers.get('Content-Type')?.includes('json');
+    const data = isJson ? parse(new TextDecoder().decode(bytes)) : undefined;
+    return { status, headers, bytes, data, receipt: data?.receipt ?? parse(headers.get('Quorate-Receipt') ?? 'null') };
+  } catch (error) {
+    throw failure(error, method);
+  }
+}
+
+/** @param {string} target @param {Query} [query] @param {AbortSignal} [signal] @returns {Promise<any>} */
+export const get = async (target, query, signal) => (await request('GET', target, { query, signal })).data;
+
+/**
+ * Reads server-sent events until the stream ends. `EventSource` cannot send a credential.
+ * @param {string} target @param {Options} options
+ * @param {(event: {event: string, id: string, data: any}) => unknown} listener
+ */
+export async function events(target, options, listener) {
+  const done = new AbortController();
+  const signal = AbortSignal.any([options.signal ?? pageSignal(), done.signal]);
+  /** @param {unknown} error @returns {never} */
+  const fail = (error) => {
+    throw failure(error, 'GET');
+  };
+  const headers = { ...options.headers, Accept: 'text/event-stream' };
+  const response = await send('GET', target, { ...options, headers }, signal).catch(fail);
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = '';
+  try {
+    while (reader) {
+      const chunk = await reader.read().catch(fail);
+      if (chunk.done) return;
+      const blocks = (rest + chunk.value).split('\n\n');
+      rest = blocks.pop() ?? '';
+      for (const block of blocks) {
+        const fields = Object.fromEntries(block.split('\n').map((line) => line.split(/: ?(.*)/s, 2)));
+        if (!fields.data) continue;
+        if (fields.event === 'error') throw new Problem(parse(fields.data));
+        listener({ event: fields.event, id: fields.id, data: parse(fields.data) });
+      }
+    }
+  } finally {
+    done.abort();
+  }
+}
+
+/**
+ * Runs `task` now, and `ms` after each run while the tab is visible (never if `ms` is 0). Runs do not overlap.
+ * A denial ends the repetition. Returns a function that requests a run at once.
+ * @param {AbortSignal} signal @param {number} ms @param {() => unknown} task
+ * @param {(error: unknown) => void} [onError]
+ */
+export function poll(signal, ms, task, onError) {
+  let timer = 0;
+  let last = Promise.resolve();
+  let isQueued = false;
+  const run = async () => {
+    isQueued = false;
+    clearTimeout(timer);
+    if (signal.aborted) return;
+    try {
+      await task();
+    } catch (error) {
+      if (signal.aborted) return;
+      if (!isAbort(error)) onError?.(error);
+      if (!isAbort(error) && !(error instanceof Problem)) reportError(error);
+      // Repeated denials would fill the audit log.
+      if (error instanceof Problem && [401, 403].includes(error.status)) return;
+    }
+    if (ms) timer = setTimeout(() => document.hidden || refresh(), ms);
+  };
+  const refresh = () => {
+    if (!isQueued) last = last.then(run);
+    isQueued = true;
+    return last;
+  };
+  if (ms) document.addEventListener('visibilitychange', () => document.hidden || refresh(), { signal });
+  refresh();
+  return refresh;
+}
+
+/** Signal of requests that outlive the page. */
+export const forever = new AbortController().signal;
+
+/** @type {Promise<any> | undefined} */
+let identity;
+export function whoami() {
+  identity ??= get('/v1/whoami', {}, forever).catch((error) => {
+    identity = undefined;
+    throw error;
+  });
+  return identity;
+}
+
+export const hasCredential = () => sessionStorage.getItem(CREDENTIAL) !== null;
+
+/**
+ * Checks a password, or a token without a user, and keeps it for this tab.
+ * @param {string} user @param {string} secret
+ */
+export async function logIn(user, secret) {
+  const credential = user ? `Basic ${toBase64(toBytes(`${user}:${secret}`))}` : `Bearer ${secret.trim()}`;
+  await request('GET', '/v1/whoami', { headers: { Authorization: credential } });
+  sessionStorage.setItem(CREDENTIAL, credential);
+  location.reload();
+}
+
+export function logOut() {
+  sessionStorage.removeItem(CREDENTIAL);
+  location.reload();
+}

@@ -1,0 +1,100 @@
+// The three answers at the top of the overview, the warnings, and the changes in progress.
+import { h } from '../../lib/dom.js';
+import { withCode } from '../../lib/explain.js';
+import { capital, count, duration, list, nodeList, plural, sentence } from '../../lib/format.js';
+import { href } from '../../lib/router.js';
+import { card, empty, meter, toneIcon } from '../../lib/ui.js';
+import { isSilent } from './nodes.js';
+
+/** @typedef {[tone: string, title: string, text: import('../../lib/dom.js').Child]} Answer */
+
+/** @param {any[]} keyspaces */
+const named = (keyspaces) =>
+  keyspaces.length > 3 ? plural(keyspaces.length, 'keyspace') : list(keyspaces.map((keyspace) => keyspace.name));
+
+/** @param {{nodes: any[], keyspaces: any[], tolerance: any, observer: number}} cluster @returns {Answer} */
+function safety({ nodes, keyspaces, tolerance, observer }) {
+  const members = nodes.filter((node) => node.membership !== 'invited');
+  const silent = members.filter(isSilent).map((node) => node.node);
+  const unhealthy = members.filter((node) => node.status?.healthy === false).map((node) => node.node);
+  const leaderless = keyspaces.filter((keyspace) => keyspace.shards_without_leader > 0);
+  const degraded = keyspaces.filter((keyspace) => keyspace.replicas.some((/** @type {any} */ r) => r.degraded));
+  const silence = silent.length ? `Node ${observer} does not hear from ${nodeList(silent)}. ` : '';
+  if (tolerance.failures === null)
+    return ['bad', 'No majority in reach', `${silence}Requests that need one fail here.`];
+  if (leaderless.length)
+    return ['bad', 'A leader is missing', `${silence}Writes to ${named(leaderless)} have to wait.`];
+  if (degraded.length) return ['warn', 'Partly degraded', `Some writes to ${named(degraded)} are only provisional.`];
+  if (silent.length) return ['warn', 'Yes, with fewer copies', `${silence}A majority serves requests.`];
+  if (unhealthy.length) return ['warn', 'Not on every node', `The health check fails on ${nodeList(unhealthy)}.`];
+  if (members.length === 1) return ['warn', 'On one disk only', 'The node serves requests, but has no replica.'];
+  return ['ok', 'Yes', `All ${members.length} nodes respond, and no keyspace lacks a leader.`];
+}
+
+/** @param {{failures: number | null, says: string}} tolerance @returns {Answer} */
+function budget({ failures, says }) {
+  if (failures) return ['ok', plural(failures, 'node'), says];
+  return [failures === 0 ? 'warn' : 'bad', 'No node', says];
+}
+
+/** @param {any} cluster @returns {Answer} */
+function needs({ attention, warnings: listed, warnings_omitted: omitted }) {
+  /** @type {[number, string][]} */
+  const kinds = [
+    [attention.lost_writes, 'lost write'],
+    [attention.held, 'held write'],
+    [attention.differences, 'difference'],
+    [attention.pending, 'pending provisional write'],
+    [attention.siblings, 'sibling'],
+  ];
+  const items = kinds.filter(([n]) => n > 0).map(([n, noun]) => plural(n, noun));
+  const total = listed.length + omitted;
+  const link = h('a', { href: href('attention') }, `Review ${list(items)}`);
+  if (items.length) return [attention.lost_writes ? 'bad' : 'warn', items[0], link];
+  if (total) return ['warn', plural(total, 'warning'), 'No write waits for a decision.'];
+  return ['ok', 'Nothing', 'There is no warning, and no write waits for a decision.'];
+}
+
+/** @param {string} question @param {Answer} answer */
+const tile = (question, [tone, title, text]) =>
+  h(
+    'section.card.answer',
+    { class: tone },
+    h('span.disc', toneIcon(tone)),
+    h('div.grow', h('h2.muted', question), h('strong', title), h('p.muted', text)),
+  );
+
+/** @param {any} cluster */
+export const answers = (cluster) =>
+  h(
+    'div.cols',
+    tile('Is my data safe now?', safety(cluster)),
+    tile('What can still fail?', budget(cluster.tolerance)),
+    tile('What needs me?', needs(cluster)),
+  );
+
+/** @param {{warnings: {message: string}[], warnings_omitted: number}} cluster */
+export function warnings({ warnings: listed, warnings_omitted: omitted }) {
+  if (!listed.length) return empty('No warnings', 'Silent nodes, lagging replicas and full disks appear here.');
+  const items = listed.map(({ message }) => h('li.warn', toneIcon('warn'), h('span', withCode(sentence(message)))));
+  return h('ul.findings', { tabindex: 0 }, items, omitted > 0 && h('li.muted', `${count(omitted)} more are omitted.`));
+}
+
+/** @param {{nodes: any[], upgrade: any}} cluster */
+export function changes({ nodes, upgrade }) {
+  const moves = nodes
+    .filter((node) => node.changing)
+    .map(({ node, membership, progress }) => {
+      const text = `Node ${node} ${['leaving', 'lost'].includes(membership) ? 'leaves' : 'joins'} the cluster`;
+      return h('div', h('p.row', h('span.grow', text), `${Math.floor(progress * 100)} %`), meter(progress, text));
+    });
+  const releases = [...new Set(nodes.flatMap((node) => node.release ?? []))];
+  const wait =
+    upgrade.finalizes_in_s == null ? 'is not finalized' : `is due in ${duration(upgrade.finalizes_in_s * 1e3)}`;
+  const notes = [
+    releases.length > 1 && `the nodes run the releases ${list(releases)}.`,
+    upgrade.cluster_version < upgrade.newest_version &&
+      `the upgrade to cluster version ${upgrade.newest_version} ${upgrade.held ? 'is held' : wait}.`,
+  ].flatMap((note) => (note ? h('p', capital(note)) : []));
+  return moves.length + notes.length > 0 && card('In progress', [moves, notes]);
+}

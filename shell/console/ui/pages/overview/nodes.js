@@ -1,0 +1,148 @@
+// Nodes, links and keyspaces of `GET /v1/cluster`, for the drawing and as tables.
+import { h } from '../../lib/dom.js';
+import { bytes, compact, count, duration, nodeList, plural } from '../../lib/format.js';
+import { href } from '../../lib/router.js';
+import { badge, table } from '../../lib/ui.js';
+
+/** @typedef {import('../../lib/drawing.js').DrawnNode} DrawnNode */
+/** @typedef {{nodes: any[], keyspaces: {replicas: any[], [field: string]: any}[], leader: number | null}} Cluster */
+
+/** A replica that is this far behind is shown as lagging. */
+const LAG_MS = 1000;
+/** A link with this round trip is shown as slow. */
+const SLOW_MS = 100;
+const TONES = { ok: 'ok', leader: 'ok', warn: 'warn', paused: 'warn', down: 'bad', absent: '' };
+
+/** @param {any} node */
+export const isSilent = (node) => node.silent || (!node.status && !node.reachable);
+/** @param {number | null | undefined} us */
+const micros = (us) => duration(us == null ? null : us / 1000);
+
+/** @param {any[]} replicas */
+const summary = (replicas) => ({
+  leads: replicas.reduce((sum, replica) => sum + replica.leads, 0),
+  lagMs: Math.max(0, ...replicas.map((replica) => replica.lag_ms ?? 0)),
+  lagEntries: Math.max(0, ...replicas.map((replica) => replica.lag_entries ?? 0)),
+  degraded: replicas.some((replica) => replica.degraded),
+});
+
+/** @param {Cluster} cluster @param {any} node */
+function describe(cluster, node) {
+  const work = summary(cluster.keyspaces.flatMap(({ replicas }) => replicas.filter((r) => r.node === node.node)));
+  /** The first condition that holds is the state. @type {[unknown, DrawnNode['state'], string][]} */
+  const states = [
+    [node.membership === 'invited', 'absent', 'invited'],
+    [node.state === 'refused', 'down', 'refused'],
+    [isSilent(node), 'down', node.age_ms == null ? 'silent' : `silent ${duration(node.age_ms)}`],
+    [node.status?.healthy === false, 'warn', 'unhealthy'],
+    [node.membership !== 'voter', 'absent', node.membership],
+    [work.degraded, 'warn', 'degraded'],
+    [node.status?.ready === false, 'warn', 'not ready'],
+    [work.lagMs >= LAG_MS, 'warn', `lags ${duration(work.lagMs)}`],
+    [work.leads, 'leader', work.leads > 1 ? `leader ×${work.leads}` : 'leader'],
+    [node.node === cluster.leader, 'leader', 'leader'],
+  ];
+  const [, state, text] = states.find(([holds]) => holds) ?? [true, 'ok', 'follower'];
+  return { ...work, state, text };
+}
+
+/**
+ * @param {Cluster} cluster @param {(node: number) => boolean} isSelected
+ * @returns {import('../../lib/drawing.js').Group[]}
+ */
+export function zones(cluster, isSelected) {
+  return [...new Set(cluster.nodes.map((node) => node.zone))].map((zone) => ({
+    label: zone?.length > 20 ? `${zone.slice(0, 19)}…` : zone,
+    nodes: cluster.nodes
+      .filter((node) => node.zone === zone)
+      .map((node) => {
+        const { state, text, leads } = describe(cluster, node);
+        const selected = isSelected(node.node);
+        const shown = selected ? 'if lost' : text;
+        const label = `Node ${node.node}: ${shown}${leads ? `, leads ${plural(leads, 'shard')}` : ''}`;
+        return { id: node.node, state: selected ? 'down' : state, text: shown, label, selected };
+      }),
+  }));
+}
+
+/**
+ * A link as its responding ends see it.
+ * @param {Cluster} cluster @param {number} a @param {number} b @param {boolean} selected
+ * @returns {import('../../lib/drawing.js').DrawnLink | null}
+ */
+export function linkOf({ nodes }, a, b, selected) {
+  const ends = nodes.filter(({ node }) => node === a || node === b);
+  if (ends.some((end) => end.membership === 'invited')) return null;
+  const views = ends
+    .flatMap((end) =>
+      end.silent ? [] : (end.status?.links ?? []).filter((/** @type {any} */ l) => l.node !== end.node),
+    )
+    .filter(({ node }) => node === a || node === b);
+  const label = (/** @type {string} */ text) => `Link ${a}–${b}: ${text}`;
+  if (!views.length) return { state: 'unknown', label: label('state unknown'), selected };
+  if (views.some((view) => !view.connected || view.suspected))
+    return { state: 'cut', label: label('silent'), selected };
+  const us = Math.max(...views.map((view) => view.round_trip_us ?? 0));
+  const state = us >= SLOW_MS * 1000 ? 'slow' : 'ok';
+  const text = us && !selected && (nodes.length <= 5 || state === 'slow') ? micros(us) : undefined;
+  return { state, text, label: label(us ? `round trip ${micros(us)}` : 'connected'), selected };
+}
+
+/** @param {{lagMs: number, lagEntries: number}} work */
+const lag = ({ lagMs, lagEntries }) => (lagEntries ? plural(lagEntries, 'entry', 'entries') : duration(lagMs || null));
+
+/** @param {Cluster} cluster */
+export function nodeTable(cluster) {
+  const rows = cluster.nodes.map((node) => ({ ...describe(cluster, node), node }));
+  return table(
+    [
+      { title: 'Node', cell: ({ node }) => h('strong', node.node) },
+      {
+        title: 'State',
+        cell: ({ node, state, text }) => [
+          badge(TONES[state] === 'ok' ? 'voter' : text, TONES[state]),
+          node.reason && h('p.wrap.muted.small', node.reason),
+        ],
+      },
+      { title: 'Zone', cell: ({ node }) => node.zone ?? '–' },
+      { title: 'Address', class: 'mono', cell: ({ node }) => node.http ?? node.peer ?? '–' },
+      { title: 'Release', cell: ({ node }) => node.release ?? '–' },
+      { title: 'Shards led', class: 'num', cell: ({ leads }) => leads },
+      { title: 'Lag', class: 'num', cell: lag },
+      { title: 'Log sync', class: 'num', cell: ({ node }) => micros(node.status?.log_sync_us) },
+      { title: 'Free disk', class: 'num', cell: ({ node }) => bytes(node.status?.disk?.free_bytes) },
+      { title: 'Uptime', class: 'num', cell: ({ node }) => duration(node.silent ? null : node.status?.uptime_ms) },
+    ],
+    rows,
+    { key: ({ node }) => node.node, label: 'Nodes' },
+  );
+}
+
+/** @param {Cluster} cluster @param {ReturnType<typeof import('../../lib/ui.js').pager>} pager */
+export function keyspaceTable({ keyspaces }, pager) {
+  const { rows, bar } = pager.slice(keyspaces, 10);
+  const state = (/** @type {Cluster['keyspaces'][0]} */ { shards_without_leader: missing, replicas }) => {
+    if (summary(replicas).degraded) return badge('degraded', 'warn');
+    return missing ? badge(`${plural(missing, 'shard')} without a leader`, 'bad') : badge('serving', 'ok');
+  };
+  const leaders = (/** @type {Cluster['keyspaces'][0]} */ { replicas }) => {
+    const ids = replicas.filter((replica) => replica.leads).map((replica) => replica.node);
+    return ids.length ? nodeList(ids) : '–';
+  };
+  const view = table(
+    [
+      { title: 'Keyspace', cell: ({ name }) => h('a', { href: href('keyspaces', { keyspace: name }) }, name) },
+      { title: 'State', cell: state },
+      { title: 'Replication', cell: ({ contract }) => contract.replication },
+      { title: 'In a partition', cell: ({ contract }) => contract.on_partition },
+      { title: 'Leader', cell: leaders },
+      { title: 'Term', class: 'num', cell: ({ term }) => count(term) },
+      { title: 'Lag', class: 'num', cell: ({ replicas }) => lag(summary(replicas)) },
+      { title: 'Keys', class: 'num', cell: ({ keys }) => compact(keys) },
+      { title: 'Size', class: 'num', cell: (keyspace) => bytes(keyspace.bytes) },
+    ],
+    rows,
+    { key: ({ name }) => name, label: 'Keyspaces', empty: 'The cluster has no keyspaces' },
+  );
+  return [view, bar];
+}
