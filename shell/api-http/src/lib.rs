@@ -16,8 +16,10 @@ mod admin;
 mod backup;
 mod batch;
 mod body;
+mod cluster;
 mod conditions;
 mod conflicts;
+mod console;
 mod disk_space;
 mod events;
 mod explain;
@@ -71,6 +73,7 @@ use route::Route;
 use state::{HttpApi, RequestState};
 
 pub use crate::backup::stopped;
+pub use console::ConsoleFiles;
 pub use explain::explain;
 pub use server::serve;
 pub use state::HttpOptions;
@@ -82,6 +85,7 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
         admin::routes(),
         backup::routes(),
         batch::routes(parts),
+        cluster::routes(),
         conflicts::routes(),
         disk_space::routes(),
         kafka_users::routes(),
@@ -111,15 +115,15 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
 fn router(state: Arc<HttpApi>) -> Router {
     let parts = route::router(routes(Router::new()).filter(|route| route.is_batchable));
     let guarding = state.clone();
-    let whole = route::router(routes(served(parts, &state)))
+    let whole = route::router(routes(served(parts.fallback(no_route), &state)))
         .layer(layer_fn(move |route| GuardedRoute(route, guarding.clone())));
-    served(whole, &state)
+    // The fallback is added after the guard, so it needs no login.
+    served(whole.fallback(console::serve), &state)
 }
 
 fn served(routes: Router, state: &Arc<HttpApi>) -> Router {
     let measuring = state.clone();
     routes
-        .fallback(no_route)
         .method_not_allowed_fallback(no_method)
         .layer(layer_fn(move |route| MeasuredRoute(route, measuring.clone())))
 }

@@ -25,7 +25,6 @@ use crate::{
     client::Call,
     failure::{Exit, Failure, note},
     output::{say, with_fields},
-    provisional::state,
     status,
 };
 
@@ -77,7 +76,7 @@ async fn show(args: &NamedKeyspace, json: bool) -> Result<(), Failure> {
     let (mut document, mut state) = (found.json(), None);
     if found.keyspace.contract.on_partition.as_deref() == Some(OnPartition::Degrade.name()) {
         let (_, statuses) = status::ask_all(&args.connection).await?;
-        state = state::of(status::statuses(&statuses)).remove(&args.name);
+        state = survey::provisional::of(status::statuses(&statuses)).remove(&args.name);
         document = with_fields(document, [("state", json!(state))]);
     }
     if json {

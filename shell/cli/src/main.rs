@@ -22,6 +22,7 @@ mod failure;
 mod input;
 mod kafka;
 mod keyspaces;
+mod lab;
 mod leases;
 mod ledger;
 mod locks;
@@ -32,6 +33,7 @@ mod nodes;
 mod output;
 mod pipeline;
 mod plan;
+mod probe;
 mod provisional;
 mod recover;
 mod repository;
@@ -55,11 +57,11 @@ use failure::Failure;
 fn main() -> ExitCode {
     let line = args::behind_command(&Cli::command(), std::env::args_os());
     let parsed = Cli::command()
-        .try_get_matches_from(line)
+        .try_get_matches_from(&line)
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, GivenOptions::of(&matches))));
     let (cli, given) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => return not_parsed(&error),
+        Err(error) => return not_parsed(&args::with_grouped_help(error, &line)),
     };
     let json = cli.json;
     let ignored_options = match given.ignored(&cli) {
@@ -88,6 +90,9 @@ fn execute(cli: Cli, given: &GivenOptions) -> Result<ExitCode, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     if let Command::Chaos(args) = cli.command {
         return Ok(runtime.block_on(erased(chaos::run(args.command, json))));
+    }
+    if let Command::Lab(args) = cli.command {
+        return runtime.block_on(erased(lab::run(args, json)));
     }
     runtime.block_on(erased(run(cli, given)))?;
     if output::is_incomplete() {
@@ -170,6 +175,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Repository(args) => erased(repository::run(args.command, json)).await,
         Command::Migrate(args) => erased(migrate::run(args, json)).await,
         Command::Ledger(args) => erased(ledger::run(&args.connection, json)).await,
+        Command::Probe(args) => erased(probe::run(&args, json)).await,
         Command::Mcp(args) => erased(mcp::run(args)).await,
         Command::Status(args) => erased(status::run(&args.connection, json)).await,
         Command::User(command) => erased(accounts::users::run(command, json)).await,
@@ -184,7 +190,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
             Some(BenchCommand::Failover(args)) => erased(bench::failover::run(args, json)).await,
             None => erased(bench::run(args, json)).await,
         },
-        Command::Check(_) | Command::Chaos(_) => unreachable!("has exit codes of its own"),
+        Command::Check(_) | Command::Chaos(_) | Command::Lab(_) => unreachable!("has exit codes of its own"),
         Command::Explain(args) => commands::explain(&args, json),
         Command::Version => {
             commands::version(json);

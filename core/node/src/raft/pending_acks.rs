@@ -3,7 +3,7 @@
 //! Guarantee G-ALL: with `ack = all` a write is answered once every voter has its entry on disk. During a joint
 //! change, these are the voters of both sets. Learners never count.
 
-use types::{Acks, Applied, ErrorCode, Members, Problem, Replica, Role, contract};
+use types::{Acks, Applied, ErrorCode, Problem, Replica, Role, contract};
 
 use crate::{
     api::ReplyBody,

@@ -9,8 +9,10 @@ mod conflicts;
 mod connection;
 mod data;
 mod given;
+mod help;
 mod kafka;
 mod keyspace;
+mod lab;
 mod leading;
 mod lease;
 mod login;
@@ -21,6 +23,7 @@ mod names;
 mod node;
 mod permissions;
 mod plan;
+mod probe;
 pub mod provisional;
 mod recover;
 mod repository;
@@ -48,8 +51,10 @@ pub use conflicts::Conflicts;
 pub use connection::{Connection, DEV_HTTP_PORT, dev_endpoint};
 pub use data::{Change, Delete, Export, Get, Import, List, Put, ReadOptions, WriteOptions};
 pub use given::{GivenOptions, IgnoredOption};
+pub use help::with_grouped_help;
 pub use kafka::{KafkaArgs, KafkaCommand, KafkaUserCommand};
 pub use keyspace::{Alter, Apply, Create, DeleteKeyspace, KeyspaceArgs, KeyspaceCommand, NamedKeyspace};
+pub use lab::{LAB_DIR, LabArgs, LabCheck, LabClock, LabCommand, LabCut, LabHeal, LabNode, LabSlow, LabWait};
 pub use leading::behind_command;
 pub use lease::{
     Campaign, ElectionArgs, ElectionCommand, Grant, LeaseArgs, LeaseCommand, Leases, Lock, LockedCommand,
@@ -66,6 +71,7 @@ pub use node::{
 };
 pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleCommand, RoleGrant, SetRole};
 pub use plan::Plan;
+pub use probe::Probe;
 pub use recover::{RecoverArgs, RecoverCommand};
 pub use repository::{
     CheckRepository, PruneRepository, RepositoryAccess, RepositoryArgs, RepositoryCommand, RepositoryLocation,
@@ -79,6 +85,7 @@ pub use watch::{Compact, Watch};
 
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
+use help::Purpose;
 
 /// Quorate: a replicated data store that states every guarantee it gives, and keeps it.
 #[derive(Debug, Parser)]
@@ -99,8 +106,8 @@ Examples:
 
 Durations and sizes may have units: --timeout-ms 5s, --retention-s 7d, --quota-bytes 1GiB.
 
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 key not found, 4 conflict, 5 no quorum or no response,
-7 accepted only provisionally."
+Exit codes: 0 done, 1 failed, 2 wrong usage, 3 key not found, 4 conflict,
+5 no quorum or no response, 7 accepted only provisionally."
 )]
 pub struct Cli {
     /// The subcommand.
@@ -111,36 +118,53 @@ pub struct Cli {
     pub json: bool,
 }
 
-/// All commands.
+/// All commands. `display_order` names a command's group in the help, where a group's commands keep this order.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a cluster on this machine, each node in its own process.
+    #[command(display_order = Purpose::Start)]
     Dev(Dev),
+    /// Break a local cluster on purpose, and learn from it in nine lessons.
+    #[command(display_order = Purpose::Start)]
+    Lab(LabArgs),
     /// Run one node, as on each machine of a real deployment.
+    #[command(display_order = Purpose::Cluster)]
     Server(Server),
     /// Write a value.
+    #[command(display_order = Purpose::Start)]
     Put(Put),
     /// Read a value.
+    #[command(display_order = Purpose::Start)]
     Get(Get),
     /// Delete a key.
+    #[command(display_order = Purpose::Data)]
     Delete(Delete),
     /// List keys in order.
+    #[command(display_order = Purpose::Data)]
     List(List),
     /// Create, show, list, alter and delete keyspaces with their contracts.
+    #[command(display_order = Purpose::Keyspaces)]
     Keyspace(KeyspaceArgs),
     /// Create the keyspaces in a file of contracts.
+    #[command(display_order = Purpose::Keyspaces)]
     Apply(Apply),
     /// Predict the effects of lost, partitioned, slow, added or removed nodes, and the remaining fault tolerance.
+    #[command(display_order = Purpose::Cluster)]
     Plan(Plan),
     /// Run a transaction: compare keys, then apply one of two lists of operations atomically.
+    #[command(display_order = Purpose::Data)]
     Txn(Txn),
     /// Read keys, then the keys that their values name, in one round trip.
+    #[command(display_order = Purpose::Data)]
     Pipeline(Pipeline),
     /// Print every change of a key, or of all keys with a prefix, as it happens.
+    #[command(display_order = Purpose::Data)]
     Watch(Watch),
     /// Compact a keyspace's history up to a revision.
+    #[command(display_order = Purpose::Keyspaces)]
     Compact(Compact),
     /// Give keys their values of an earlier time or revision, as new writes.
+    #[command(display_order = Purpose::Keyspaces)]
     Rewind(Rewind),
     /// Return the space of deleted keys to the nodes' file systems.
     #[command(after_help = "\
@@ -150,40 +174,58 @@ Examples:
 
 Every node does this automatically when two thirds of its state file are unused. Old versions of keys use
 space until their history is compacted: see `quorate compact`.")]
+    #[command(display_order = Purpose::Cluster)]
     Defragment(StatusArgs),
     /// List writes that were acknowledged early and did not survive a failover.
+    #[command(display_order = Purpose::Conflicts)]
     LostWrites(LostWrites),
     /// List, add, remove and replace the cluster's nodes.
+    #[command(display_order = Purpose::Cluster)]
     Node(NodeArgs),
     /// Continue with the surviving nodes after a majority of the disks is lost.
+    #[command(display_order = Purpose::Cluster)]
     Recover(RecoverArgs),
     /// List superseded writes of a leaderless keyspace, which reads do not return.
+    #[command(display_order = Purpose::Conflicts)]
     Conflicts(Conflicts),
     /// Show, list, watch and decide writes that were accepted without a majority.
+    #[command(display_order = Purpose::Conflicts)]
     Provisional(provisional::ProvisionalArgs),
     /// List, undo and acknowledge provisional writes that were not simply applied.
+    #[command(display_order = Purpose::Conflicts)]
     Differences(provisional::DifferencesArgs),
     /// Grant, keep alive, show, list and revoke leases.
+    #[command(display_order = Purpose::Coordination)]
     Lease(LeaseArgs),
     /// Run a command while holding a lock.
+    #[command(display_order = Purpose::Coordination)]
     Lock(Lock),
     /// Campaign for leadership in an election, and observe the leader.
+    #[command(display_order = Purpose::Coordination)]
     Election(ElectionArgs),
     /// Change and read counters, sets, maps and sorted sets.
+    #[command(display_order = Purpose::Data)]
     Value(ValueArgs),
     /// Append to and read ordered streams, and manage their consumer groups.
+    #[command(display_order = Purpose::Data)]
     Stream(stream::StreamArgs),
     /// Store a directory tree: every file, link and empty directory.
+    #[command(display_order = Purpose::Backups)]
     Import(Import),
     /// Write a stored directory tree back to disk, or export the keyspace as a snapshot for etcd.
+    #[command(display_order = Purpose::Backups)]
     Export(Export),
     /// Save keys, streams and users to a file or a repository, while they are in use.
+    #[command(display_order = Purpose::Backups)]
     Backup(Backup),
     /// Restore a backup, into this or another cluster.
+    #[command(display_order = Purpose::Backups)]
     Restore(Restore),
     /// List, check and prune the backups in a directory or in S3.
+    #[command(display_order = Purpose::Backups)]
     Repository(RepositoryArgs),
     /// Migrate from a running etcd: copy its keys and leases, follow its changes, cut over.
+    #[command(display_order = Purpose::Backups)]
     Migrate(Migrate),
     /// Show every node: role, term, commit and applied index, lag.
     #[command(after_help = "\
@@ -194,6 +236,7 @@ Examples:
 
 Degraded nodes, pending provisional writes and differences of all keyspaces follow the table.
 Exit code 0 if a leader with a quorum is known, 5 otherwise.")]
+    #[command(display_order = Purpose::Start)]
     Status(StatusArgs),
     /// Add, change and remove the users of all APIs.
     #[command(
@@ -207,6 +250,7 @@ Examples:
 
 A user has credentials and roles, and a role has grants. `quorate access --help` shows how to begin."
     )]
+    #[command(display_order = Purpose::Access)]
     User(UserCommand),
     /// Grant and revoke permissions, which users get through roles.
     #[command(
@@ -219,9 +263,11 @@ Examples:
 
 Grants only add up: there are no deny rules. `quorate role grant --help` lists the actions."
     )]
+    #[command(display_order = Purpose::Access)]
     Role(RoleCommand),
     /// Create, list and revoke the API tokens of users.
     #[command(subcommand)]
+    #[command(display_order = Purpose::Access)]
     Token(TokenCommand),
     /// Turn on access control, check a permission, or recover a lost administrator.
     #[command(
@@ -236,18 +282,23 @@ Examples:
 
 docs/operating/security.md leads to a secure cluster."
     )]
+    #[command(display_order = Purpose::Access)]
     Access(AccessCommand),
     /// Show the user that you log in as, with the user's roles and grants.
     #[command(after_help = "\
 Examples:
   quorate whoami --token-file ann.token
   quorate whoami --user ann --password-file ann.pw")]
+    #[command(display_order = Purpose::Access)]
     Whoami(StatusArgs),
     /// Print the audit log: who changed or was denied what.
+    #[command(display_order = Purpose::Access)]
     Audit(Audit),
     /// Manage the users of the Kafka API.
+    #[command(display_order = Purpose::Access)]
     Kafka(KafkaArgs),
     /// Show, hold or finalize an upgrade to a newer release.
+    #[command(display_order = Purpose::Cluster)]
     Upgrade(UpgradeArgs),
     /// Show requests that clients could save: repeated reads of unchanged data, and reads that one request could
     /// combine.
@@ -257,25 +308,36 @@ Examples:
   quorate ledger --json | jq '.nodes[].clients[] | select(.repeated_reads > 100)'
 
 docs/concepts/agents.md explains the output.")]
+    #[command(display_order = Purpose::Testing)]
     Ledger(StatusArgs),
     /// Offer the cluster as tools to an agent, with the Model Context Protocol.
+    #[command(display_order = Purpose::Tools)]
     Mcp(Mcp),
     /// Measure the speed of durable writes and strong reads, or of a failover.
+    #[command(display_order = Purpose::Testing)]
     Bench(Bench),
+    /// Send reads, and show each attempt, backoff and circuit breaker of the client.
+    #[command(display_order = Purpose::Testing)]
+    Probe(Probe),
     /// Check a recorded history of this or another system.
+    #[command(display_order = Purpose::Testing)]
     Check(Check),
     /// Inject faults into a cluster of real processes while clients work, and check their histories.
+    #[command(display_order = Purpose::Testing)]
     Chaos(ChaosArgs),
     /// Explain an error code: its meaning, whether to retry, and the next step.
     #[command(after_help = "Examples:\n  quorate explain NO_QUORUM")]
+    #[command(display_order = Purpose::Tools)]
     Explain(Explain),
     /// Print the version.
+    #[command(display_order = Purpose::Tools)]
     Version,
     /// Print a completion script for your shell.
     #[command(after_help = "\
 Examples:
   quorate completions bash > ~/.local/share/bash-completion/completions/quorate
   quorate completions fish > ~/.config/fish/completions/quorate.fish")]
+    #[command(display_order = Purpose::Tools)]
     Completions(Completions),
 }
 

@@ -78,6 +78,7 @@ async fn a_user_with_a_prefix_reaches_its_keys_and_nothing_else() {
     for path in [
         "/metrics",
         "/v1/status",
+        "/v1/cluster",
         "/v1/upgrade",
         "/v1/ledger",
         "/v1/audit",
