@@ -5,7 +5,7 @@ usage: tutorial.py BINARY [--seed N] [--only N...]
 
 The seed shuffles the lessons, since a reader may take them in any order. `--only` runs the named lessons in the given
 order, also one lesson several times. Each lesson must leave the lab without faults. docs_commands.py describes the
-blocks and their placeholders.
+blocks and their placeholders. Without `--only`, a second lab of five nodes must say that the lessons need three.
 """
 
 import argparse
@@ -81,8 +81,10 @@ class Lab:
 
 
 @contextmanager
-def started_lab(binary: str, folder: Path) -> Iterator[Lab]:
-    command = [binary, "lab", "--json", "--data-dir", str(folder / "lab"), "--http-port", str(free_base(LAB_PORTS))]
+def started_lab(binary: str, folder: Path, nodes: int = 3) -> Iterator[Lab]:
+    folder.mkdir()
+    command = [binary, "lab", "--json", "--nodes", str(nodes)]
+    command += ["--data-dir", str(folder / "lab"), "--http-port", str(free_base(LAB_PORTS))]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout
@@ -127,13 +129,22 @@ def replay(lab: Lab, number: int, steps: list[Step]) -> None:
     assert not faults, f"lesson {number} leaves faults: {faults}"
 
 
+def check_five_nodes(binary: str, folder: Path, first_command: str) -> None:
+    """A lab of another size must say that the lessons do not fit it."""
+    with started_lab(binary, folder, nodes=5) as lab:
+        said = lab.run(first_command)
+    assert "lessons need 3 nodes, and this lab has 5" in said, said
+
+
 def tutorial(options: argparse.Namespace, scratch: str, dice: random.Random) -> str:
     steps = lessons()
     order = options.only or dice.sample(list(steps), len(steps))
-    with started_lab(options.binary, Path(scratch)) as lab:
+    with started_lab(options.binary, Path(scratch, "three")) as lab:
         check_served(lab, steps)
         for number in order:
             replay(lab, number, steps[number])
+    if not options.only:
+        check_five_nodes(options.binary, Path(scratch, "five"), steps[1][0][1])
     return f"{sum(len(steps[number]) for number in order)} commands of lessons {order} print what the text says"
 
 

@@ -87,7 +87,7 @@ impl Prober {
                 }
                 Step::End(ending) => {
                     let reason = match ending.reason {
-                        Reason::Failed => "no further attempt is allowed",
+                        Reason::Failed => "no time or retry is left",
                         Reason::DeadlinePassed => "the deadline has passed",
                         Reason::CrowdedOut => "the bulkhead is full",
                         Reason::BrokenOff => "every circuit breaker stays open until the deadline",

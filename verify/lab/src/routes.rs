@@ -126,8 +126,17 @@ async fn wait(State(lab): LabRef, body: JsonBody<WaitRequest>) -> Result<Json<Su
 }
 
 async fn reset(State(lab): LabRef) -> Result<Json<Summary>, LabError> {
+    let (nodes, mut text) = (lab.run.nodes().len(), "reset; the cluster has settled".to_owned());
     detached(async move { lab.reset().await }).await??;
-    Ok(Json(Summary { text: "reset; the cluster has settled".to_owned() }))
+    // Each lesson begins with a reset, so its reader sees the note both in a terminal and on the Lab page.
+    if nodes != lessons::NODES {
+        text += &format!(
+            "\nnote: the tutorial's lessons need {} nodes, and this lab has {nodes}\n  \
+             next: stop the lab, and start it without --nodes",
+            lessons::NODES
+        );
+    }
+    Ok(Json(Summary { text }))
 }
 
 async fn check(State(lab): LabRef) -> Result<Json<CheckResult>, LabError> {

@@ -12,6 +12,9 @@ use std::{ops::Not, sync::LazyLock};
 pub use run::{RunError, Runner, ScriptRun};
 use serde::Serialize;
 
+/// Size of the cluster that the lessons describe.
+pub const NODES: usize = 3;
+
 const TEXT: &str = include_str!("../../../../docs/tutorial.md");
 
 /// The embedded tutorial.
