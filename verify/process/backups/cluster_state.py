@@ -146,7 +146,7 @@ def missed_spends(options: argparse.Namespace, folder: str, _dice: Random) -> st
     with BackupCluster(options.binary, folder, "new") as new:
         notes = new.cli.run("restore all.qbk")[1]
         equal(new.admin("GET", f"{SPACES}/stock/values/pen")["value"], 60)
-        equal(new.admin("GET", f"{SPACES}/stock/differences")["items"], [])
+        equal(new.admin("GET", f"{SPACES}/stock/differences")["differences"], [])
         assert "`quorate value incr pen 37 --keyspace stock`" in notes, notes
     return "the known spend is applied, and the rest of the missed node's reservation stays subtracted"
 
