@@ -117,13 +117,13 @@ poll(forever, 2000, () => {
   if (isLab && (route().name || START) !== 'lab') return followLab();
   return Date.now() - connection.heardAt > 3000 && get(isLab ? '/lab/state' : '/healthz', {}, forever);
 });
-if (!isLab) {
+if (hasCredential()) {
   whoami().then(
     (identity) => {
       user = identity.user;
       drawTop();
     },
-    // The page reports the same problem.
+    // The bar then omits the user's name.
     () => {},
   );
 }

@@ -17,7 +17,7 @@ import harness
 
 def all_parts() -> dict[str, harness.Part]:
     """Collects the `PARTS` of the modules `*_page.py`, and the part `large`."""
-    modules = [*sorted(path.stem for path in HERE.glob("*_page.py")), "large"]
+    modules = [*sorted(path.stem for path in HERE.glob("*_page.py")), "large_cluster"]
     return {name: part for module in modules for name, part in importlib.import_module(module).PARTS.items()}
 
 

@@ -21,6 +21,8 @@ def open_pages(tab: Tab) -> list[str]:
     for place, name in enumerate(names):
         links.nth(place).click()
         expect(title).to_have_text(name)
+        expect(tab.page.locator("main .card").first).to_be_visible()
+        expect(tab.page.locator(".loading, [data-problem]")).to_have_count(0)
     return names
 
 

@@ -11,7 +11,9 @@ from playwright.sync_api import Locator, expect
 import harness
 from browser import Tab, open_console
 from cluster import Cluster, free_base
+from fixture import AccessCluster
 from lab_process import WAIT_S, Lab
+from relays import Relays
 
 SAFETY, TOLERANCE = "Is my data safe now?", "What can still fail?"
 
@@ -82,6 +84,27 @@ def cut_off(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     return "a node without a majority serves the page, which says so and recovers after the heal"
 
 
+def minority_login(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    relays = Relays()
+    with AccessCluster(options.binary, scratch, nodes=3, relays=relays) as cluster:
+        assert cluster.root
+        cluster.admin("PUT", "/v1/keyspaces/registers", {"replication": "paxos"})
+        cluster.admin("PUT", "/v1/keyspaces/default/streams/events", {})
+        cluster.admin("POST", "/v1/keyspaces/default/streams/events/records", b"first")
+        cluster.admin("GET", "/v1/keyspaces/default/streams/events")
+        relays.split([0])
+        with open_console(options, cluster.endpoint()) as tab:
+            tab.allow(503, 504)
+            tab.log_in(cluster.root.token)
+            tab.go("overview")
+            expect(answer(tab, SAFETY)).to_have_text("No majority in reach")
+            expect(tab.page.get_by_role("row", name="registers")).to_contain_text("no majority in reach")
+            tab.go("streams", keyspace="default")
+            expect(tab.page.get_by_role("table", name="Records")).to_contain_text("first")
+            expect(tab.page.locator("#banner")).to_be_empty()
+    return "a node without a majority accepts a login, and serves the overview and a stream"
+
+
 def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     data_dir = str(Path(scratch, "dev"))
 
@@ -103,4 +126,9 @@ def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     return "the open page shows a node that joins, and drops a node that leaves"
 
 
-PARTS: dict[str, harness.Part] = {"overview": overview, "cut_off": cut_off, "members": members}
+PARTS: dict[str, harness.Part] = {
+    "overview": overview,
+    "cut_off": cut_off,
+    "minority_login": minority_login,
+    "members": members,
+}

@@ -1,51 +1,63 @@
 #!/usr/bin/env python3
-"""Takes the README's screenshot: the Lab page while five nodes are split into two and three.
+"""Takes the screenshots of the docs: the pages Lab and Overview while five nodes are split into two and three.
 
-usage: screenshot.py BINARY [--output FILE] [--ui DIR]
+usage: screenshot.py BINARY [--output DIR] [--ui DIR]
 """
 
 import argparse
 import sys
+import tempfile
+from itertools import pairwise
 from pathlib import Path
 from random import Random
 
 HERE = Path(__file__).resolve().parent
-sys.path.insert(1, str(HERE.parent))
+sys.path[1:1] = [str(HERE.parent), str(HERE.parent / "access")]
 
 from playwright.sync_api import expect
 
 import harness
-from browser import WIDE, open_console
+from browser import open_console
 from cluster import wait_until
 from lab_page import expect_minority, heading
 from lab_process import WAIT_S, Lab
+from overview_page import SAFETY, answer
 
 # The rows show one minute, whose second half is the partition.
 HALF_MS = 31_000
 
 
+def let_run(lab: Lab, since_ms: int) -> None:
+    wait_until("half a minute has passed", lambda: lab.state()["now_ms"] > since_ms + HALF_MS, WAIT_S, every=1)
+
+
 def screenshot(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
-    with Lab(options.binary, scratch, nodes=5) as lab:
-        wait_until("half a minute without faults", lambda: lab.state()["now_ms"] > HALF_MS, WAIT_S, every=1)
+    lab = Lab(options.binary, scratch, nodes=5)
+    # The page shows the data directory in a command, so its name is short.
+    with tempfile.TemporaryDirectory(prefix="lab-") as lab.data_dir, lab, open_console(options, lab.url) as tab:
+        tab.go("lab")
+        let_run(lab, 0)
         # The leaders stay on the majority side, so no election interrupts its rows.
-        leaders = {row["leader"] for row in lab.state()["keyspaces"]}
-        first, second = [node for node in range(lab.nodes) if node not in leaders][:2]
+        leaders = {row["leader"] for row in lab.state()["keyspaces"]} - {None}
+        followers = [node for node in range(lab.nodes) if node not in leaders]
+        first, second = min(pairwise(followers), key=lambda pair: pair[1] - pair[0])
         lab.quorate(f"lab cut {first},{second}")
-        until_ms = lab.state()["now_ms"] + HALF_MS
-        wait_until("half a minute of the partition", lambda: lab.state()["now_ms"] > until_ms, WAIT_S, every=1)
-        with open_console(options, lab.url) as tab:
-            tab.go("lab")
-            expect(heading(tab, "The network is split")).to_be_visible()
-            expect(heading(tab, "Lessons")).to_be_visible()
-            expect_minority(tab, first)
-            height = tab.page.evaluate("document.documentElement.scrollHeight")
-            tab.page.set_viewport_size({"width": WIDE, "height": height})
-            tab.page.screenshot(path=options.output)
-    return f"wrote {options.output}"
+        let_run(lab, lab.state()["now_ms"])
+        expect(heading(tab, "The network is split")).to_be_visible()
+        expect(heading(tab, "Lessons")).to_be_visible()
+        expect_minority(tab, first)
+        tab.page.screenshot(path=options.output / "lab.png", full_page=True)
+
+        tab.go("overview")
+        tab.page.get_by_label("Node for requests").select_option(str(min(leaders)))
+        expect(answer(tab, SAFETY)).to_have_text("Yes, with fewer copies")
+        let_run(lab, lab.state()["now_ms"])
+        tab.page.screenshot(path=options.output / "console.png", full_page=True)
+    return f"wrote lab.png and console.png in {options.output}"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--output", type=Path, metavar="FILE", default=HERE.parents[2] / "docs/operating/lab.png")
+    parser.add_argument("--output", type=Path, metavar="DIR", default=HERE.parents[2] / "docs/operating")
     parser.add_argument("--ui", type=Path, metavar="DIR", help="serve /ui from this folder, not from the binary")
     parser.set_defaults(screenshots=None)
 

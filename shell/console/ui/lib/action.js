@@ -1,7 +1,7 @@
 // Dialogs that change something, and show the equivalent command while the user types.
 import { whoami } from './api.js';
 import { confirmName, dialog } from './dialog.js';
-import { h } from './dom.js';
+import { h, slot } from './dom.js';
 import { command } from './explain.js';
 import { toast } from './ui.js';
 
@@ -41,6 +41,12 @@ export async function act({ title, action, name, body, command: line, run, after
 }
 
 /** Tells a user without the role root that a list omits what the user may not see. @param {string} text */
-export async function scopeNote(text) {
-  return (await whoami()).root ? null : h('p.muted.small', text);
+export function scopeNote(text) {
+  const note = slot('div.muted.small');
+  // The page does not wait, since a node without a majority cannot name the user's roles.
+  whoami().then(
+    ({ root }) => root || note.append(text),
+    () => {},
+  );
+  return note;
 }

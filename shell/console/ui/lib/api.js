@@ -17,6 +17,8 @@ import { toBase64, toBytes } from './value.js';
 const CREDENTIAL = 'quorate.credential';
 /** Time that a response may take beyond the request's own deadline. */
 const PATIENCE_MS = 8000;
+/** Time for which a node tries to confirm the users with a majority. */
+const PROOF_MS = 10_000;
 
 export const isLab = document.documentElement.hasAttribute('data-lab');
 
@@ -205,11 +207,15 @@ export const forever = new AbortController().signal;
 
 /** @type {Promise<any> | undefined} */
 let identity;
+/** The user and the grants. The request fails on a node that reaches no majority. */
 export function whoami() {
-  identity ??= get('/v1/whoami', {}, forever).catch((error) => {
-    identity = undefined;
-    throw error;
-  });
+  identity ??= request('GET', '/v1/whoami', { signal: forever, waitMs: PROOF_MS }).then(
+    ({ data }) => data,
+    (error) => {
+      identity = undefined;
+      throw error;
+    },
+  );
   return identity;
 }
 
@@ -221,7 +227,8 @@ export const hasCredential = () => sessionStorage.getItem(CREDENTIAL) !== null;
  */
 export async function logIn(user, secret) {
   const credential = user ? `Basic ${toBase64(toBytes(`${user}:${secret}`))}` : `Bearer ${secret.trim()}`;
-  await request('GET', '/v1/whoami', { headers: { Authorization: credential } });
+  // This request needs a valid credential, but neither a permission nor a majority.
+  await request('GET', '/v1/keyspaces', { query: { read: 'eventual' }, headers: { Authorization: credential } });
   sessionStorage.setItem(CREDENTIAL, credential);
   location.reload();
 }

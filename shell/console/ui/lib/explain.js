@@ -10,7 +10,7 @@ export { copyButton };
 
 /** @type {Record<string, string[]>} */
 const LEVELS = {
-  linearizable: ['ok', 'The request took effect at one instant, after all requests that had finished before it.'],
+  linearizable: ['ok', 'The result was decided at one instant, after all requests that had finished before it.'],
   causal: ['info', 'The response includes everything that this session has seen.'],
   bounded: ['info', 'The response is no staler than requested.'],
   eventual: ['info', 'The response may lack the newest writes.'],

@@ -25,6 +25,7 @@ export function plot(series, { format = compact, label = 'Plot' } = {}) {
       `g.series.s${index % 4}`,
       !index && s('polygon', { points: trace([...scaled, ...floor]) }),
       s('polyline', { points: trace(scaled) }),
+      s('polyline.latest', { points: trace(scaled.slice(-1).flatMap((point) => [point, point])) }),
     );
   });
   const legend = series.map(({ label: name, points }, index) => {

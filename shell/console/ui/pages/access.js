@@ -43,7 +43,7 @@ export default async function show(page) {
 
   const me = await whoami();
   const isAdmin = me.root || me.grants.some((/** @type {any} */ grant) => grant.action === 'admin');
-  const note = await scopeNote(
+  const note = scopeNote(
     `You see only your own ${tab}, and those of keyspaces on which you have the permission admin.`,
   );
   const { noun, id, columns, add, detail } = LISTINGS[tab]({ me, isAdmin, after: () => refresh() });

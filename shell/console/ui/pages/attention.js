@@ -228,7 +228,7 @@ function lossText(loss) {
   }
   return (
     `Node ${loss.leader} ${loss.acknowledged === 'yes' ? 'acknowledged' : 'may have acknowledged'} this ` +
-    `${loss.operation} in ${loss.keyspace} at ${time(loss.wall_ms)}.`
+    `${loss.operation} in the keyspace ${loss.keyspace} at ${time(loss.wall_ms)}.`
   );
 }
 
@@ -301,7 +301,7 @@ async function lost(data, view) {
 export default async function show(page) {
   const content = h('div.stack');
   page.root.append(header('Attention', 'Writes that were lost, superseded, refused or held after a failure.'), content);
-  const note = await scopeNote('The lists need the permission read on a whole keyspace. Other keyspaces are left out.');
+  const note = scopeNote('The lists need the permission read on a whole keyspace. Other keyspaces are left out.');
   const [sources, inner] = [pager(() => refresh()), pager(() => refresh())];
   const pages = pager(() => {
     inner.reset();

@@ -35,7 +35,7 @@ export default async function show(page) {
     picker,
   } = await keyspacePicker(page, (one) => one.contract.replication === 'raft');
   const base = path`/v1/keyspaces/${keyspace}`;
-  const note = await scopeNote('The list has only the leases on whose keys you have read or write.');
+  const note = scopeNote('The list has only the leases on whose keys you have read or write.');
   const content = h('div.stack');
   const pages = pager(() => refresh());
   const find = h('input', {

@@ -23,7 +23,7 @@ export default async function show(page) {
   const { name: keyspace, picker } = await keyspacePicker(page, (one) => one.contract.replication === 'raft');
   const kind = page.params.has('group') || page.params.get('tab') === 'groups' ? 'group' : 'stream';
   const base = path`/v1/keyspaces/${keyspace}`;
-  const note = await scopeNote(`The list has only the ${kind}s on which you have read, write or manage.`);
+  const note = scopeNote(`The list has only the ${kind}s on which you have read, write or manage.`);
   const [list, detail] = [h('div'), h('div.stack')];
   const pages = pager(() => refresh());
   const find = h('input', {
@@ -76,7 +76,7 @@ export default async function show(page) {
           ? cli('stream read', { group: 'billing', keyspace }, 'orders')
           : cli('stream create', { keyspace }, 'orders');
       const hint = kind === 'group' ? 'A group appears when its first consumer reads.' : 'Create the first stream:';
-      return card(null, empty(`No ${kind}s in ${keyspace}`, note ? undefined : hint, note ?? example));
+      return card(null, empty(`No ${kind}s in ${keyspace}`, hint, example, note));
     }
     const lags =
       kind === 'group' ? await getAll(items.map(({ name }) => base + path`/groups/${name}?limit=1&read=eventual`)) : [];

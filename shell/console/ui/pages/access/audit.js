@@ -31,7 +31,7 @@ export function showAudit(page, root) {
             },
             { title: 'User', cell: (event) => event.user ?? '–' },
             { title: 'Action', cell: (event) => event.action + (event.count > 1 ? ` × ${count(event.count)}` : '') },
-            { title: 'Resource', class: 'wrap', cell: (event) => event.resource?.slice(0, 1024) },
+            { title: 'Resource', class: 'wrap long', cell: (event) => event.resource?.slice(0, 1024) },
             {
               title: 'Source',
               cell: (event) => [event.api, event.address, `node ${event.node}`].filter(Boolean).join(' · '),

@@ -4,6 +4,8 @@ import { count, duration, sentence } from '../../lib/format.js';
 import { badge, card, table } from '../../lib/ui.js';
 
 const SECONDS = 60;
+/** Longest gap within a bar of stale reads. */
+const GAP_S = 5;
 /** Outcomes with their names. A second shows the first outcome that occurred in it. @type {Record<string, string>} */
 const OUTCOMES = {
   provisional: 'provisional',
@@ -22,12 +24,27 @@ const outcomeOf = (second) => Object.keys(OUTCOMES).find((outcome) => second?.[o
 /** @param {number} seconds */
 const percent = (seconds) => `${((seconds / SECONDS) * 100).toFixed(2)}%`;
 
-/** A bar for each run of seconds with the same outcome. @param {{node: number, seconds: any[]}} results */
-function lane({ node, seconds }) {
+/**
+ * The outcome of each second. Only some reads of a partition are stale, so short gaps between them are closed.
+ * @param {any[]} seconds @param {boolean} hasFault A fault lasts, so a gap at the end is closed too.
+ */
+function outcomes(seconds, hasFault) {
+  return seconds.map(outcomeOf).map((outcome, at, all) => {
+    const [before, after] = [all.lastIndexOf('stale', at), all.indexOf('stale', at)];
+    const end = after < 0 ? (hasFault ? all.length : Infinity) : after;
+    return outcome === 'ok' && before >= 0 && end - before - 1 <= GAP_S ? 'stale' : outcome;
+  });
+}
+
+/**
+ * A bar for each run of seconds with the same outcome.
+ * @param {{node: number, seconds: any[]}} results @param {boolean} hasFault
+ */
+function lane({ node, seconds }, hasFault) {
   /** @type {{outcome: string | undefined, from: number, length: number}[]} */
   const runs = [];
-  for (const [index, second] of seconds.entries()) {
-    const [outcome, last] = [outcomeOf(second), runs.at(-1)];
+  for (const [index, outcome] of outcomes(seconds, hasFault).entries()) {
+    const last = runs.at(-1);
     if (last && last.outcome === outcome) last.length += 1;
     else runs.push({ outcome, from: SECONDS - seconds.length + index, length: 1 });
   }
@@ -42,7 +59,7 @@ function lane({ node, seconds }) {
       !isThin && length > 9 && s('text', { x: percent(from + length / 2), y: 11 }, OUTCOMES[outcome]),
     );
   });
-  const now = outcomeOf(seconds.at(-1));
+  const now = runs.at(-1)?.outcome;
   return h(
     'div.lane',
     { key: node, 'data-node': node },
@@ -56,11 +73,12 @@ function lane({ node, seconds }) {
 export function rows({ keyspaces, reconciled, faults, now_ms: now }) {
   const row = (/** @type {any} */ { name, about, nodes }) => {
     const healed = !faults.length && reconciled?.keyspaces.find((keyspace) => keyspace.name === name);
+    const lanes = nodes.map((/** @type {any} */ results) => lane(results, faults.length > 0));
     return h(
       'div.contract',
       { 'data-keyspace': name },
       h('div', h('h3.row', h('code', name), badge(CHOICES[name])), h('p.muted.small', sentence(about))),
-      h('div', nodes.map(lane), healed && h('p.small.healed', h('strong', 'After the heal: '), healed.text)),
+      h('div', lanes, healed && h('p.small.healed', h('strong', 'After the heal: '), healed.text)),
     );
   };
   const latest = faults.at(-1);

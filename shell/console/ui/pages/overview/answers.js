@@ -21,7 +21,7 @@ function safety({ nodes, keyspaces, tolerance, observer }) {
   const degraded = keyspaces.filter((keyspace) => keyspace.replicas.some((/** @type {any} */ r) => r.degraded));
   const silence = silent.length ? `Node ${observer} does not hear from ${nodeList(silent)}. ` : '';
   if (tolerance.failures === null)
-    return ['bad', 'No majority in reach', `${silence}Requests that need one fail here.`];
+    return ['bad', 'No majority in reach', `${silence}Other nodes may have a majority on their side.`];
   if (leaderless.length)
     return ['bad', 'A leader is missing', `${silence}Writes to ${named(leaderless)} have to wait.`];
   if (degraded.length) return ['warn', 'Partly degraded', `Some writes to ${named(degraded)} are only provisional.`];
@@ -34,23 +34,28 @@ function safety({ nodes, keyspaces, tolerance, observer }) {
 /** @param {{failures: number | null, says: string}} tolerance @returns {Answer} */
 function budget({ failures, says }) {
   if (failures) return ['ok', plural(failures, 'node'), says];
-  return [failures === 0 ? 'warn' : 'bad', 'No node', says];
+  return failures === 0 ? ['warn', 'No node', says] : ['bad', 'Unknown from here', says];
 }
 
 /** @param {any} cluster @returns {Answer} */
-function needs({ attention, warnings: listed, warnings_omitted: omitted }) {
+function needs({ attention, tolerance, warnings: listed, warnings_omitted: omitted }) {
   /** @type {[number, string][]} */
   const kinds = [
     [attention.lost_writes, 'lost write'],
     [attention.held, 'held write'],
     [attention.differences, 'difference'],
-    [attention.pending, 'pending provisional write'],
     [attention.siblings, 'sibling'],
   ];
   const items = kinds.filter(([n]) => n > 0).map(([n, noun]) => plural(n, noun));
   const total = listed.length + omitted;
   const link = h('a', { href: href('attention') }, `Review ${list(items)}`);
+  const waiting = plural(attention.pending, 'provisional write');
+  if (tolerance.failures === null) {
+    const pending = attention.pending ? ` This side holds ${waiting}.` : '';
+    return ['bad', 'The silent nodes', `Check their processes and the network.${pending}`];
+  }
   if (items.length) return [attention.lost_writes ? 'bad' : 'warn', items[0], link];
+  if (attention.pending) return ['warn', waiting, 'Reconciliation starts by itself once a leader is in reach.'];
   if (total) return ['warn', plural(total, 'warning'), 'No write waits for a decision.'];
   return ['ok', 'Nothing', 'There is no warning, and no write waits for a decision.'];
 }

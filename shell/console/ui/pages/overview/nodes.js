@@ -5,7 +5,13 @@ import { href } from '../../lib/router.js';
 import { badge, table } from '../../lib/ui.js';
 
 /** @typedef {import('../../lib/drawing.js').DrawnNode} DrawnNode */
-/** @typedef {{nodes: any[], keyspaces: {replicas: any[], [field: string]: any}[], leader: number | null}} Cluster */
+/**
+ * @typedef {object} Cluster
+ * @property {any[]} nodes
+ * @property {{replicas: any[], [field: string]: any}[]} keyspaces
+ * @property {number | null} leader
+ * @property {{failures: number | null}} tolerance
+ */
 
 /** A replica that is this far behind is shown as lagging. */
 const LAG_MS = 1000;
@@ -34,10 +40,11 @@ function describe(cluster, node) {
     [node.membership === 'invited', 'absent', 'invited'],
     [node.state === 'refused', 'down', 'refused'],
     [isSilent(node), 'down', node.age_ms == null ? 'silent' : `silent ${duration(node.age_ms)}`],
-    [node.status?.healthy === false, 'warn', 'unhealthy'],
     [node.membership !== 'voter', 'absent', node.membership],
+    [cluster.tolerance.failures === null, 'warn', 'no majority'],
     [work.degraded, 'warn', 'degraded'],
     [node.status?.ready === false, 'warn', 'not ready'],
+    [node.status?.healthy === false, 'warn', 'disk full'],
     [work.lagMs >= LAG_MS, 'warn', `lags ${duration(work.lagMs)}`],
     [work.leads, 'leader', work.leads > 1 ? `leader ×${work.leads}` : 'leader'],
     [node.node === cluster.leader, 'leader', 'leader'],
@@ -93,7 +100,12 @@ const lag = ({ lagMs, lagEntries }) => (lagEntries ? plural(lagEntries, 'entry',
 
 /** @param {Cluster} cluster */
 export function nodeTable(cluster) {
-  const rows = cluster.nodes.map((node) => ({ ...describe(cluster, node), node }));
+  const rows = cluster.nodes.map((node) => ({
+    ...describe(cluster, node),
+    node,
+    // The last status of a silent node no longer holds.
+    status: isSilent(node) ? null : node.status,
+  }));
   return table(
     [
       { title: 'Node', cell: ({ node }) => h('strong', node.node) },
@@ -107,11 +119,11 @@ export function nodeTable(cluster) {
       { title: 'Zone', cell: ({ node }) => node.zone ?? '–' },
       { title: 'Address', class: 'mono', cell: ({ node }) => node.http ?? node.peer ?? '–' },
       { title: 'Release', cell: ({ node }) => node.release ?? '–' },
-      { title: 'Shards led', class: 'num', cell: ({ leads }) => leads },
+      { title: 'Shards led', class: 'num', cell: ({ leads, status }) => (status ? leads : '–') },
       { title: 'Lag', class: 'num', cell: lag },
-      { title: 'Log sync', class: 'num', cell: ({ node }) => micros(node.status?.log_sync_us) },
-      { title: 'Free disk', class: 'num', cell: ({ node }) => bytes(node.status?.disk?.free_bytes) },
-      { title: 'Uptime', class: 'num', cell: ({ node }) => duration(node.silent ? null : node.status?.uptime_ms) },
+      { title: 'Log sync', class: 'num', cell: ({ status }) => micros(status?.log_sync_us) },
+      { title: 'Free disk', class: 'num', cell: ({ status }) => bytes(status?.disk?.free_bytes) },
+      { title: 'Uptime', class: 'num', cell: ({ status }) => duration(status?.uptime_ms) },
     ],
     rows,
     { key: ({ node }) => node.node, label: 'Nodes' },
@@ -119,10 +131,11 @@ export function nodeTable(cluster) {
 }
 
 /** @param {Cluster} cluster @param {ReturnType<typeof import('../../lib/ui.js').pager>} pager */
-export function keyspaceTable({ keyspaces }, pager) {
+export function keyspaceTable({ keyspaces, tolerance }, pager) {
   const { rows, bar } = pager.slice(keyspaces, 10);
-  const state = (/** @type {Cluster['keyspaces'][0]} */ { shards_without_leader: missing, replicas }) => {
+  const state = (/** @type {Cluster['keyspaces'][0]} */ { shards_without_leader: missing, replicas, contract }) => {
     if (summary(replicas).degraded) return badge('degraded', 'warn');
+    if (tolerance.failures === null && contract.on_partition !== 'accept') return badge('no majority in reach', 'bad');
     return missing ? badge(`${plural(missing, 'shard')} without a leader`, 'bad') : badge('serving', 'ok');
   };
   const leaders = (/** @type {Cluster['keyspaces'][0]} */ { replicas }) => {
