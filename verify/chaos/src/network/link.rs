@@ -189,9 +189,11 @@ async fn serve(near: TcpStream, target: Target, mut orders: watch::Receiver<Link
     }
     let mut watched = orders.clone();
     tokio::select! {
-        () = carry(near, target, born, &mut orders) => {}
+        // The reset comes first, so that a restored link delivers no lost bytes.
+        biased;
         // An error means that the link was dropped, which also ends the connection.
         _ = watched.wait_for(|orders| orders.resets > born.resets) => {}
+        () = carry(near, target, born, &mut orders) => {}
     }
 }
 

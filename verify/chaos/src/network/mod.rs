@@ -76,7 +76,7 @@ impl Network {
         self.namespaces.as_deref()
     }
 
-    /// Sets the port of a relay that is created later.
+    /// Sets the port of a relay that [`Network::link`] creates later.
     pub fn fix_port(&mut self, from: Place, to: Place, port: u16) {
         self.ports.insert((from, to), port);
     }
@@ -140,8 +140,7 @@ impl Network {
             let dials = who(dialer, relay)?;
             places.iter().position(|place| *place == dials)
         };
-        let port = from.iter().find_map(|from| self.ports.get(&(*from, to))).copied().unwrap_or(0);
-        let links = Link::listen_for(port, from.len(), target.into(), which).await?;
+        let links = Link::listen_for(0, from.len(), target.into(), which).await?;
         let address = links.first().map(Link::address);
         self.links.extend(from.iter().map(|from| (*from, to)).zip(links));
         address.ok_or_else(|| io::Error::other("a shared link needs somebody who dials"))
@@ -168,16 +167,15 @@ impl Network {
 
     /// Ends these disturbances. Connections that lost bytes are closed.
     pub async fn lift(&self, applied: DisturbanceId) {
-        let lifted = {
+        {
             let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
-            let lifted = active.hurts.remove(&applied.0).unwrap_or_default();
-            self.renew(&active);
-            lifted
-        };
-        for (from, to, effect) in lifted {
-            if effect.loses_bytes() {
-                self.each(from, to, |link, _| link.reset());
+            // A relay holds the lost bytes, and would deliver them if the link were restored before the reset.
+            for (from, to, effect) in active.hurts.remove(&applied.0).unwrap_or_default() {
+                if effect.loses_bytes() {
+                    self.each(from, to, |link, _| link.reset());
+                }
             }
+            self.renew(&active);
         }
         self.renew_namespaces().await;
     }

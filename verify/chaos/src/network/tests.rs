@@ -91,6 +91,23 @@ async fn a_link_that_loses_closes_its_connections_when_it_is_lifted() {
 }
 
 #[tokio::test]
+async fn lost_bytes_do_not_reach_the_target_after_the_heal() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let mut network = Network::default();
+    let address = network.link(A, B, listener.local_addr().expect("bound")).await.expect("a link");
+    // The delivery would race with the reset, so one round proves little.
+    for _ in 0..16 {
+        let mut near = TcpStream::connect(address).await.expect("connected");
+        let (mut far, _) = listener.accept().await.expect("relayed");
+        let applied = network.apply(vec![(A, B, Effect::Silent { lost: true })]).await;
+        near.write_all(b"x").await.expect("sent");
+        assert!(timeout(Duration::from_millis(5), far.read(&mut [0])).await.is_err());
+        network.lift(applied).await;
+        assert!(matches!(far.read(&mut [0]).await, Ok(0) | Err(_)), "a lost byte has arrived");
+    }
+}
+
+#[tokio::test]
 async fn a_refusing_link_closes_what_it_has_and_takes_nothing_new() {
     let (network, address) = linked().await;
     let mut stream = TcpStream::connect(address).await.expect("connected");
