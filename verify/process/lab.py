@@ -81,7 +81,8 @@ def partition(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         assert "\nunknown: " in lab.quorate("lab check", 3), "a check during a fault is no pass"
 
         assert "settled" in lab.quorate("lab heal")
-        wait_until("the replicas have merged", lambda: "have merged" in reconciled(lab)["accept"], WAIT_S)
+        assert "have merged" in reconciled(lab)["accept"], "the state agrees with the response of `heal`"
+        wait_until("the load has all outcomes", lambda: "pending" not in reconciled(lab)["degrade"], WAIT_S)
         texts = reconciled(lab)
         assert "provisional writes: " in texts["degrade"] and "nothing to reconcile" in texts["reject"], texts
         wait_until("all nodes serve the load again", lambda: serves_everywhere(lab), WAIT_S, every=0.5)
@@ -208,6 +209,7 @@ def mistakes(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         fails("lab cut 0,1,2", 2, "each side", "quorate lab cut 0")
         fails("lab kill leader --keyspace accept", 2, "no leader", "--keyspace")
         fails("lab kill leader --keyspace absent", 2, "absent", "quorate keyspace list")
+        fails("lab wait --degraded 0 --timeout-ms 1", 5, "degraded", "quorate lab cut 0")
         fails("lab heal 99", 3, "99", "quorate lab status")
         assert json.loads(lab.quorate("lab kill 3 --json", 2))["error"]["next_step"]
 

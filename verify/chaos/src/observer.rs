@@ -10,7 +10,6 @@ use std::{
 };
 
 use http::Method;
-use serde::Serialize;
 use serde_json::Value;
 use tokio::{
     sync::watch,
@@ -45,7 +44,7 @@ pub struct Sample {
 }
 
 /// A node's own status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeReport {
     /// Whether the node leads.
     pub leads: bool,
@@ -175,11 +174,6 @@ impl Observer {
             }
             sleep(Duration::from_millis(50)).await;
         }
-    }
-
-    /// Returns a node's status at the last observation, if it answered.
-    pub fn report(&self, node: usize) -> Option<NodeReport> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).samples[node].last()?.said
     }
 
     /// Drops all observations except the last one of each node. Links that are still disturbed get new marks.

@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_one_way_cut_disturbs_one_direction() {
         let fault = faults(r#"{"kind":"cut","sides":[[2],[0]],"one_way":true}"#).expect("valid").remove(0);
-        let live = LiveFault { id: 7, fault, words: String::new(), began_ms: 0, ended_ms: None };
+        let live = LiveFault { id: 7, fault, began_ms: 0, ended_ms: None };
         assert_eq!(links(&[live]), [LinkState { from: 2, to: 0, cut: true, slow: false, faults: vec![7] }]);
     }
 }

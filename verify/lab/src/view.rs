@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use quorate_api::{replicas::GroupStatus, status::Status};
 
 /// The cluster as the supervisor sees it, past all faults of the links.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ClusterView {
     /// The status of each node; `None` if the node did not respond.
     pub statuses: Vec<Option<Status>>,

@@ -62,7 +62,8 @@ Examples:
   quorate lab status
   quorate lab status --json | jq .faults
 
-Each character of a row is one second at one node. The newest second is on the right.")]
+Each character of a row is one second at one node. The newest second is on the right.
+A gap is a second in which no request ended, for example during `quorate lab check`.")]
     Status,
     /// Partition the network, or cut one link.
     Cut(LabCut),
@@ -176,13 +177,13 @@ pub struct LabSlow {
     #[command(flatten)]
     pub target: LabNode,
     /// Delay of messages in each direction
-    #[arg(long, value_name = "MS", value_parser = units::milliseconds(units::ANY))]
+    #[arg(long, value_name = "MS", value_parser = units::milliseconds(1..=60_000))]
     pub ms: Option<u64>,
     /// Share of the data that is lost, and arrives late as after a retransmission by TCP
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=90))]
     pub loss: Option<u8>,
     /// Bytes that each link carries in a second
-    #[arg(long, value_name = "BYTES", value_parser = units::bytes(1_024..=u64::MAX))]
+    #[arg(long, value_name = "BYTES", value_parser = units::bytes(1_024..=1 << 30))]
     pub bandwidth: Option<u64>,
 }
 
@@ -281,6 +282,9 @@ pub struct LabSave {
 }
 
 fn parse_side(text: &str) -> Result<LabSide, String> {
+    if parse_link(text).is_ok() {
+        return Err(format!("a side lists its nodes with commas; to cut one link, use --link {text}"));
+    }
     text.split(',').map(str::parse::<NodeName>).collect::<Result<Vec<_>, _>>().map(LabSide)
 }
 

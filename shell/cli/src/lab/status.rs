@@ -42,7 +42,7 @@ pub async fn run(lab: &LabClient, json: bool) -> Result<(), Failure> {
         say!("no faults; try `quorate lab cut 0`");
     }
     for fault in &state.faults {
-        say!("fault {}: {}, since {}", fault.id, fault.text, ago(&state, fault.since_ms));
+        say!("fault {}: {} (began {})", fault.id, fault.text, ago(&state, fault.since_ms));
     }
     state.keyspaces.iter().for_each(show_row);
     let legend = KINDS.map(|(symbol, name, _)| format!("{symbol} {name}"));

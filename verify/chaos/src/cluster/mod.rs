@@ -31,7 +31,6 @@ pub use doors::Doors;
 pub use etcd::{join_etcd, start_etcd};
 pub use machines::Machines;
 pub use node::{Membership, Node, ProcessState};
-pub use ports::free;
 pub use quorate::{Site, start};
 
 /// Requirements of a run for its cluster.
@@ -71,7 +70,7 @@ fn network_of(links: Links, nodes: usize, taken: &[u16]) -> Result<(Network, Add
     let [clients, peers, etcd] = match network.namespaces() {
         Some(namespaces) => namespaces.addresses(),
         None => {
-            let addresses = free(3 * nodes, taken)?;
+            let addresses = ports::free(3 * nodes, taken)?;
             [0, 1, 2].map(|of| addresses[of * nodes..][..nodes].to_vec())
         }
     };

@@ -8,7 +8,6 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use serde::Serialize;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::child::{Process, ProcessSpec, last_words};
@@ -31,8 +30,7 @@ pub enum Membership {
 }
 
 /// State of a node's process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProcessState {
     /// The process is running.
     Up,

@@ -15,7 +15,7 @@ use types::{ClusterId, NodeId};
 
 use super::{
     Addresses, Cluster, ClusterNeeds, FakeClocks, Machines, Membership, Node, ProcessSpec, SmallDisks,
-    at_home, free,
+    at_home,
     machines::config_path,
     network_of,
     peer_links::{Dialers, link_peers},
@@ -40,26 +40,8 @@ const WATCHED_NO_QUORUM_AFTER_MS: u64 = 5_000;
 pub struct Site {
     /// Directory of the nodes' files.
     pub dir: PathBuf,
-    /// Each node's port for clients, if people use the cluster. Such a cluster can start again in its directory.
+    /// Each node's port for clients, if people use the cluster.
     pub client_ports: Option<Vec<u16>>,
-}
-
-/// Returns the ID of the cluster in a directory, and the ports at which its nodes know each other.
-fn earlier_cluster(dir: &Path, nodes: usize) -> Result<Option<(ClusterId, Vec<u16>)>, ChaosError> {
-    let path = config_path(dir, 0);
-    if !path.exists() {
-        return Ok(None);
-    }
-    let unusable =
-        |why: String| ChaosError::usage(format!("{}: {why}; use another directory", dir.display()));
-    let config = ServerConfig::from_file(&path).map_err(|error| unusable(error.to_string()))?;
-    let id = config.cluster_id().map_err(|error| unusable(error.to_string()))?;
-    let port = |member: &Member| Some(member.peer.as_ref()?.parse::<SocketAddr>().ok()?.port());
-    let ports: Vec<u16> = config.members.iter().filter_map(port).collect();
-    if ports.len() != nodes {
-        return Err(unusable(format!("it holds a cluster of {} nodes, not of {nodes}", ports.len())));
-    }
-    Ok(Some((id, ports)))
 }
 
 /// Creates and starts a cluster with this `quorate` binary. The spare machines stay switched off.
@@ -75,26 +57,17 @@ pub async fn start(
 ) -> Result<Cluster, ChaosError> {
     let nodes = founders + wanted.spares;
     let Site { dir, client_ports } = site;
-    let earlier = earlier_cluster(&dir, nodes)?;
-    let mut taken = client_ports.clone().unwrap_or_default();
-    // The nodes store their peers' addresses, so the relays between them keep their ports.
-    let relay_ports: Vec<u16> = match (&earlier, &client_ports) {
-        (Some((_, ports)), _) => ports.clone(),
-        (None, Some(_)) => free(nodes, &taken)?.iter().map(SocketAddr::port).collect(),
-        (None, None) => Vec::new(),
-    };
-    taken.extend(&relay_ports);
-    let (mut network, addresses) = network_of(wanted.links, nodes, &taken)?;
-    for (node, (client, relay)) in client_ports.iter().flatten().zip(&relay_ports).enumerate() {
-        network.fix_port(Place::Clients, Place::Node(node), *client);
-        network.fix_port(Place::Node(0), Place::Node(node), *relay);
+    let taken = client_ports.as_deref().unwrap_or_default();
+    let (mut network, addresses) = network_of(wanted.links, nodes, taken)?;
+    for (node, port) in taken.iter().enumerate() {
+        network.fix_port(Place::Clients, Place::Node(node), *port);
     }
     let Addresses { clients: http, peers, etcd } = addresses;
     let has_etcd = wanted.entrance == ClientApi::Etcd;
     let mut dice = fastrand::Rng::with_seed(seed);
     let mut id = [0; 16];
     id.fill_with(|| dice.u8(..));
-    let cluster = earlier.map_or(ClusterId(id), |(id, _)| id);
+    let cluster = ClusterId(id);
     let tls = |error: server::tls::TlsError| ChaosError::start(error.to_string());
     let authority = CertificateAuthority::open_or_create(&dir.join("tls")).map_err(tls)?;
     let homes: Vec<PathBuf> = (0..nodes).map(|node| dir.join(format!("node-{node}"))).collect();

@@ -5,8 +5,6 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use serde::Serialize;
-
 use super::Contract;
 use crate::clock::Clock;
 
@@ -24,7 +22,7 @@ pub enum RequestResult {
 }
 
 /// The requests of one node and keyspace in one second.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestCounts {
     /// Acknowledged writes, and reads that missed no acknowledged write.
     pub ok: u32,
@@ -39,7 +37,7 @@ pub struct RequestCounts {
 }
 
 /// The provisional writes of a workload, by outcome.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reconciled {
     /// Writes without a known outcome.
     pub pending: u64,
@@ -50,7 +48,7 @@ pub struct Reconciled {
 }
 
 /// The recent requests of one keyspace.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub struct KeyspaceLoad {
     /// Name of the keyspace.
     pub keyspace: &'static str,

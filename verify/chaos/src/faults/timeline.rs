@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use scenario::{ConcreteFault, TimedFault};
-use serde::Serialize;
 
 use super::{
     Injector,
@@ -21,14 +20,12 @@ pub struct ActiveFault {
 }
 
 /// A fault of a live run.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub struct LiveFault {
     /// Number of the fault, from 1.
     pub id: u64,
     /// The fault, with `others` filled in.
     pub fault: ConcreteFault,
-    /// Description of the targets and parameters.
-    pub words: String,
     /// Start of the fault in milliseconds.
     pub began_ms: u64,
     /// End of the fault in milliseconds; `None` while it is active.
@@ -94,7 +91,7 @@ mod tests {
     fn a_saved_timeline_keeps_overlaps_and_shortens_long_waits() {
         let kill = |began_ms, ended_ms| {
             let fault = ConcreteFault::new(Fault::Kill, vec![4]);
-            LiveFault { id: 1, fault, words: String::new(), began_ms, ended_ms }
+            LiveFault { id: 1, fault, began_ms, ended_ms }
         };
         let faults = [kill(2_000, Some(9_000)), kill(5_000, Some(7_000)), kill(90_000_000, None)];
         let saved = scenario::parse("lab", &scenario_text(5, &faults, 90_001_000)).expect("a scenario");

@@ -6,16 +6,13 @@ use std::{
 };
 
 use scenario::ConcreteFault;
-use serde::Serialize;
 
 use super::LiveRun;
 use crate::{
     ChaosError,
     cluster::ProcessState,
     contracts::KeyspaceLoad,
-    faults::{ActiveFault, LiveFault, kind, pairs, scenario_text},
-    network::{DirectionState, Place},
-    observer::NodeReport,
+    faults::{ActiveFault, LiveFault, kind, scenario_text},
 };
 
 /// Largest number of requested faults that are active at once.
@@ -24,7 +21,7 @@ const ACTIVE_MAX: usize = 32;
 const REMEMBERED_MAX: usize = 150;
 
 /// A node of a live run.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub struct LiveNode {
     /// Number of the node.
     pub node: usize,
@@ -36,25 +33,6 @@ pub struct LiveNode {
     pub client: SocketAddr,
     /// Address of the HTTP API without a relay.
     pub direct: SocketAddr,
-    /// The node's status in the keyspace `default`; `None` if it does not respond.
-    pub report: Option<NodeReport>,
-}
-
-/// A disturbed direction of a link between nodes.
-#[derive(Clone, Debug, Serialize)]
-pub struct LiveLink {
-    /// The sender.
-    pub from: usize,
-    /// The receiver.
-    pub to: usize,
-    /// Whether no bytes pass.
-    pub cut: bool,
-    /// Delay of all bytes.
-    pub delay_ms: u64,
-    /// Number of lost packets in a thousand.
-    pub loss_per_mille: u16,
-    /// Largest throughput; 0 is unlimited.
-    pub bytes_per_s: u64,
 }
 
 impl LiveRun {
@@ -67,7 +45,7 @@ impl LiveRun {
     pub fn nodes(&self) -> Vec<LiveNode> {
         let cluster = &self.setup.cluster;
         let live = |node: usize| {
-            let (process, report) = (&cluster.nodes[node], self.observer.report(node));
+            let process = &cluster.nodes[node];
             let state = process.life();
             LiveNode {
                 node,
@@ -75,37 +53,9 @@ impl LiveRun {
                 pid: process.process_id().filter(|_| state != ProcessState::Down),
                 client: cluster.doors[node],
                 direct: cluster.direct[node],
-                report: report.filter(|_| state == ProcessState::Up),
             }
         };
         (0..cluster.nodes.len()).map(live).collect()
-    }
-
-    /// Returns the disturbed directions of the links between nodes.
-    pub fn links(&self) -> Vec<LiveLink> {
-        let cluster = &self.setup.cluster;
-        let disturbed = |(from, to): (usize, usize)| {
-            let way = cluster.network.way(Place::Node(from), Place::Node(to));
-            (way != DirectionState::default()).then_some(LiveLink {
-                from,
-                to,
-                cut: way.silent,
-                delay_ms: way.delay.as_millis() as u64,
-                loss_per_mille: way.lost_per_mille,
-                bytes_per_s: way.bytes_per_s,
-            })
-        };
-        pairs(cluster.size()).filter_map(disturbed).collect()
-    }
-
-    /// Returns the node that recently led the keyspace `default` in the highest term.
-    pub fn leader(&self) -> Option<usize> {
-        self.observer.leader()
-    }
-
-    /// Returns the reason why wall clocks cannot be shifted, if they cannot.
-    pub fn no_clocks(&self) -> Option<&str> {
-        self.setup.cluster.clocks.as_ref().err().map(String::as_str)
     }
 
     /// Returns the results of each keyspace's requests in the last whole seconds, for at most five minutes.
@@ -138,7 +88,8 @@ impl LiveRun {
     /// If the fault is invalid or impossible on this machine, or too many faults are active. Then nothing was done.
     pub async fn begin(&self, fault: ConcreteFault) -> Result<u64, ChaosError> {
         let fault = fault.in_cluster(self.setup.cluster.size()).map_err(ChaosError::usage)?;
-        if let Some(why) = self.no_clocks().filter(|_| kind::needs_clocks(fault.kind)) {
+        if let Some(why) = self.setup.cluster.clocks.as_ref().err().filter(|_| kind::needs_clocks(fault.kind))
+        {
             return Err(ChaosError::usage(format!("no clock can be shifted: {why}; then start again")));
         }
         let mut active = self.active.lock().await;
@@ -161,7 +112,7 @@ impl LiveRun {
         {
             faults.remove(oldest);
         }
-        faults.push(LiveFault { id, words: fault.to_string(), fault, began_ms, ended_ms: None });
+        faults.push(LiveFault { id, fault, began_ms, ended_ms: None });
         id
     }
 
@@ -191,6 +142,7 @@ impl LiveRun {
         let mut faults = self.remembered();
         if let Some(fault) = faults.iter_mut().find(|fault| fault.id == id) {
             fault.ended_ms = Some(self.elapsed_ms());
+            self.tell(&format!("healed {}: {}", fault.fault.kind, fault.fault));
         }
     }
 }

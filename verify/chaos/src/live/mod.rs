@@ -29,7 +29,7 @@ use crate::{
     observer::{Observer, StatusClient, is_ready},
     plan::{self, ClientApi, Links, RunPlan, RunRequest, Target},
 };
-pub use control::{LiveLink, LiveNode};
+pub use control::LiveNode;
 use round::Round;
 
 /// Longest time in which a cluster must start, before the first fault.
@@ -43,8 +43,7 @@ pub type ProgressSender = mpsc::UnboundedSender<String>;
 pub struct LiveOptions {
     /// The `quorate` program.
     pub binary: PathBuf,
-    /// Directory of the nodes and the histories. It may hold the data of an earlier run with as many nodes. The caller
-    /// ensures that no other run uses it.
+    /// An empty directory for the nodes and the histories.
     pub dir: PathBuf,
     /// For each node, the port of 127.0.0.1 at which clients reach it.
     pub client_ports: Vec<u16>,

@@ -45,6 +45,8 @@ struct Findings {
     view: Arc<ClusterView>,
     /// Start of the observation at which the cluster was last found settled; `None` if it is not settled.
     settled_ms: Option<u64>,
+    /// Time at which `view` and `settled_ms` were last set.
+    recorded_ms: u64,
     episode: Option<Episode>,
     check: Option<CheckResult>,
 }

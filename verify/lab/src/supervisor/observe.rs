@@ -35,14 +35,26 @@ impl Supervisor {
     pub async fn observe(self: Arc<Self>) {
         loop {
             let (began_ms, earlier) = (self.run.elapsed_ms(), Arc::clone(&self.findings().view));
-            let view = Arc::new(self.view().await);
+            let view = self.view().await;
             let is_settled = earlier.serves().is_ok() && view.has_settled_since(&earlier).is_ok();
-            self.findings().view = view;
-            self.findings().settled_ms = is_settled.then_some(began_ms);
-            if is_settled && self.changed_ms() <= began_ms {
-                self.finish_episode().await;
+            // A request may have found the cluster settled in the meantime.
+            if self.findings().recorded_ms <= began_ms {
+                self.record(view, is_settled.then_some(began_ms)).await;
             }
             sleep(OBSERVE_EVERY).await;
+        }
+    }
+
+    /// Makes a view the lab's state. `settled_ms` is the start of its observation, if the cluster has settled.
+    async fn record(&self, view: ClusterView, settled_ms: Option<u64>) {
+        {
+            let mut findings = self.findings();
+            findings.view = Arc::new(view);
+            findings.settled_ms = settled_ms;
+            findings.recorded_ms = self.run.elapsed_ms();
+        }
+        if settled_ms >= Some(self.changed_ms()) {
+            self.finish_episode().await;
         }
     }
 
@@ -120,6 +132,10 @@ impl Supervisor {
 
     /// Whether a keyspace uses Raft.
     async fn uses_raft(&self, keyspace: &str) -> Result<bool, LabError> {
+        if self.run.nodes().iter().all(|node| node.state != ProcessState::Up) {
+            let detail = "all nodes are killed or paused";
+            return Err(LabError::new(ErrorKind::Conflict, detail, "run `quorate lab heal`"));
+        }
         let found =
             self.until(KEYSPACE_WITHIN, |view| view.uses_raft(keyspace).ok_or_else(String::new)).await;
         found.map_err(|_| {
@@ -195,9 +211,12 @@ impl Supervisor {
                 let node = self.resolve(&[name], Some(keyspace)).await?[0];
                 let degraded = |view: ClusterView| match view.is_degraded(node, keyspace) {
                     true => Ok(format!("node {node} serves {keyspace} degraded")),
-                    false => Err(format!("node {node} is not degraded in {keyspace}")),
+                    false => Err(format!("node {node} does not serve the keyspace {keyspace} degraded")),
                 };
-                self.until(within, degraded).await
+                let next_step = format!(
+                    "cut the node off with `quorate lab cut {node}`; the keyspace needs on_partition = degrade"
+                );
+                self.until(within, degraded).await.map_err(|error| LabError { next_step, ..error })
             }
         }
     }
@@ -213,16 +232,15 @@ impl Supervisor {
                 "run `quorate lab heal`, or wait for an election with `quorate lab wait --leader`";
             return Err(LabError::new(ErrorKind::Conflict, detail, next_step));
         }
-        let mut first: Option<ClusterView> = None;
-        let settled = |view: ClusterView| -> Result<(), String> {
-            if let Some(earlier) = &first {
-                return view.has_settled_since(earlier);
-            }
+        let (began_ms, mut first) = (self.run.elapsed_ms(), None);
+        let settled = |view: ClusterView| -> Result<ClusterView, String> {
             view.serves()?;
-            let result = view.has_settled_since(&view);
-            first = Some(view);
-            result
+            view.has_settled_since(first.get_or_insert_with(|| view.clone()))?;
+            Ok(view)
         };
-        self.until(within, settled).await
+        let view = self.until(within, settled).await?;
+        // The state that a user requests next must agree with this response.
+        self.record(view, Some(began_ms)).await;
+        Ok(())
     }
 }
