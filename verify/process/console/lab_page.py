@@ -99,6 +99,9 @@ def lessons(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
                 expect(terminal.get_by_role("status")).to_have_text("Output of your lab", timeout=LONG_MS)
                 output = terminal.locator("pre").text_content() or ""
                 assert pattern(expected).fullmatch(output), "\n".join([*expected, "is not what it prints:", output])
+                assert terminal.locator("pre").evaluate("pre => pre.scrollWidth <= pre.clientWidth"), output
+                if terminal.locator(".cells").count():
+                    tab.screenshot("lab-table")
                 blocks += 1
                 if any("lab cut 2" in line for line in expected):
                     expect_minority(tab, 2)

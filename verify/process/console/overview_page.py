@@ -54,6 +54,8 @@ def overview(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         expect(drawn(tab, 2)).to_contain_text("silent")
         expect(answer(tab, SAFETY)).to_have_text("Yes, with fewer copies")
         expect(answer(tab, TOLERANCE)).to_have_text("No node")
+        warning = re.compile(r"Nodes 0 and 1 have not heard from node 2 for [\d.]+ m?s\.")
+        expect(tab.page.locator(".findings li", has_text="node 2")).to_have_text([warning])
         tab.review("overview-node-down")
 
         with tab.expecting(503, offline=True):

@@ -1,6 +1,6 @@
 // Client of the public HTTP API.
 import { pageSignal } from './router.js';
-import { toBase64, toBytes } from './value.js';
+import { hex, toBase64, toBytes } from './value.js';
 
 /** @typedef {Record<string, string | number | boolean | Uint8Array | null | undefined>} Query */
 /**
@@ -48,7 +48,7 @@ export const isUnreachable = (error) => error instanceof Problem && error.code =
 /** @param {string | number | boolean | Uint8Array} part */
 const encode = (part) =>
   part instanceof Uint8Array
-    ? Array.from(part, (byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
+    ? Array.from(part, (byte) => `%${hex(byte)}`).join('')
     : encodeURIComponent(part);
 
 /**

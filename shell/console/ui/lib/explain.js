@@ -6,8 +6,6 @@ import { capital, count, duration, plural, sentence, time } from './format.js';
 import { badge, button, copyButton, notice } from './ui.js';
 import { escapeBytes, HIDDEN, toBytes, toText } from './value.js';
 
-export { copyButton };
-
 /** @type {Record<string, string[]>} */
 const LEVELS = {
   linearizable: ['ok', 'The result was decided at one instant, after all requests that had finished before it.'],
@@ -61,7 +59,8 @@ export function problemView(error) {
   const isDenied = error.code === 'PERMISSION_DENIED';
   const needsLogin = error.code === 'UNAUTHENTICATED';
   const title = isDenied ? 'A permission is missing' : needsLogin ? 'Log in to continue' : error.body.title;
-  const [, step = error.nextStep, line] = /^(.*?): (quorate .*)$/s.exec(error.nextStep) ?? [];
+  // Text after a quotation mark may be a user's text, so it is never offered as a command.
+  const [, step = error.nextStep, line] = /^([^"]*?): (quorate .*)$/s.exec(error.nextStep) ?? [];
   const view = notice(
     isDenied || needsLogin ? 'warn' : 'bad',
     [capital(title || 'the request failed'), ' ', h('code.small', error.code)],

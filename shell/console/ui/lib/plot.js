@@ -4,11 +4,10 @@ import { compact, time } from './format.js';
 
 /** @param {readonly (readonly number[])[]} points Coordinates from 0 to 1. */
 const trace = (points) => points.map(([x, y]) => `${(x * 100).toFixed(2)},${(100 - y * 100).toFixed(1)}`).join(' ');
-/** @param {string} label */
-const canvas = (label) => ({ viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': label });
 
 /**
- * @param {readonly {label: string, points: readonly (readonly number[])[]}[]} series Points are time and value.
+ * @param {readonly {label: string, points: readonly (readonly number[])[]}[]} series One or two lines of
+ *   times and values.
  * @param {{format?: (y: number) => string, label?: string}} [options]
  */
 export function plot(series, { format = compact, label = 'Plot' } = {}) {
@@ -22,7 +21,7 @@ export function plot(series, { format = compact, label = 'Plot' } = {}) {
     const scaled = points.map(([x, y]) => [(x - start) / (end - start), y / top]);
     const floor = [scaled.at(-1), scaled[0]].map((point) => [point?.[0] ?? 0, 0]);
     return s(
-      `g.series.s${index % 4}`,
+      `g.series.s${index}`,
       !index && s('polygon', { points: trace([...scaled, ...floor]) }),
       s('polyline', { points: trace(scaled) }),
       s('polyline.latest', { points: trace(scaled.slice(-1).flatMap((point) => [point, point])) }),
@@ -30,19 +29,13 @@ export function plot(series, { format = compact, label = 'Plot' } = {}) {
   });
   const legend = series.map(({ label: name, points }, index) => {
     const last = points.at(-1);
-    return h(`span.series.s${index % 4}`, h('i'), h('span.muted', name), h('strong', last ? format(last[1]) : '–'));
+    return h(`span.series.s${index}`, h('i'), h('span.muted', name), h('strong', last ? format(last[1]) : '–'));
   });
+  const canvas = { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': label };
   return h(
     'div.plot',
     h('div.row.small', legend, h('span.grow.muted.num', format(top))),
-    s('svg', canvas(label), s('path.grid', { d: 'M0 0H100M0 50H100M0 100H100' }), lines),
+    s('svg', canvas, s('path.grid', { d: 'M0 0H100M0 50H100M0 100H100' }), lines),
     h('div.row.small.muted', h('span.grow', end ? time(start) : 'Waiting for data'), end > 0 && time(end)),
   );
-}
-
-/** @param {readonly number[]} values @param {string} label */
-export function sparkline(values, label) {
-  const top = Math.max(...values) || 1;
-  const points = trace(values.map((y, x) => [x / Math.max(values.length - 1, 1), y / top]));
-  return s('svg.sparkline.series', canvas(label), s('polyline', { points }));
 }

@@ -18,25 +18,17 @@ import { tokens, users } from './access/users.js';
  */
 
 const ROWS = 25;
+const TABS = { users: 'Users', roles: 'Roles', tokens: 'Tokens', audit: 'Audit log' };
 /** @type {Record<string, (context: Context) => Listing>} */
 const LISTINGS = { users, roles, tokens };
 
 /** @param {import('../lib/router.js').Page} page */
 export default async function show(page) {
-  const tab = [...Object.keys(LISTINGS), 'audit'].find((one) => one === page.params.get('tab')) ?? 'users';
+  const tab = Object.keys(TABS).find((one) => one === page.params.get('tab')) ?? 'users';
   const [status, content] = [h('div.stack'), h('div.stack')];
   page.root.append(
     header('Access', 'Users get permissions through roles, and log in with a password, a token or a certificate.'),
-    tabs(
-      [
-        ['users', 'Users'],
-        ['roles', 'Roles'],
-        ['tokens', 'Tokens'],
-        ['audit', 'Audit log'],
-      ],
-      tab,
-      (to) => go('access', { tab: to }),
-    ),
+    tabs(Object.entries(TABS), tab, (to) => go('access', { tab: to })),
     content,
   );
   if (tab === 'audit') return showAudit(page, content);

@@ -4,7 +4,7 @@ import { get, path, request } from '../lib/api.js';
 import { bodyOf, getAll } from '../lib/batch.js';
 import { h } from '../lib/dom.js';
 import { problemView } from '../lib/explain.js';
-import { ago, bytes, count, list, plural, sentence, time } from '../lib/format.js';
+import { ago, bytes, count, nodeList, plural, sentence, time } from '../lib/format.js';
 import { badge, button, card, empty, header, live, notice, pager } from '../lib/ui.js';
 import { fromBase64, printable, valueView } from '../lib/value.js';
 
@@ -163,7 +163,7 @@ async function differences(keyspace, view) {
       notice(
         'warn',
         'The list may grow',
-        absent.length > 0 && `Unreachable: ${list(absent.map((/** @type {any} */ { node }) => `node ${node}`))}. `,
+        absent.length > 0 && `Unreachable: ${nodeList(absent.map((/** @type {any} */ { node }) => node))}. `,
         pending > 0 && `Pending on this node: ${plural(pending, 'write')}.`,
       ),
     items.map((/** @type {any} */ one) => differenceItem(keyspace, one, view)),
@@ -217,7 +217,7 @@ async function superseded(keyspace, data, view) {
 
 /** @param {any} loss */
 function lossText(loss) {
-  const nodes = list((loss.nodes ?? []).map((/** @type {number} */ node) => `node ${node}`));
+  const nodes = nodeList(loss.nodes ?? []);
   if (loss.kind === 'more')
     return `Up to ${plural(loss.writes, 'more write')} of node ${loss.leader} in term ${loss.term}.`;
   if (loss.kind === 'recovery')

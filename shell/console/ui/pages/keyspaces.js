@@ -1,9 +1,9 @@
 // The list of keyspaces, and one keyspace with its contract in plain words.
 
+import { cli } from '../lib/action.js';
 import { Problem, get, path, request } from '../lib/api.js';
 import { confirmName } from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { command } from '../lib/explain.js';
 import { bytes, count, duration, list, plural } from '../lib/format.js';
 import { go, href } from '../lib/router.js';
 import { badge, button, card, empty, facts, header, live, meter, pager, stat, table, toast } from '../lib/ui.js';
@@ -106,7 +106,7 @@ function showOne(page, name, readUsage) {
     const deleted = await confirmName({
       title: `Delete the keyspace ${name}`,
       name,
-      body: h('div.stack', warning, command('keyspace', 'delete', name.startsWith('-') && '--', name)),
+      body: h('div.stack', warning, cli('keyspace delete', {}, name)),
       action: 'Delete',
       run: () => request('DELETE', url),
     });

@@ -11,6 +11,7 @@ import { read } from './streams/reads.js';
 import { showStream } from './streams/stream.js';
 
 const NAMES = 20;
+const TABS = { streams: 'Streams', groups: 'Consumer groups' };
 
 /** The value of `after` with which a list starts at `name`. @param {string} name */
 function before(name) {
@@ -38,14 +39,7 @@ export default async function show(page) {
   const side = h('div.stack', find, list);
   page.root.append(
     header('Streams', 'Ordered logs of records, and the consumer groups that process them.', picker),
-    tabs(
-      [
-        ['streams', 'Streams'],
-        ['groups', 'Consumer groups'],
-      ],
-      `${kind}s`,
-      (tab) => go('streams', { keyspace, tab }),
-    ),
+    tabs(Object.entries(TABS), `${kind}s`, (tab) => go('streams', { keyspace, tab })),
     h('div.split.index', side, detail),
   );
 

@@ -4,8 +4,8 @@ import { path } from '../../lib/api.js';
 import { h } from '../../lib/dom.js';
 import { list, plural } from '../../lib/format.js';
 import { button, card, empty, field, pager, select, table } from '../../lib/ui.js';
-import { printable, toBytes } from '../../lib/value.js';
-import { change } from './users.js';
+import { hex as hexOf, printable, toBytes } from '../../lib/value.js';
+import { change, removeButton } from './users.js';
 
 /** @typedef {import('../access.js').Context} Context */
 
@@ -36,10 +36,7 @@ function grantCommand(verb, role, { action, keyspace, kind, name, prefix, start,
   }).filter(([, value]) => value !== undefined);
   const hex = names.some(([, value]) => typeof value !== 'string' || /\p{Cc}/u.test(value));
   // A list with one text keeps an option whose value is empty.
-  const options = names.map(([flag, value]) => [
-    flag,
-    [hex ? [...toBytes(value)].map((byte) => byte.toString(16).padStart(2, '0')).join('') : value],
-  ]);
+  const options = names.map(([flag, value]) => [flag, [hex ? Array.from(toBytes(value), hexOf).join('') : value]]);
   const place = keyspace === '*' ? { 'all-keyspaces': true } : { keyspace };
   return cli(`role ${verb}`, { ...place, ...Object.fromEntries(options), hex }, role, action);
 }
@@ -51,17 +48,9 @@ function addGrant(name, { after }) {
     h('input', { value: 'default' }),
     h('input'),
   ];
-  const plain = (/** @type {(string | [string, string])[]} */ options, /** @type {string} */ first) =>
-    select(options, first, () => {});
-  const action = plain(['read', 'write', 'manage', 'admin', ...OF_CLUSTER], 'read');
-  const kind = plain([['', 'the whole keyspace'], 'keys', 'streams', 'groups', 'transactions', 'channels'], '');
-  const match = plain(
-    [
-      ['prefix', 'begin with'],
-      ['name', 'are exactly'],
-    ],
-    'prefix',
-  );
+  const action = select(['read', 'write', 'manage', 'admin', ...OF_CLUSTER], 'read');
+  const kind = select([['', 'the whole keyspace'], 'keys', 'streams', 'groups', 'transactions', 'channels'], '');
+  const match = select(Object.entries({ prefix: 'begin with', name: 'are exactly' }), 'prefix');
   function grant() {
     kind.disabled = [...OF_CLUSTER, 'admin'].includes(action.value);
     const chosen = kind.disabled ? '' : kind.value;
@@ -107,16 +96,7 @@ export function roles(context) {
           run: () => change('Revoked the permission.', 'PATCH', url, { revoke: [grant] }),
         }),
       );
-    const remove = () =>
-      act({
-        title: `Remove ${name}`,
-        action: 'Remove',
-        name,
-        after,
-        body: h('p', `The role is also taken from its ${plural(users.length, 'user')}, and from tokens.`),
-        command: () => cli('role remove', {}, name),
-        run: () => change('Removed the role.', 'DELETE', url, undefined),
-      });
+    const effect = `The role is also taken from its ${plural(users.length, 'user')}, and from tokens.`;
     const { rows, bar } = pages.slice(grants, 25);
     return card(
       name,
@@ -136,10 +116,7 @@ export function roles(context) {
         bar,
       ],
       isAdmin &&
-        name !== 'root' && [
-          button('Grant', () => addGrant(name, context)),
-          button('Remove', remove, { kind: 'danger' }),
-        ],
+        name !== 'root' && [button('Grant', () => addGrant(name, context)), removeButton('role', name, effect, after)],
     );
   }
   return {

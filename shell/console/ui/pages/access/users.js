@@ -3,10 +3,9 @@ import { act, cli } from '../../lib/action.js';
 import { path, request } from '../../lib/api.js';
 import { dialog } from '../../lib/dialog.js';
 import { h } from '../../lib/dom.js';
-import { copyButton } from '../../lib/explain.js';
-import { ago, count, list, plural, time } from '../../lib/format.js';
+import { ago, count, list, nodeList, plural, time } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
-import { badge, button, card, facts, field } from '../../lib/ui.js';
+import { badge, button, card, copyButton, facts, field } from '../../lib/ui.js';
 
 /** @typedef {import('../access.js').Context} Context */
 /** @typedef {import('../access.js').Listing} Listing */
@@ -14,7 +13,16 @@ import { badge, button, card, facts, field } from '../../lib/ui.js';
 /** Sends a change, and returns `done` with the nodes that lag behind. @param {string} done */
 export async function change(done, /** @type {string} */ method, /** @type {string} */ url, /** @type {any} */ json) {
   const { unconfirmed } = (await request(method, url, { json })).data;
-  return unconfirmed.length ? `${done} Not yet confirmed by node ${list(unconfirmed.map(String))}.` : done;
+  return unconfirmed.length ? `${done} Not yet confirmed by ${nodeList(unconfirmed)}.` : done;
+}
+
+/** @param {'user' | 'role'} noun @param {string} name @param {string} effect @param {() => void} after */
+export function removeButton(noun, name, effect, after) {
+  const run = () => change(`Removed the ${noun}.`, 'DELETE', path`/v1/${noun}s/${name}`, undefined);
+  const command = () => cli(`${noun} remove`, {}, name);
+  const remove = () =>
+    act({ title: `Remove ${name}`, action: 'Remove', name, after, body: h('p', effect), command, run });
+  return button('Remove', remove, { kind: 'danger' });
 }
 
 /** @param {HTMLInputElement} input */
@@ -132,16 +140,6 @@ function userDetail(user, context) {
       command: () => cli('user set', { [verb.toLowerCase()]: true }, name),
       run: () => change(`${verb}d the user.`, 'PATCH', url, { disabled: !disabled }),
     });
-  const remove = () =>
-    act({
-      title: `Remove ${name}`,
-      action: 'Remove',
-      name,
-      after,
-      body: h('p', 'The user is removed with all credentials. Its watches and consumers end.'),
-      command: () => cli('user remove', {}, name),
-      run: () => change('Removed the user.', 'DELETE', url, undefined),
-    });
   const limits = Object.entries(user.limits).map(([limit, value]) => `${limit} ${count(value)}`);
   return card(
     name,
@@ -168,7 +166,7 @@ function userDetail(user, context) {
         isAdmin && [
           button('Edit roles', editRoles),
           button(verb, toggle),
-          button('Remove', remove, { kind: 'danger' }),
+          removeButton('user', name, 'The user is removed with all credentials. Its watches and consumers end.', after),
         ],
       ),
     ),

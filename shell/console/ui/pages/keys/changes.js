@@ -1,8 +1,9 @@
 // Live changes of the keys in the current folder. Only Raft orders changes, so other keyspaces are read repeatedly.
 
+import { cli } from '../../lib/action.js';
 import { Problem, events, isAbort, poll } from '../../lib/api.js';
 import { h, render } from '../../lib/dom.js';
-import { command, problemView, receiptView } from '../../lib/explain.js';
+import { problemView, receiptView } from '../../lib/explain.js';
 import { count } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { badge, button, card, field, notice, select, table } from '../../lib/ui.js';
@@ -117,12 +118,11 @@ export function changesPanel(store, onChange) {
       { label: 'Changes', key: (row) => String(row.id) },
     );
     const text = plainText(prefix);
-    const flags = [text === null && '--percent', store.name !== 'default' && ['--keyspace', store.name]];
+    const flags = { prefix: [text ?? toPercent(prefix)], shard: shards.length > 1 && shard, percent: text === null };
     return [
       shards.length > 1 && field('Shard', select(shards, shard, onShard)),
       rows.length > 0 && listing,
-      running &&
-        command('watch', '--prefix', text ?? toPercent(prefix), shards.length > 1 && ['--shard', shard], ...flags),
+      running && cli('watch', { ...flags, keyspace: store.name !== 'default' && store.name }),
     ];
   }
 

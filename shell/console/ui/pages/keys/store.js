@@ -1,7 +1,7 @@
 // A keyspace as the Keys page uses it: the selection in the URL, and requests that share one session.
 
+import { cli } from '../../lib/action.js';
 import { path, request } from '../../lib/api.js';
-import { command } from '../../lib/explain.js';
 import { fromBase64, hex, toBase64, toBytes, toText } from '../../lib/value.js';
 
 /** @typedef {Record<string, string | Uint8Array | null>} Selection */
@@ -95,12 +95,6 @@ export class Store {
   command(verb, key, words, flags) {
     const text = plainText(key);
     const all = { ...flags, percent: text === null, keyspace: this.name !== 'default' && this.name };
-    const options = Object.entries(all).flatMap(([flag, value]) =>
-      value === true ? [`--${flag}`] : value ? [`--${flag}`, value] : [],
-    );
-    const rest = [text ?? toPercent(key), ...words];
-    return rest.some((word) => word.startsWith('-'))
-      ? command(verb, options, '--', rest)
-      : command(verb, rest, options);
+    return cli(verb.join(' '), all, text ?? toPercent(key), ...words);
   }
 }

@@ -15,8 +15,12 @@ const spans = (items) =>
     link && h('span.muted.small', ` (${link})`),
   ]);
 
-/** Long lines wrap, except for the rows of a table. @param {string} text */
-const output = (text) => text.split(/^/m).map((line) => (/\S {2,}\S/.test(line) ? line : h('span.wrap', line)));
+/** The rows of a command's table begin with one space. They become cells, which fit the panel. @param {string} text */
+const output = (text) =>
+  text.split(/^/m).map((line) => {
+    const cells = /^ \S/.test(line) && line.split(/(?<= {2})(?=\S)/).map((cell) => h('span', cell));
+    return cells ? h('span.cells', cells) : line;
+  });
 
 /** @param {import('../../lib/router.js').Page} page @param {HTMLElement} panel */
 export function lessons(page, panel) {
@@ -64,7 +68,7 @@ export function lessons(page, panel) {
         copyButton(commands.map(({ command }) => command).join('\n'), 'Copy the commands'),
         button('Run', () => run(script), { icon: 'play', disabled: running !== null && running !== script }),
       ),
-      h('pre', { tabindex: 0 }, lines),
+      h('pre.wrap', lines),
       result?.timed_out && notice('warn', 'The commands took too long, and were stopped.'),
       result?.truncated && notice('warn', 'The output is shortened.'),
     );
@@ -72,15 +76,11 @@ export function lessons(page, panel) {
 
   /** @param {any} item @returns {Child} */
   function block(item) {
-    const each = (/** @type {(part: any, index: number) => any} */ make, parts = item.items) => parts.map(make);
     switch (item.kind) {
-      case 'heading':
-        return h('h3', spans(item.spans));
-      case 'list':
-        return h(
-          item.ordered ? 'ol' : 'ul',
-          each((part) => h('li', spans(part))),
-        );
+      case 'list': {
+        const items = item.items.map((/** @type {any[]} */ part) => h('li', spans(part)));
+        return h(item.ordered ? 'ol' : 'ul', items);
+      }
       case 'table': {
         /** @param {any[]} title @param {number} at */
         const column = (title, at) => ({
@@ -88,7 +88,7 @@ export function lessons(page, panel) {
           class: 'wrap',
           cell: (/** @type {any} */ row) => spans(row[at]),
         });
-        return table(each(column, item.head), item.rows);
+        return table(item.head.map(column), item.rows);
       }
       case 'code':
         return h('pre.code.wrap', item.text);
@@ -124,7 +124,7 @@ export function lessons(page, panel) {
           all[number] && button(`Next: ${all[number].title}`, () => open(number + 1), { kind: 'wrap' }),
         ]
       : [
-          h('p.muted', 'Each lesson asks one question, and answers it on this cluster in about two minutes.'),
+          h('p.muted', 'Each lesson answers one question in about two minutes, on a lab of three nodes.'),
           h('ol.menu', all.map(entry)),
           h('details', h('summary', 'About the tutorial'), h('div.stack', tutorial.intro.map(block))),
         ];

@@ -37,6 +37,20 @@ function budget({ failures, says }) {
   return failures === 0 ? ['warn', 'No node', says] : ['bad', 'Unknown from here', says];
 }
 
+/** The warnings as sentences. All suspicions of one node become one sentence. @param {{message: string}[]} listed */
+function merged(listed) {
+  const suspicion = /^node (\d+) suspects node (\d+), which has been silent for (\d+) ms/;
+  const parsed = listed.map(({ message }) => suspicion.exec(message)?.slice(1).map(Number));
+  return listed.flatMap(({ message }, at) => {
+    const own = parsed[at];
+    if (!own) return sentence(message);
+    const same = parsed.flatMap((other) => (other?.[1] === own[1] ? [other] : []));
+    if (same[0] !== own) return [];
+    const who = `${nodeList(same.map(([by]) => by))} ${same.length > 1 ? 'have' : 'has'}`;
+    return sentence(`${who} not heard from node ${own[1]} for ${duration(Math.min(...same.map(([, , ms]) => ms)))}`);
+  });
+}
+
 /** @param {any} cluster @returns {Answer} */
 function needs({ attention, tolerance, warnings: listed, warnings_omitted: omitted }) {
   /** @type {[number, string][]} */
@@ -47,7 +61,7 @@ function needs({ attention, tolerance, warnings: listed, warnings_omitted: omitt
     [attention.siblings, 'sibling'],
   ];
   const items = kinds.filter(([n]) => n > 0).map(([n, noun]) => plural(n, noun));
-  const total = listed.length + omitted;
+  const total = merged(listed).length + omitted;
   const link = h('a', { href: href('attention') }, `Review ${list(items)}`);
   const waiting = plural(attention.pending, 'provisional write');
   if (tolerance.failures === null) {
@@ -81,7 +95,7 @@ export const answers = (cluster) =>
 /** @param {{warnings: {message: string}[], warnings_omitted: number}} cluster */
 export function warnings({ warnings: listed, warnings_omitted: omitted }) {
   if (!listed.length) return empty('No warnings', 'Silent nodes, lagging replicas and full disks appear here.');
-  const items = listed.map(({ message }) => h('li.warn', toneIcon('warn'), h('span', withCode(sentence(message)))));
+  const items = merged(listed).map((text) => h('li.warn', toneIcon('warn'), h('span', withCode(text))));
   return h('ul.findings', { tabindex: 0 }, items, omitted > 0 && h('li.muted', `${count(omitted)} more are omitted.`));
 }
 

@@ -1,6 +1,6 @@
 // Nodes, links and keyspaces of `GET /v1/cluster`, for the drawing and as tables.
 import { h } from '../../lib/dom.js';
-import { bytes, compact, count, duration, nodeList, plural } from '../../lib/format.js';
+import { bytes, compact, count, duration, list, nodeList, plural } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { badge, table } from '../../lib/ui.js';
 
@@ -35,6 +35,7 @@ const summary = (replicas) => ({
 /** @param {Cluster} cluster @param {any} node */
 function describe(cluster, node) {
   const work = summary(cluster.keyspaces.flatMap(({ replicas }) => replicas.filter((r) => r.node === node.node)));
+  const leadsMeta = node.node === cluster.leader;
   /** The first condition that holds is the state. @type {[unknown, DrawnNode['state'], string][]} */
   const states = [
     [node.membership === 'invited', 'absent', 'invited'],
@@ -47,10 +48,10 @@ function describe(cluster, node) {
     [node.status?.healthy === false, 'warn', 'disk full'],
     [work.lagMs >= LAG_MS, 'warn', `lags ${duration(work.lagMs)}`],
     [work.leads, 'leader', work.leads > 1 ? `leader ×${work.leads}` : 'leader'],
-    [node.node === cluster.leader, 'leader', 'leader'],
+    [leadsMeta, 'leader', 'meta leader'],
   ];
   const [, state, text] = states.find(([holds]) => holds) ?? [true, 'ok', 'follower'];
-  return { ...work, state, text };
+  return { ...work, leadsMeta, state, text };
 }
 
 /**
@@ -119,7 +120,11 @@ export function nodeTable(cluster) {
       { title: 'Zone', cell: ({ node }) => node.zone ?? '–' },
       { title: 'Address', class: 'mono', cell: ({ node }) => node.http ?? node.peer ?? '–' },
       { title: 'Release', cell: ({ node }) => node.release ?? '–' },
-      { title: 'Shards led', class: 'num', cell: ({ leads, status }) => (status ? leads : '–') },
+      {
+        title: 'Leads',
+        cell: ({ leads, leadsMeta, status }) =>
+          (status && list([leads ? plural(leads, 'shard') : '', leadsMeta ? 'metadata' : ''].filter(Boolean))) || '–',
+      },
       { title: 'Lag', class: 'num', cell: lag },
       { title: 'Log sync', class: 'num', cell: ({ status }) => micros(status?.log_sync_us) },
       { title: 'Free disk', class: 'num', cell: ({ status }) => bytes(status?.disk?.free_bytes) },
