@@ -6,7 +6,6 @@ usage: screenshot.py BINARY [--output DIR] [--ui DIR]
 
 import argparse
 import sys
-import tempfile
 from itertools import pairwise
 from pathlib import Path
 from random import Random
@@ -25,6 +24,15 @@ from overview_page import SAFETY, answer
 
 # The rows show one minute, whose second half is the partition.
 HALF_MS = 31_000
+# The page's command names the temporary directory. A reader with the default directory needs no such option.
+HIDE_DATA_DIR = """() => {
+  const text = document.querySelector('.fault code').firstChild;
+  const hide = () => {
+    if (text.data.includes('--data-dir')) text.data = text.data.replace(/ --data-dir \\S+/, '');
+  };
+  new MutationObserver(hide).observe(text, {characterData: true});
+  hide();
+}"""
 
 
 def let_run(lab: Lab, since_ms: int) -> None:
@@ -32,9 +40,7 @@ def let_run(lab: Lab, since_ms: int) -> None:
 
 
 def screenshot(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
-    lab = Lab(options.binary, scratch, nodes=5)
-    # The page shows the data directory in a command, so its name is short.
-    with tempfile.TemporaryDirectory(prefix="lab-") as lab.data_dir, lab, open_console(options, lab.url) as tab:
+    with Lab(options.binary, scratch, nodes=5) as lab, open_console(options, lab.url) as tab:
         tab.go("lab")
         let_run(lab, 0)
         # The leaders stay on the majority side, so no election interrupts its rows.
@@ -46,6 +52,7 @@ def screenshot(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         expect(heading(tab, "The network is split")).to_be_visible()
         expect(heading(tab, "Lessons")).to_be_visible()
         expect_minority(tab, first)
+        tab.page.evaluate(HIDE_DATA_DIR)
         tab.page.screenshot(path=options.output / "lab.png", full_page=True)
 
         tab.go("overview")
