@@ -68,6 +68,7 @@ pub struct Contract {
     /// Rule that resolves conflicts between provisional writes and the committed data. A provisional write is a write
     /// that a node accepted without a majority.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
     pub reconcile: Option<String>,
     /// Minimum value of every counter in the keyspace. An operation that would take a counter below this minimum is
     /// rejected. Null means no minimum.

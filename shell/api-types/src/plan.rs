@@ -3,18 +3,20 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::strict::{whole_pairs, wholes};
+
 /// Faults that begin at the same moment. They are only predicted, and never injected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlanRequest {
     /// Nodes that are down. Their disks are intact.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "wholes", skip_serializing_if = "Vec::is_empty")]
     pub lose: Vec<u64>,
     /// Nodes that are lost with their disks.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "wholes", skip_serializing_if = "Vec::is_empty")]
     pub destroy: Vec<u64>,
     /// Pairs of nodes that cannot communicate.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "whole_pairs", skip_serializing_if = "Vec::is_empty")]
     pub cut: Vec<[u64; 2]>,
     /// Predicts only this keyspace, but every operation. Otherwise the prediction has each keyspace's default
     /// operations.

@@ -32,11 +32,23 @@ pub fn given_whole<'de, D: Deserializer<'de>, T: TryFrom<i128>>(
 pub fn whole_or_null<'de, D: Deserializer<'de>, T: TryFrom<i128>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(transparent, bound = "T: TryFrom<i128>")]
-    struct Whole<T>(#[serde(deserialize_with = "whole")] T);
     Ok(Option::<Whole<T>>::deserialize(deserializer)?.map(|Whole(number)| number))
 }
+
+/// A list of [`whole`] numbers.
+pub fn wholes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u64>, D::Error> {
+    Ok(Vec::<Whole<u64>>::deserialize(deserializer)?.into_iter().map(|Whole(number)| number).collect())
+}
+
+/// A list of pairs of [`whole`] numbers.
+pub fn whole_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<[u64; 2]>, D::Error> {
+    let pairs = Vec::<[Whole<u64>; 2]>::deserialize(deserializer)?;
+    Ok(pairs.into_iter().map(|[Whole(one), Whole(other)]| [one, other]).collect())
+}
+
+#[derive(Deserialize)]
+#[serde(transparent, bound = "T: TryFrom<i128>")]
+struct Whole<T>(#[serde(deserialize_with = "whole")] T);
 
 /// The number, if it is whole and fits `T`.
 pub fn integer<T: TryFrom<i128>>(number: &Number) -> Option<T> {

@@ -84,7 +84,9 @@ impl Schemas {
             self.responses.take_definitions(false).into_iter().chain(self.requests.take_definitions(false));
         let mut components: Value = all.map(|(name, schema)| (name, normalized(schema))).collect();
         for (name, field, words) in word_fields() {
-            components[name]["properties"][field]["enum"] = words["enum"].clone();
+            let field = &mut components[name]["properties"][field];
+            let null = (field["type"][1] == "null").then_some(Value::Null);
+            field["enum"] = words["enum"].as_array().into_iter().flatten().cloned().chain(null).collect();
         }
         components
     }
