@@ -37,7 +37,7 @@ fn every_duration_and_size_takes_a_unit() {
     fn check(command: &clap::Command) {
         for argument in command.get_arguments().filter(|argument| argument.get_id() != "deliver_at_ms") {
             let (text, expected) = match argument.get_value_names().map(|names| names[0].as_str()) {
-                Some("MS") => ("1.5m", 90_000),
+                Some("MS") => ("1m", 60_000),
                 Some("S" | "SECONDS") => ("1.5m", 90),
                 Some("BYTES") => ("2KiB", 2_048),
                 _ => continue,
