@@ -5,7 +5,7 @@
 //! DIR/lab.address      the supervisor's address, once it serves
 //! DIR/lab-report.html  the report of the last check
 //! DIR/lessons/         the working directory of the lessons' commands
-//! DIR/lab-run-XXXXXX/  the nodes' data and logs, and the histories
+//! DIR/lab-run-*/  the nodes' data and logs, and the histories
 //! ```
 //!
 //! Only the lock proves that a supervisor runs: a killed supervisor leaves its address behind, and another program may
