@@ -176,6 +176,16 @@ impl Observer {
         }
     }
 
+    /// Drops all observations except the last one of each node. Links that are still disturbed get new marks.
+    pub fn forget(&self) {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        for samples in &mut seen.samples {
+            *samples = samples.last().copied().into_iter().collect();
+        }
+        seen.marks.clear();
+        seen.ways.clear();
+    }
+
     /// Returns all samples of each node.
     pub fn samples(&self) -> Vec<Vec<Sample>> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).samples.clone()

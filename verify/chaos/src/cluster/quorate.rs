@@ -2,6 +2,7 @@
 //! the address of its relay to the other nodes.
 
 use std::{
+    net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -29,19 +30,38 @@ const MEMTABLE_BYTES: u64 = 1024 * 1024;
 /// Appends to streams need four times as much free space, which the small disks must have.
 const DISK_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
+/// Shortest election timeout of a cluster that people watch, so that they can see an election: 2 s.
+const WATCHED_ELECTION_TICKS: u64 = 100;
+/// Time without a leader after which such a cluster rejects requests. It exceeds the longest election timeout.
+const WATCHED_NO_QUORUM_AFTER_MS: u64 = 5_000;
+
+/// The place of a cluster on this machine.
+#[derive(Clone, Debug)]
+pub struct Site {
+    /// Directory of the nodes' files.
+    pub dir: PathBuf,
+    /// Each node's port for clients, if people use the cluster.
+    pub client_ports: Option<Vec<u16>>,
+}
+
 /// Creates and starts a cluster with this `quorate` binary. The spare machines stay switched off.
 ///
 /// # Errors
 /// If files, ports or processes cannot be created. Then nothing is left running.
 pub async fn start(
     binary: &Path,
-    dir: PathBuf,
+    site: Site,
     founders: usize,
     seed: u64,
     wanted: ClusterNeeds,
 ) -> Result<Cluster, ChaosError> {
     let nodes = founders + wanted.spares;
-    let (mut network, addresses) = network_of(wanted.links, nodes)?;
+    let Site { dir, client_ports } = site;
+    let taken = client_ports.as_deref().unwrap_or_default();
+    let (mut network, addresses) = network_of(wanted.links, nodes, taken)?;
+    for (node, port) in taken.iter().enumerate() {
+        network.fix_port(Place::Clients, Place::Node(node), *port);
+    }
     let Addresses { clients: http, peers, etcd } = addresses;
     let has_etcd = wanted.entrance == ClientApi::Etcd;
     let mut dice = fastrand::Rng::with_seed(seed);
@@ -80,8 +100,16 @@ pub async fn start(
             config.limits.lanes = Some(threads::LANES);
             config.keyspaces = client_pool::keyspaces(true).into_iter().map(str::to_owned).collect();
         }
+        if client_ports.is_some() {
+            config.timing.election_ticks = Some(WATCHED_ELECTION_TICKS);
+            config.timing.no_quorum_after_ms = Some(WATCHED_NO_QUORUM_AFTER_MS);
+            // Web pages must not reach the nodes under other host names.
+            config.allowed_hosts = Some(Vec::new());
+        }
         for (member, peer) in announced.iter().enumerate() {
-            let (peer, http) = (Some(peer.to_string()), Some(http[member].to_string()));
+            let port = client_ports.as_ref().map_or(http[member].port(), |ports| ports[member]);
+            let http = Some(SocketAddr::new(http[member].ip(), port).to_string());
+            let peer = Some(peer.to_string());
             let etcd = has_etcd.then(|| etcd[member].to_string());
             config.members.push(Member { node: member as u64, peer, http, etcd, kafka: None, zone: None });
         }
