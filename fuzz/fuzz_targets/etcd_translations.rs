@@ -2,7 +2,6 @@
 //! the log, and are unchanged when they are read back.
 #![no_main]
 
-use bytes::Bytes;
 use etcd::{
     election, json,
     kv::{
