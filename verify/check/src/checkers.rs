@@ -10,6 +10,7 @@ use crate::linearizable::{Verdict, check_linearizable, check_linearizable_map};
 use crate::locks::{check_fencing, check_locks};
 use crate::on_terms::{self, CLOCK_SLACK_MS};
 use crate::provisional::{check_provisional, is_provisional, undecided};
+use crate::queues::check_queues;
 use crate::recorded::AnyHistory;
 use crate::revisions::{RevisionViolation, check_revisions};
 use crate::timeline::Arrow;
@@ -52,6 +53,8 @@ pub enum Checker {
     Fencing,
     /// Requests with the same idempotency key have one effect and one response.
     Effects,
+    /// Each acknowledged push is popped once or remains.
+    QueueConserves,
     /// Logs do not lose, repeat, reorder or invent messages.
     Delivery,
     /// One guarantee of streams.
@@ -60,7 +63,7 @@ pub enum Checker {
 
 impl Checker {
     /// All checkers.
-    pub const ALL: [Checker; 25] = [
+    pub const ALL: [Checker; 26] = [
         Checker::Linearizable,
         Checker::LinearizableMap,
         Checker::Revisions,
@@ -78,6 +81,7 @@ impl Checker {
         Checker::Locks,
         Checker::Fencing,
         Checker::Effects,
+        Checker::QueueConserves,
         Checker::Delivery,
         Checker::Stream(StreamRule::Kept),
         Checker::Stream(StreamRule::Once),
@@ -111,6 +115,7 @@ impl Checker {
             Checker::Locks => "locks",
             Checker::Fencing => "fencing",
             Checker::Effects => "effects",
+            Checker::QueueConserves => "queue-conserves",
             Checker::Delivery => "delivery",
             Checker::Stream(StreamRule::Kept) => "stream-kept",
             Checker::Stream(StreamRule::Once) => "stream-once",
@@ -141,6 +146,7 @@ impl Checker {
             | Checker::StrictSerializable => "transactions",
             Checker::Locks | Checker::Fencing => "locks",
             Checker::Effects => "effects",
+            Checker::QueueConserves => "queues",
             Checker::Delivery | Checker::Stream(_) => "ordered logs",
         }
     }
@@ -171,6 +177,7 @@ impl Checker {
             Checker::Locks => "tokens only grow, and no lock is granted while another client holds it",
             Checker::Fencing => "no write under a token takes effect after a write under a greater token",
             Checker::Effects => "requests with the same idempotency key have one effect and one result",
+            Checker::QueueConserves => "each acknowledged push is popped once or remains in its queue",
             Checker::Delivery => "logs do not lose, repeat, reorder or invent messages",
             Checker::Stream(rule) => rule.about(),
         }
@@ -202,6 +209,7 @@ impl Checker {
             AnyHistory::Transactions(_) => &[Checker::Serializable],
             AnyHistory::Locks(_) => &[Checker::Locks, Checker::Fencing],
             AnyHistory::Effects(_) => &[Checker::Effects],
+            AnyHistory::Queues(_) => &[Checker::QueueConserves],
             AnyHistory::Delivery(history) if is_of_streams(history) => Checker::STREAMS,
             AnyHistory::Delivery(_) => &[Checker::Delivery],
         }
@@ -287,6 +295,7 @@ pub fn check_history_with(
         (AnyHistory::Locks(history), Checker::Locks) => check_locks(history),
         (AnyHistory::Locks(history), Checker::Fencing) => check_fencing(history),
         (AnyHistory::Effects(history), Checker::Effects) => check_effects(history),
+        (AnyHistory::Queues(history), Checker::QueueConserves) => check_queues(history),
         (AnyHistory::Delivery(history), Checker::Delivery) => check_delivery(history),
         (AnyHistory::Delivery(history), Checker::Stream(rule)) => check_stream(history, rule),
         (recorded, checker) => match (recorded, isolation(checker)) {

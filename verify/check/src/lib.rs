@@ -1,6 +1,6 @@
 //! Histories and checkers. A history is the record of clients of a keyed register, of lists and registers in
-//! transactions, of locks, of requests with idempotency keys, or of ordered logs. The checkers know nothing of the
-//! product under test except the history.
+//! transactions, of locks, of requests with idempotency keys, of queues, or of ordered logs. The checkers know nothing
+//! of the product under test except the history.
 //!
 //! [`Verdict::Invalid`] is always right, and comes with an explanation. [`Verdict::Valid`] means that a valid order
 //! was found. [`Verdict::Unknown`] means that the search was given up; it does not count as a pass.
@@ -24,10 +24,12 @@ mod on_terms;
 mod prepare;
 mod problem;
 mod provisional;
+pub mod queues;
 pub mod receipt;
 pub mod receipts;
 mod recorded;
 mod register;
+mod resp;
 pub mod revisions;
 mod search;
 pub mod sessions;
@@ -59,9 +61,11 @@ pub use limits::MEMORY_BYTES_MAX;
 pub use linearizable::{BUDGET_DEFAULT, Verdict, Violation, check_linearizable, check_linearizable_map};
 pub use locks::{LockForm, LockHistory, check_fencing, check_locks};
 pub use on_terms::{CLOCK_SLACK_MS, check as check_on_terms};
+pub use queues::{QueueForm, QueueHistory, check_queues};
 pub use receipt::Receipt;
 pub use receipts::{Claim, ReceiptVerdict, ReceiptViolation, check_receipts};
 pub use recorded::{AnyHistory, OpDescription, OpEnd};
+pub use resp::{Resp, RespError};
 pub use revisions::{RevisionViolation, check_revisions};
 pub use sessions::{Guarantee, SessionVerdict, SessionViolation, check_sessions};
 pub use staleness::{AgeBounds, StalenessVerdict, StalenessViolation, check_staleness};

@@ -1,5 +1,5 @@
-//! A recorded history of any kind: single operations, transactions, locks, effects or ordered logs. Its first event
-//! decides the kind.
+//! A recorded history of any kind: single operations, transactions, locks, effects, queues or ordered logs. Its first
+//! event decides the kind.
 
 use std::io::BufRead;
 
@@ -11,6 +11,7 @@ use crate::history::{Completion, History, Moment, OpId};
 use crate::json_lines::{self, EventLines, ParseError};
 use crate::ledger::{End, Entry, Form, LineError};
 use crate::locks::{LockForm, LockHistory};
+use crate::queues::{QueueForm, QueueHistory};
 use crate::transactions::{self, Outcome, TransactionHistory};
 
 /// A recorded history of any kind.
@@ -24,6 +25,8 @@ pub enum AnyHistory {
     Locks(LockHistory),
     /// Requests with idempotency keys, and their effects.
     Effects(EffectHistory),
+    /// Operations on queues.
+    Queues(QueueHistory),
     /// Operations on ordered logs, or watches.
     Delivery(DeliveryHistory),
 }
@@ -76,6 +79,7 @@ impl AnyHistory {
             "txn" => AnyHistory::Transactions(TransactionHistory::new()),
             f if LockForm::has(f) => AnyHistory::Locks(LockHistory::new()),
             f if EffectForm::has(f) => AnyHistory::Effects(EffectHistory::new()),
+            f if QueueForm::has(f) => AnyHistory::Queues(QueueHistory::new()),
             f if LogForm::has(f) => AnyHistory::Delivery(DeliveryHistory::new()),
             _ => AnyHistory::Operations(History::new()),
         }
@@ -88,6 +92,7 @@ impl AnyHistory {
             AnyHistory::Transactions(_) => "transactions",
             AnyHistory::Locks(_) => "locks",
             AnyHistory::Effects(_) => "effects",
+            AnyHistory::Queues(_) => "queues",
             AnyHistory::Delivery(_) => "ordered logs",
         }
     }
@@ -128,6 +133,7 @@ impl AnyHistory {
             }
             AnyHistory::Locks(history) => history.add_line(line, content),
             AnyHistory::Effects(history) => history.add_line(line, content),
+            AnyHistory::Queues(history) => history.add_line(line, content),
             AnyHistory::Delivery(history) => history.add_line(line, content),
         }
     }
@@ -139,6 +145,7 @@ impl AnyHistory {
             AnyHistory::Transactions(history) => history.transactions().len(),
             AnyHistory::Locks(history) => history.entries().len(),
             AnyHistory::Effects(history) => history.entries().len(),
+            AnyHistory::Queues(history) => history.entries().len(),
             AnyHistory::Delivery(history) => history.entries().len(),
         }
     }
@@ -183,6 +190,7 @@ impl AnyHistory {
             }
             AnyHistory::Locks(history) => described(&history.entries()[id.0]),
             AnyHistory::Effects(history) => described(&history.entries()[id.0]),
+            AnyHistory::Queues(history) => described(&history.entries()[id.0]),
             AnyHistory::Delivery(history) => described(&history.entries()[id.0]),
         }
     }

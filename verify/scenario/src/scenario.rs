@@ -135,11 +135,13 @@ pub enum Kind {
     Degrade,
     /// Appends to streams, reads, and consumer groups.
     Streams,
+    /// Redis' commands and scripts: queues with blocking pops, counters, and keys that expire.
+    Redis,
 }
 
 impl Kind {
     /// All kinds of operation.
-    pub const ALL: [Kind; 13] = [
+    pub const ALL: [Kind; 14] = [
         Kind::Registers,
         Kind::Transactions,
         Kind::Sessions,
@@ -153,6 +155,7 @@ impl Kind {
         Kind::Increments,
         Kind::Degrade,
         Kind::Streams,
+        Kind::Redis,
     ];
 
     /// Returns the kind's name in scenario files.
@@ -171,6 +174,7 @@ impl Kind {
             Kind::Increments => "increments",
             Kind::Degrade => "degrade",
             Kind::Streams => "streams",
+            Kind::Redis => "redis",
         }
     }
 }

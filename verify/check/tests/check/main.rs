@@ -16,6 +16,7 @@ mod on_terms_scripts;
 mod operation_families;
 mod operation_todc;
 mod properties;
+mod queues;
 mod recorded;
 mod replicated;
 mod runs;
