@@ -10,7 +10,7 @@ use storage::{
     Checkpoint, ReadRows, Row, Store, StoreError,
     segments::{Block, BlockRead, PinnedSegments},
 };
-use types::{Contract, ErrorCode, GroupId, NodeId, Problem, SessionToken, limits::RESERVED_KEY_PREFIX};
+use types::{Contract, ErrorCode, GroupId, NodeId, Now, Problem, SessionToken, limits::RESERVED_KEY_PREFIX};
 
 use crate::{api::NodeConfig, directory::Directory, engines::Engines, leaderless::ReadOnlyRows, problems};
 
@@ -28,6 +28,8 @@ pub struct ShardView {
     /// The rows of all groups.
     pub rows: Checkpoint,
     segments: PinnedSegments,
+    /// The shard's clock on a running node, when the view was taken.
+    running_clock_ms: Option<u64>,
 }
 
 /// Whether a recent enough checkpoint exists.
@@ -47,8 +49,8 @@ pub(crate) fn view(
     store: &Store,
     engines: &mut Engines,
     (name, shard): (&str, u32),
-    session: &SessionToken,
-    index: Option<u64>,
+    (session, index): (&SessionToken, Option<u64>),
+    now: Now,
 ) -> Result<ViewOutcome, Problem> {
     let keyspace = directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
     let contract = keyspace.contract;
@@ -75,7 +77,8 @@ pub(crate) fn view(
         return Ok(ViewOutcome::Later(index));
     }
     let view = ShardView::of(store, group, contract, directory.topology().size(), config.node);
-    Ok(ViewOutcome::Now(Box::new(view)))
+    let running_clock_ms = engines.raft.get(group).map(|group| group.replica_clock_ms(now.mono_ms));
+    Ok(ViewOutcome::Now(Box::new(ShardView { running_clock_ms, ..view })))
 }
 
 impl ShardView {
@@ -94,7 +97,17 @@ impl ShardView {
             node,
             rows: store.checkpoint(),
             segments: store.pin_segments(group),
+            running_clock_ms: None,
         }
+    }
+
+    /// The shard's clock, against which remaining times are measured. On a stopped node it is the last stamp.
+    ///
+    /// # Errors
+    /// When the stamp cannot be read.
+    pub fn clock_ms(&self) -> Result<u64, StoreError> {
+        let stamp_ms = keyspace::clock::stamp(&self.rows, self.group)?.map(|stamp| stamp.now_ms);
+        Ok(self.running_clock_ms.or(stamp_ms).unwrap_or(0))
     }
 
     /// Prepares the read of a block of the shard's streams. The segment files stay while the view exists.
@@ -175,7 +188,8 @@ impl ShardView {
         }
     }
 
-    fn corrupt(&self, reason: String) -> StoreError {
+    /// The error for rows that contradict each other.
+    pub fn corrupt(&self, reason: String) -> StoreError {
         StoreError::Corrupt { file: format!("the state of group {}", self.group), reason }
     }
 }

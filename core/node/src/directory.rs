@@ -199,6 +199,7 @@ impl Directory {
     pub fn requested(&self, request: &Request) -> Guarantee {
         match request.op {
             Op::Query(_) => self.read_level(request).guarantee(),
+            Op::Redis(ref op) if op.as_read().is_some() => self.read_level(request).guarantee(),
             _ => Guarantee::Linearizable,
         }
     }

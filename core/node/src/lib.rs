@@ -80,6 +80,7 @@ pub mod watch;
 pub use api::{
     CLIENT_BYTES_MAX, Fatal, Input, NodeConfig, NodeEvent, Op, Options, Output, Reply, ReplyBody, Request,
     locks::{Acquire, HeldLock, LockLease},
+    redis::{RedisAnswer, RedisOp, ScriptOp, ScriptsFactory, Ticket},
     space_level::SpaceLevel,
 };
 pub use catalog::{
@@ -101,6 +102,8 @@ pub use raft::{
     shared_keep_alives, slow_log,
 };
 pub use router::acquire::{leave, proclaim};
-pub use status::{GroupStatus, LeaderlessStatus, NodeStatus, PaxosStatus, PeerReplica, ReplicaStatus};
+pub use status::{
+    GroupStatus, LeaderlessStatus, NodeStatus, PaxosStatus, PeerReplica, RedisStatus, ReplicaStatus,
+};
 pub use types::Timing;
 pub use watch::{WatchEvent, WatchRequest};

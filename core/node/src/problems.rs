@@ -70,6 +70,21 @@ pub(crate) fn leader_lost(leader: NodeId) -> Problem {
     )
 }
 
+/// The error of a program whose entry this node has applied, and whose leader has not answered.
+pub(crate) fn reply_lost(cause: Problem) -> Problem {
+    Problem {
+        applied: Applied::Applied,
+        message: "the command is applied, but the leader's reply did not arrive".into(),
+        next_step: "do not send it again; read the keys to see its effect".into(),
+        ..cause
+    }
+}
+
+/// The answer to a wait that its client has given up.
+pub(crate) fn waiter_left() -> Problem {
+    Problem::not_applied(ErrorCode::Unavailable, "the blocked client has left", "send the command again")
+}
+
 pub(crate) fn too_long_to_forward(bytes: usize, limit: usize, leader: NodeId) -> Problem {
     Problem::not_applied(
         ErrorCode::InvalidArgument,

@@ -142,7 +142,7 @@ pub(crate) trait RequestPath {
         }
         match origin {
             Origin::Client { token } => outbox.reply(token, result),
-            Origin::Peer { from, boot, id } => forwarding::reply(from, boot, id, &result, outbox),
+            Origin::Peer(peer) => forwarding::reply(peer.from, peer.boot, peer.id, &result, outbox),
             Origin::Nobody => {}
             _ => self.reply_to_part(origin, result),
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use types::{GroupId, Hlc, NodeId, Role, Timing};
 
+pub use crate::api::redis::RedisStatus;
 use crate::{
     api::provisional::ProvisionalStatus,
     catalog::cluster_version::UpgradeStatus,
@@ -112,6 +113,8 @@ pub struct GroupStatus {
     pub learners: Vec<NodeId>,
     /// Progress of each replica; empty unless this node leads.
     pub replicas: Vec<ReplicaStatus>,
+    /// Data and work of the Redis API.
+    pub redis: RedisStatus,
 }
 
 /// A replica as its leader sees it.

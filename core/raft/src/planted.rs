@@ -326,6 +326,30 @@ catalogue! {
     RecoveryReusesNumbers,
     /// A recovery selects the survivor with the shortest log.
     RecoveryPicksShorterLog,
+    /// A Redis program does not see the unapplied entries of other commands.
+    PendingSkipsPuts,
+    /// A node that leads again runs programs on the unapplied rows of its earlier term.
+    PendingSurvivesTerm,
+    /// A program that changed nothing is answered before the entries that it saw are committed.
+    UnchangedAnsweredEarly,
+    /// A forwarded program is sent again before its term has ended.
+    ProgramResentInSameTerm,
+    /// A woken waiter pops although its client has left. A bug in the driver of blocking commands.
+    PopForClosedConnection,
+    /// No further waiter is woken when a woken waiter leaves or is passed over.
+    WakeNotPassedOn,
+    /// A waiter gets a new ticket when it renews its request. A bug in the driver of blocking commands.
+    TicketRenewed,
+    /// The shard's clock is the leader's wall clock.
+    ClockFromWall,
+    /// The clock of deadlines starts again with each leader.
+    ClockRestarts,
+    /// A replica hides a due key from a read, although no entry has deleted the key.
+    ReaderExpiresKey,
+    /// A put over a collection leaves its pages behind.
+    PutKeepsPages,
+    /// A script that is stopped keeps its earlier writes.
+    StoppedScriptCommits,
 }
 
 impl RaftGroup {

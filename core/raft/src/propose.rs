@@ -65,6 +65,15 @@ impl RaftGroup {
         self.append(commands)
     }
 
+    /// The data of an entry in memory, which may have been proposed since the last poll.
+    pub fn data_at(&self, index: u64) -> Option<&[u8]> {
+        let new = self.engine.raft.raft_log.unstable_entries();
+        match new.first().and_then(|first| index.checked_sub(first.index)) {
+            Some(offset) => new.get(offset as usize).map(|entry| &entry.data[..]),
+            None => self.entry(index).map(|entry| &entry.data[..]),
+        }
+    }
+
     pub(crate) fn check_accepts_proposals(&self) -> Result<(), ProposeError> {
         let raft = &self.engine.raft;
         if raft.state != StateRole::Leader {

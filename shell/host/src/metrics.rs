@@ -10,6 +10,7 @@ mod leaders;
 mod peers;
 mod process;
 mod provisional;
+mod redis;
 
 use std::{
     fmt::Debug,

@@ -2,11 +2,13 @@
 
 mod blocks;
 pub(crate) mod catalog;
+mod config;
 pub(crate) mod locks;
 pub(crate) mod lost_writes;
 mod options;
 pub(crate) mod participation;
 pub(crate) mod provisional;
+pub mod redis;
 pub(crate) mod space_level;
 pub(crate) mod superseded;
 pub(crate) mod watch;
@@ -22,13 +24,14 @@ use storage::{
     ShrinkResult,
 };
 use types::{
-    ClusterId, Degraded, DiskId, GroupId, Limits, Members, NodeId, Now, Problem, Receipt, Replica, ReplicaId,
-    Role, Timing, Topology, WriteBatch, WriteSeq,
+    Degraded, DiskId, GroupId, Members, NodeId, Problem, Receipt, ReplicaId, Role, Topology, WriteBatch,
+    WriteSeq,
 };
 use wire::PeerMessage;
 
 pub use self::{
     blocks::BlockResponse,
+    config::NodeConfig,
     options::{CLIENT_BYTES_MAX, Options},
 };
 use self::{
@@ -37,80 +40,11 @@ use self::{
     lost_writes::{LostAnswer, LostOp},
     participation::Participation,
     provisional::{Lookup, LookupAnswer, ProvisionalAck},
+    redis::{RedisAnswer, RedisOp, ScriptOp},
     space_level::SpaceLevel,
     superseded::SupersededPage,
     watch::{WatchEvent, WatchRequest},
 };
-
-/// Identity, limits and timing of a node.
-#[derive(Clone, Debug)]
-pub struct NodeConfig {
-    /// The cluster it belongs to.
-    pub cluster: ClusterId,
-    /// Id of this node.
-    pub node: NodeId,
-    /// The ID of this node's replicas.
-    pub replica: ReplicaId,
-    /// The nodes that founded the cluster, sorted. The meta group records all later changes. The list is empty while a
-    /// new node waits to be admitted.
-    pub founders: Vec<NodeId>,
-    /// Keyspaces that the first leader creates when the cluster is new.
-    pub keyspaces: Vec<String>,
-    /// Intervals and timeouts.
-    pub timing: Timing,
-    /// Limits on sizes and counts.
-    pub limits: Limits,
-    /// Number of [lanes](crate::lanes), at least 1.
-    pub lanes: usize,
-    /// The newest cluster version that this node knows, of [`types::versions`].
-    pub newest_version: u32,
-    /// Seconds for which all members have to run a newer version until the upgrade finalizes by itself.
-    pub finalize_after_s: u64,
-    /// Seeds every random choice. Differs on every start of a real node.
-    pub seed: u64,
-    /// A bug to run with, in builds made to prove that the checkers catch it.
-    #[cfg(feature = "planted")]
-    pub planted: Option<raft_group::Planted>,
-}
-
-impl NodeConfig {
-    /// Configuration of a founder with default timing and limits, no keyspaces and no planted bug. Sorts `founders`.
-    pub fn new(cluster: ClusterId, node: NodeId, mut founders: Vec<NodeId>, seed: u64) -> NodeConfig {
-        founders.sort();
-        NodeConfig {
-            cluster,
-            node,
-            replica: ReplicaId::of_founder(node),
-            founders,
-            keyspaces: Vec::new(),
-            timing: Timing::default(),
-            limits: Limits::default(),
-            lanes: 1,
-            newest_version: types::versions::NEWEST,
-            finalize_after_s: types::versions::FINALIZE_AFTER_S,
-            seed,
-            #[cfg(feature = "planted")]
-            planted: None,
-        }
-    }
-
-    /// Whether the node runs with this bug.
-    #[cfg(feature = "planted")]
-    pub(crate) fn has_bug(&self, bug: raft_group::Planted) -> bool {
-        self.planted == Some(bug)
-    }
-
-    /// This node on its disk.
-    pub fn own(&self) -> Replica {
-        Replica { node: self.node, id: self.replica }
-    }
-
-    /// Cutoff for deadlines: a request whose deadline is at or before this time must be answered now. The cutoff is two
-    /// ticks ahead, so that the answer leaves before the deadline.
-    pub(crate) fn late_ms(&self, now: Now) -> u64 {
-        now.mono_ms + 2 * self.timing.tick_ms
-    }
-}
 
 /// An event that the driver passes to the node.
 #[derive(Debug)]
@@ -262,9 +196,30 @@ pub enum Op {
     Provisional(Lookup),
     /// Causal read of batches of streams, from this node's replica.
     Fetch(stream::Fetch),
+    /// A program or a wait of the Redis API.
+    Redis(RedisOp),
+    /// Operation on the stored scripts of the Redis API.
+    Script(ScriptOp),
 }
 
 impl Op {
+    /// The key of a read of one key, which [`Node::read`](crate::Node::read) may answer.
+    pub fn key_of_get(&self) -> Option<&[u8]> {
+        match self {
+            Op::Query(Query::Get { key }) => Some(key),
+            Op::Redis(op) => op.key_of_get(),
+            _ => None,
+        }
+    }
+
+    /// Whether the operation asks a group for no change.
+    pub(crate) fn is_query(&self) -> bool {
+        match self {
+            Op::Redis(op) => !op.may_write(),
+            op => matches!(op, Op::Query(_)),
+        }
+    }
+
     /// Whether the operation needs this node's provisional log also while there is a majority.
     pub(crate) fn is_for_fallback(&self) -> bool {
         match self {
@@ -319,6 +274,10 @@ pub enum ReplyBody {
     Lookup(Box<LookupAnswer>),
     /// To [`Op::Fetch`].
     Records(stream::LocatedBlocks),
+    /// To [`Op::Redis`].
+    Redis(RedisAnswer),
+    /// To [`Op::Script`]: the text that a read found.
+    Script(Option<bytes::Bytes>),
 }
 
 /// Something the driver must do. Carry them out in the order given.

@@ -30,6 +30,9 @@ pub struct Options {
     pub reconcile: Option<Reconcile>,
     /// Other leases of the shard that [share](crate::shared_keep_alives) this keep-alive. Other requests ignore them.
     pub also_renew: Vec<LeaseId>,
+    /// Whether a query is refused with `UNSUPPORTED_VERSION` if its shard has deadlines or paged collections. A node that
+    /// has not learned of cluster version 8 yet would misread such keys.
+    pub refuses_records: bool,
 }
 
 /// Longest name of a client or a request, in bytes. The names are stored in the entry of every write that is

@@ -92,6 +92,8 @@ pub enum LookupAnswer {
         writes: Vec<Write>,
         /// Whether another page follows.
         more: bool,
+        /// The number under which this node holds its reservations, if it has such a number.
+        disk: Option<u64>,
     },
     /// Decisions. Their numbers are consecutive; a gap before the first means that older ones are no longer kept.
     Decisions {

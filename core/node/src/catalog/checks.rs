@@ -14,7 +14,7 @@ use super::{
     fixed_replicas::PendingBounds,
     records,
     refusals::{configured, not_a_change},
-    topology,
+    scripts, topology,
 };
 use crate::{
     api::NodeConfig,
@@ -59,7 +59,11 @@ impl Catalog {
         if topology::is_written_by(command) {
             return self.pending.check_removal(directory, command);
         }
-        if facts::records(command) || lost_writes::is_about_lost(command) || records::alters(command) {
+        if facts::records(command)
+            || scripts::are_changed_by(command)
+            || lost_writes::is_about_lost(command)
+            || records::alters(command)
+        {
             return None;
         }
         let Command::Put { key, .. } = command else { return Some(not_a_change()) };

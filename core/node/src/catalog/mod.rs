@@ -13,6 +13,7 @@ mod fixed_replicas;
 pub mod records;
 mod refusals;
 mod requests;
+pub(crate) mod scripts;
 pub mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -85,9 +85,7 @@ impl PendingLog {
         let stored = group.provisional_log();
         let own = OwnLog::open(host.store, stored, log).map_err(|error| error.fatal(stored))?;
         let damaged = |reason: String| Fatal::Recover { group: stored, reason };
-        let disk = host.store.get(stored, DISK_KEY)?.map(|row| row.value.try_into().map(u64::from_be_bytes));
-        let disk =
-            disk.transpose().map_err(|_| damaged("the number of the disk has another length".into()))?;
+        let disk = stored_disk(host.store, group)?;
         // 48 bits, to keep IDs and session tokens short.
         let writer = ChaCha8Rng::seed_from_u64(host.boot ^ stored.0).next_u64() >> 16;
         let mut log = PendingLog {
@@ -321,6 +319,20 @@ impl PendingLog {
     }
 }
 
+/// The [number](Holder::disk) under which a node holds its reservations of a shard, if it has such a number.
+///
+/// # Errors
+/// If the store cannot be read, or the number is damaged.
+pub fn stored_disk(rows: &dyn ReadRows, group: GroupId) -> Result<Option<u64>, StoreError> {
+    let disk =
+        rows.get(group.provisional_log(), DISK_KEY)?.map(|row| row.value.try_into().map(u64::from_be_bytes));
+    disk.transpose().map_err(|_| corrupt(group, "the number of the disk has another length".into()))
+}
+
+fn corrupt(group: GroupId, reason: String) -> StoreError {
+    StoreError::Corrupt { file: format!("the provisional log of group {group}"), reason }
+}
+
 /// The writes that a node stores for a shard, by writer and number. Some of them may be reconciled.
 ///
 /// # Errors
@@ -331,10 +343,7 @@ pub fn stored_writes(rows: &dyn ReadRows, group: GroupId) -> Result<Vec<Write>, 
         writes.push(Write::decode(&row.value));
         true
     })?;
-    writes.into_iter().collect::<Result<_, _>>().map_err(|error| StoreError::Corrupt {
-        file: format!("the provisional log of group {group}"),
-        reason: error.to_string(),
-    })
+    writes.into_iter().collect::<Result<_, _>>().map_err(|error| corrupt(group, error.to_string()))
 }
 
 /// The vector of these writes. Writers beyond its capacity are left out, so it never claims too much.

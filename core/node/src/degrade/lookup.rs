@@ -24,7 +24,8 @@ impl Fallback {
                     bytes += write.encode().len();
                     writes.push(write.clone());
                 }
-                LookupAnswer::Pending { writes, more: pending.peek().is_some() }
+                let disk = self.log.holder(host).map(|holder| holder.disk);
+                LookupAnswer::Pending { writes, more: pending.peek().is_some(), disk }
             }
             Lookup::Decisions { after, .. } => LookupAnswer::Decisions {
                 decisions: records.decisions(*after, PAGE_MAX)?,

@@ -34,7 +34,7 @@ use storage::{ReadRows, wal::RecoveredGroup};
 use types::{Contract, Degraded, GroupId, Members, NodeId, Now, Role, topology::NodeState};
 use wire::message::ProvisionalSync;
 
-pub use self::log::stored_writes;
+pub use self::log::{stored_disk, stored_writes};
 pub use crate::api::provisional::{
     Lookup, LookupAnswer, ProvisionalAck, ProvisionalStatus, UnreachableNode, WriteState,
 };

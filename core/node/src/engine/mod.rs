@@ -66,6 +66,12 @@ pub(crate) enum Effect {
     Repeat { id: u64 },
     /// A group's leader is known: route the repeatable requests again that were forwarded to another node.
     LeaderKnown { group: GroupId, leader: NodeId },
+    /// This replica has applied a program that this node forwarded. The entry has the answer unless that is too long.
+    ProgramApplied { id: u64, answer: Option<(ReplyBody, Box<ReceiptFacts>)> },
+    /// This replica has applied the first entry of a term.
+    TermApplied { group: GroupId, term: u64 },
+    /// The entries that this replica applies no longer show the outcomes of the programs forwarded so far.
+    LogSkipped { group: GroupId },
     /// Submit a request of the engine's own.
     Ask { origin: Origin, request: Request, group: Option<GroupId>, deadline_ms: u64 },
     /// Send an empty read to a group's leader, so that the answer shows the leader's position. It goes to node

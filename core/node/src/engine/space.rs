@@ -1,7 +1,9 @@
 //! The commands and log entries that an engine may accept or send, given the [space](crate::disk::space) on the disks
 //! of this node and its peers.
 
-use keyspace::{Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, provisional::ProvisionalCommand};
+use keyspace::{
+    Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, program, provisional::ProvisionalCommand,
+};
 use raft_group::RaftGroup;
 use stream::{Change, TxnStep};
 use types::{GroupId, Members, NodeId, Problem, members::is_members_entry};
@@ -21,6 +23,8 @@ use crate::{
 const APPEND_MARGIN: u64 = 3;
 /// The same for transactions that commit an offset. Their consumers may be the ones that free disk space.
 const CONSUMER_MARGIN: u64 = 1;
+/// Assumed size of a page that an entry deletes, since the entry does not state it.
+const DELETED_PAGE_BYTES: usize = 2 * 1024;
 
 /// Whether a command leaves less on the disk once history is compacted.
 fn frees(group: GroupId, command: &Command) -> bool {
@@ -30,12 +34,15 @@ fn frees(group: GroupId, command: &Command) -> bool {
         Command::Delete { .. }
         | Command::Compact { .. }
         | Command::CompactBefore { .. }
-        | Command::Reclaim { .. } => true,
+        | Command::Reclaim { .. }
+        | Command::ReclaimPages { .. } => true,
+        Command::Program(entry) => only_removes(&entry.changes),
         Command::Txn(txn) => only_deletes(txn),
         Command::Lease(command) => match command {
-            LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. } | LeaseCommand::StopWaiting { .. } => {
-                true
-            }
+            LeaseCommand::Revoke { .. }
+            | LeaseCommand::RevokeWithin { .. }
+            | LeaseCommand::Expire { .. }
+            | LeaseCommand::StopWaiting { .. } => true,
             LeaseCommand::Grant { .. } | LeaseCommand::GrantToKeys { .. } | LeaseCommand::Enter { .. } => {
                 false
             }
@@ -57,6 +64,24 @@ fn frees(group: GroupId, command: &Command) -> bool {
         | Command::Rewind(_)
         | Command::Restore { .. } => false,
     }
+}
+
+/// Whether a program only deletes keys, or removes members from paged collections.
+fn only_removes(changes: &[program::Change]) -> bool {
+    let (mut inserted, mut removed, mut puts_heads) = (0, 0, false);
+    for change in changes {
+        match change {
+            program::Change::Put { record, .. } if record.collection.is_none() => return false,
+            program::Change::Put { .. } => puts_heads = true,
+            program::Change::Delete { .. } => {}
+            program::Change::DeletePage { .. } => removed += DELETED_PAGE_BYTES,
+            program::Change::SplicePage { splices, .. } => {
+                inserted += splices.iter().map(|splice| splice.inserted.len()).sum::<usize>();
+                removed += splices.iter().map(|splice| splice.removed as usize).sum::<usize>();
+            }
+        }
+    }
+    !puts_heads || inserted < removed
 }
 
 fn only_deletes(txn: &Txn) -> bool {

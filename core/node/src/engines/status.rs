@@ -63,6 +63,7 @@ impl Engines {
             outgoing_voters: nodes(&members.outgoing),
             learners: nodes(&members.learners),
             replicas: raft.progress.iter().map(replica).collect(),
+            redis: group.redis_status(store),
         }
     }
 

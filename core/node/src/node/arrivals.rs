@@ -17,7 +17,7 @@ impl Node {
         if self.is_joining() {
             return self.outbox.reply(token, Err(problems::joining(self.config.node)));
         }
-        let needs_keyspace = !matches!(request.op, Op::Catalog(_) | Op::Lost(_));
+        let needs_keyspace = !matches!(request.op, Op::Catalog(_) | Op::Lost(_) | Op::Script(_));
         if needs_keyspace && self.awaits_keyspace(now, &request.keyspace) {
             self.unknown.hold_request(now, &self.config, token, request, deadline_ms, &mut self.outbox);
         } else {

@@ -188,7 +188,13 @@ impl Node {
         self.catalog.on_peer_down(peer);
         self.with_engines(now, |engines, host| engines.on_peer_down(host, peer));
         for id in self.router.forwarded_to(peer) {
-            if !self.router.retry_repeatable(id, 0) {
+            types::planted!(if self.config.has_bug(raft_group::Planted::ProgramResentInSameTerm)
+                && self.router.awaits_log(id)
+            {
+                self.router.retry(id, 0);
+                continue;
+            });
+            if !self.router.retry_repeatable(id, 0) && !self.router.awaits_log(id) {
                 self.answer(id, Err(problems::leader_lost(peer)));
             }
         }

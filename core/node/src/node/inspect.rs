@@ -27,6 +27,11 @@ use crate::{
 };
 
 impl Node {
+    /// The applied rows of all groups, for checks.
+    pub fn rows(&self) -> &dyn ReadRows {
+        self.disk.store()
+    }
+
     /// The format of the state file at the last checkpoint.
     pub fn state_format(&self) -> storage::Format {
         self.disk.store().format()

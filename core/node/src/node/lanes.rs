@@ -7,7 +7,7 @@ use wire::PeerBody;
 
 use super::Node;
 use crate::{
-    api::{Fatal, Request, participation::Participation},
+    api::{Fatal, Op, Request, participation::Participation, redis::RedisOp},
     disk::space::Space,
     engine::SPARE_ITEMS_MAX,
     lanes::{Lane, LaneInput, Lanes, Parts, SharedState, counts_pending},
@@ -27,6 +27,10 @@ impl Node {
     /// that happens here.
     pub(super) fn lane_group_of_request(&self, now: Now, request: &mut Request) -> Option<GroupId> {
         if self.config.lanes == 1 || self.standing != Participation::Member || counts_pending(request) {
+            return None;
+        }
+        // Only the node sees all waits, of which this request ends one.
+        if matches!(request.op, Op::Redis(RedisOp::Leave { .. })) {
             return None;
         }
         self.directory.shorten(&mut request.options.session);

@@ -160,6 +160,15 @@ impl Node {
                 Effect::Retry { id } => self.router.retry(id, 0),
                 Effect::Repeat { id } => drop(self.router.retry_repeatable(id, 0)),
                 Effect::LeaderKnown { group, leader } => self.router.leave_others(group, leader),
+                Effect::ProgramApplied { id, answer } => {
+                    if self.router.on_program_applied(&self.directory, id)
+                        && let Some((body, facts)) = answer
+                    {
+                        self.answer_with(id, body, *facts);
+                    }
+                }
+                Effect::TermApplied { group, term } => self.router.on_term_applied(group, term),
+                Effect::LogSkipped { group } => self.router.on_log_skipped(group),
                 Effect::Ask { origin, request, group, deadline_ms } => {
                     self.submit(Submission { group, ..Submission::new(origin, request, deadline_ms) });
                 }

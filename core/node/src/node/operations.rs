@@ -76,6 +76,7 @@ impl Node {
     /// When there is no such keyspace or shard, or no copy of it here.
     pub fn view_shard(
         &mut self,
+        now: Now,
         name: &str,
         shard: u32,
         session: &SessionToken,
@@ -90,8 +91,8 @@ impl Node {
             self.disk.store(),
             &mut self.engines,
             (name, shard),
-            session,
-            index,
+            (session, index),
+            now,
         )
     }
 }

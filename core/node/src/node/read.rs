@@ -1,11 +1,10 @@
 //! Reads that need no change of the node, so that the driver can answer them on any thread.
 
-use keyspace::Query;
 use types::{GroupId, Now, contract::Read};
 
 use super::Node;
 use crate::{
-    api::{Fatal, Op, Reply, Request, participation::Participation},
+    api::{Fatal, Reply, Request, participation::Participation},
     raft::read_proof::ReadProof,
     request_path::RequestPath,
     router::routing,
@@ -36,7 +35,7 @@ impl Node {
         let Some(group) = self.group_of_read(request) else { return Ok(None) };
         let replicas = self.replicas();
         let answered = match proof {
-            Some(proof) => replicas.read_proven(group, request, proof)?,
+            Some(proof) => replicas.read_proven(now, group, request, proof)?,
             None => replicas.read_shared(now, group, request)?,
         };
         let Some((body, facts)) = answered else { return Ok(None) };
@@ -48,7 +47,7 @@ impl Node {
     /// The group of a valid read of one key, unless a fallback must see the read.
     pub fn group_of_read(&self, request: &Request) -> Option<GroupId> {
         let (directory, version) = (&self.directory, self.cluster_version());
-        if !matches!(request.op, Op::Query(Query::Get { .. })) || self.standing != Participation::Member {
+        if request.op.key_of_get().is_none() || self.standing != Participation::Member {
             return None;
         }
         self.router.check(&self.config, directory, version, request).ok()?;

@@ -10,6 +10,7 @@ use types::{Acks, GroupId, Guarantee, Hlc, Now, Problem, topology::ChangeFacts};
 use super::Node;
 use crate::{
     api::{Fatal, Op, Reply, ReplyBody, Request, catalog::CatalogOp, participation::Participation},
+    catalog::scripts,
     degrade::Step,
     engine::{Host, ReceiptFacts},
     problems,
@@ -45,8 +46,18 @@ impl Node {
             return self.reply(origin, Err(problems::disk_refused(self.config.node)));
         }
         let Origin::Client { token } = origin else { return self.admit(submission) };
+        if let Some(id) = self.router.wait_ended_by(&submission.request) {
+            self.answer(id, Err(problems::waiter_left()));
+        }
         let first_step = match &submission.request.op {
             Op::Lost(op) => lost_writes::submission(token, op, submission.request.options.read, deadline_ms),
+            Op::Script(op) => scripts::request(
+                self.disk.store(),
+                self.cluster_version(),
+                op,
+                submission.request.options.read,
+            )
+            .map(|request| Submission::new(Origin::ScriptTask { token }, request, deadline_ms)),
             Op::Acquire(_) => self.router.take_acquire(&self.config, token, submission.request, deadline_ms),
             _ => return self.admit(submission),
         };
@@ -240,11 +251,12 @@ impl RequestPath for Node {
             Origin::ReadIndex { group, number } => raft.on_read_index_answer(group, number, result),
             Origin::Reconcile { group } => self.engines.on_reconcile_ended(group),
             Origin::LostTask { token } => out.reply(token, result.and_then(lost_writes::client_reply)),
+            Origin::ScriptTask { token } => out.reply(token, result.and_then(scripts::client_reply)),
             Origin::LostReport { group } => raft.on_lost_report(group, result.is_ok()),
             Origin::LostBound { group } => raft.on_lost_bound(group, result.is_ok()),
             // The Raft engine learned a probe's result when the leader's answer arrived.
             Origin::Probe { .. } => {}
-            Origin::Client { .. } | Origin::Peer { .. } | Origin::Nobody => {
+            Origin::Client { .. } | Origin::Peer(_) | Origin::Nobody => {
                 unreachable!("`reply` handles these origins")
             }
         }

@@ -1,6 +1,7 @@
 //! Committed entries on their way into the state, and answers to the requests that proposed them.
 
 use keyspace::{Effect, LeaseOutcome, Outcome, provisional::ProvisionalOutcome};
+use storage::ReadRows;
 use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role, members::is_members_entry};
 
 use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck, streams::appends};
@@ -26,7 +27,11 @@ impl RaftGroups {
         entries: &[Entry],
     ) -> Result<(), Fatal> {
         let role = group.raft.role();
+        let mut applied_term = host.store.state(group.id).applied_term;
         for entry in entries {
+            if std::mem::replace(&mut applied_term, entry.term) < entry.term {
+                self.follow_term(host, group, entry.term);
+            }
             let position = LogPosition { index: entry.index, term: entry.term };
             types::planted!(let entry = &super::planted::damage(host.config.planted, group, entry));
             types::planted!(let entry = &crate::degrade::planted::entry(host, group.id, entry)?);
@@ -84,6 +89,9 @@ impl RaftGroups {
             {
                 host.event(NodeEvent::Reconciled { group: group.id, keyspace: group.name.clone(), decision });
             }
+            if let Some(Effect::Done { outcome, .. }) = &effect {
+                group.follow_outcome(host, entry, outcome);
+            }
             let mut own = None;
             let claims = (entry.index, 0)..=(entry.index, u64::MAX);
             for ((_, term), id) in group.proposed.extract_if(claims, |_, _| true) {
@@ -107,13 +115,14 @@ impl RaftGroups {
                 }
                 _ => false,
             };
-            let (index, term, body) = (entry.index, entry.term, ReplyBody::Outcome(outcome));
-            self.answer_applied(
-                host,
-                group,
-                role,
-                PendingAck { id, index, term, body, deduplicated, needs_all },
-            );
+            let LogPosition { index, term } = position;
+            match self.body_of_applied(id, outcome) {
+                Ok(body) => {
+                    let pending = PendingAck { id, index, term, body, deduplicated, needs_all };
+                    self.answer_applied(host, group, role, pending);
+                }
+                Err(problem) => self.refuse(host, id, problem),
+            }
         }
         if !group.early.open && entries.iter().any(|entry| keyspace::entry::is_early(&entry.data)) {
             group.early.open = true;
@@ -139,7 +148,9 @@ impl RaftGroups {
     ) {
         let Some(taken) = self.requests.remove(id) else { return };
         let facts = ReceiptFacts {
-            revision: Some(revision_of(&body)),
+            revision: Some(
+                taken.held.map_or_else(|| revision_of(host.store, group.id, &body), |held| held.revision),
+            ),
             staleness_ms: Some(0),
             role,
             term,
@@ -154,11 +165,14 @@ impl RaftGroups {
     }
 }
 
-fn revision_of(body: &ReplyBody) -> u64 {
+/// The revision of an answer. A program's answer is from these rows.
+pub(super) fn revision_of(rows: &dyn ReadRows, group: GroupId, body: &ReplyBody) -> u64 {
     match body {
         ReplyBody::Outcome(outcome) => outcome.revision(),
         ReplyBody::Answer(answer) => answer.revision(),
+        ReplyBody::Redis(_) => rows.state(group).revision,
         ReplyBody::Catalog(_)
+        | ReplyBody::Script(_)
         | ReplyBody::Lost(_)
         | ReplyBody::Acquired(_)
         | ReplyBody::Accepted
@@ -171,7 +185,7 @@ fn revision_of(body: &ReplyBody) -> u64 {
     }
 }
 
-fn fatal(group: GroupId, index: u64, error: keyspace::ApplyError) -> Fatal {
+pub(super) fn fatal(group: GroupId, index: u64, error: keyspace::ApplyError) -> Fatal {
     match error {
         keyspace::ApplyError::Store(error) => Fatal::Store(error),
         other => Fatal::Entry { group, index, reason: other.to_string() },

@@ -48,12 +48,16 @@ impl RaftGroups {
         asked: &RoutedRequest,
         group: GroupId,
     ) -> bool {
-        let Op::Query(query) = &asked.request.op else { return false };
-        let leased = host.directory.get(&asked.request.keyspace).is_none_or(|at| at.contract.lease_reads);
         // Only the leader answers queries about lease times and lock queues, and reads that its read lease covers.
-        let leaders = leased || needs_leader(query) || matches!(query, Query::Lease(_));
+        let leaders = match &asked.request.op {
+            Op::Query(query) => needs_leader(query) || matches!(query, Query::Lease(_)),
+            Op::Redis(op) => op.as_read().is_none(),
+            _ => return false,
+        };
+        let leased = host.directory.get(&asked.request.keyspace).is_none_or(|at| at.contract.lease_reads);
         asked.is_first
             && !leaders
+            && !leased
             && group != GroupId::META
             && !self.groups[group].is_new()
             && host.directory.read_level(&asked.request) == Read::Strong

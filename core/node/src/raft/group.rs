@@ -13,8 +13,8 @@ use crate::{
     raft::{
         blocked_reads::BlockedReads, compare::ComparisonState, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
-        members::Membership, pending_acks::PendingAck, positions::FrontierAudit, shard_clock::ShardClock,
-        snapshots::IncomingSnapshot, staleness::Staleness, streams::Streams,
+        members::Membership, pending_acks::PendingAck, positions::FrontierAudit, programs::Programs,
+        shard_clock::ShardClock, snapshots::IncomingSnapshot, staleness::Staleness, streams::Streams,
     },
     request::forwards_seen::ForwardsSeen,
 };
@@ -43,6 +43,7 @@ pub(crate) struct Group {
     pub(super) reads: Reads,
     /// Reads that wait for a condition that the state does not meet yet.
     pub(super) blocked: BlockedReads,
+    pub(super) programs: Programs,
     pub(super) clock: ShardClock,
     /// The time of leases, while this node leads.
     pub(super) leases: Leases,
@@ -207,6 +208,7 @@ impl Group {
             appended: AppendTimes::default(),
             reads: Reads::default(),
             blocked: BlockedReads::default(),
+            programs: Programs::default(),
             clock: ShardClock::new(None, now_ms),
             leases: Leases::default(),
             receiving: None,
@@ -243,6 +245,8 @@ impl Group {
         self.pace.tick(host);
         self.retention.request_check();
         self.streams.request_check();
+        self.programs.cleanup.request_check();
+        self.programs.waiters.tick();
         self.counts.catch_up(host.store, self.id)?;
         let stale = self.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(host.now.mono_ms));
         // A snapshot that the engine accepted is installed in the next poll, however late that poll comes.
@@ -259,7 +263,8 @@ impl Group {
     /// A group without a leader is never idle, because the timers of guarantees G-PROMPT and G-DEGRADE run then.
     pub(super) fn is_idle(&self) -> bool {
         let has_requests =
-            !(self.proposing.is_empty() && self.pending_acks.is_empty() && self.reads.is_empty());
+            !(self.proposing.is_empty() && self.pending_acks.is_empty() && self.reads.is_empty())
+                || self.programs.queued() > 0;
         let has_own_work = self.raft.has_output()
             || self.wants_checkpoint
             || self.receiving.is_some()
@@ -358,6 +363,7 @@ impl Group {
         let asked = asked.chain(std::mem::take(&mut self.reads.read_index).into_values());
         ids.extend(asked.flat_map(|(_, ids)| ids));
         ids.extend(self.blocked.drain());
+        ids.extend(self.programs.take_unstarted());
         ids
     }
 }

@@ -22,7 +22,9 @@ impl Group {
     /// Estimates the commands and entries that the next turn handles. Messages may commit the whole log.
     pub(crate) fn work(&self, has_messages: bool) -> usize {
         let last = if has_messages { self.raft.last_index() } else { self.raft.commit_index() };
-        self.proposing.len() + last.saturating_sub(self.raft.applied_index()) as usize
+        self.proposing.len()
+            + self.programs.queued()
+            + last.saturating_sub(self.raft.applied_index()) as usize
     }
 }
 
@@ -35,6 +37,8 @@ impl RaftGroups {
             read_index_answers: answers.collect(),
             postponed_snapshots: Some(Vec::new()),
             key_use: self.key_use,
+            budget: self.budget,
+            scripts: self.scripts.lend(lane),
             ..RaftGroups::new(now, BTreeMap::new())
         };
         self.requests.swap_lane(lane, &mut lent.requests);
@@ -52,6 +56,8 @@ impl RaftGroups {
         self.read_index_answers.append(&mut lent.read_index_answers);
         self.applied_bytes += lent.applied_bytes;
         self.key_use = self.key_use.max(lent.key_use);
+        self.budget.join(lent.budget);
+        self.scripts.take_back(lent.scripts);
         for (id, to, announce) in lent.postponed_snapshots.into_iter().flatten() {
             types::mark!("snapshot_asked_on_lane");
             self.with_group(id, |engine, group| engine.start_sending(host, group, to, announce))?;

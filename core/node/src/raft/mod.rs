@@ -23,6 +23,7 @@ mod pending_acks;
 #[cfg(feature = "planted")]
 pub mod planted;
 mod positions;
+mod programs;
 mod propose;
 mod read_index;
 mod read_leases;
@@ -54,12 +55,14 @@ use crate::{
     directory::Directory,
     engine::{Host, ReceiptFacts},
     problems,
+    request::ForwardId,
 };
 use follower_reads::ReadIndexAnswer;
 use group::Group;
 use groups::Groups;
 use lost_writes::LostSummary;
 use members::Membership;
+use programs::{ScriptEngines, WorkBudget};
 use requests::{ActiveRequest, Requests, Stage};
 use slow_log::LeadershipTransfers;
 use snapshots::OutgoingSnapshots;
@@ -83,6 +86,8 @@ pub(crate) struct RaftGroups {
     postponed_snapshots: Option<Vec<(GroupId, NodeId, RaftMessage)>>,
     slow_log: LeadershipTransfers,
     key_use: streams::pace::KeyUse,
+    budget: WorkBudget,
+    scripts: ScriptEngines,
     /// Limits the blocks that this node copies or verifies while it joins or leaves.
     move_budget: streams::budget::ByteBudget,
     /// While the disk is full: when this node next tries to transfer the leadership of its groups.
@@ -94,7 +99,7 @@ pub(crate) struct RoutedRequest {
     pub request: Arc<Request>,
     pub deadline_ms: u64,
     /// The peer that forwarded it, in a term in which this node led when it arrived. It is not forwarded again.
-    pub from_peer: Option<NodeId>,
+    pub from_peer: Option<ForwardId>,
     /// Whether a read may be answered by this replica though it does not lead.
     pub may_read_here: bool,
     /// Whether it comes from a client of this node, and was not tried before.
@@ -136,6 +141,8 @@ impl RaftGroups {
             postponed_snapshots: None,
             slow_log: LeadershipTransfers::default(),
             key_use: streams::pace::KeyUse::default(),
+            budget: WorkBudget::default(),
+            scripts: ScriptEngines::default(),
             move_budget: streams::budget::ByteBudget::default(),
             transfer_not_before_ms: 0,
         }
@@ -242,9 +249,13 @@ impl RaftGroups {
                     Stage::Queued
                 }
                 Op::Query(_) => {
-                    group.take_read(host, id, asked);
+                    group.take_read(host, id, asked.from_peer.map(|peer| peer.from), &asked.request);
                     Stage::Reading
                 }
+                Op::Redis(op) => match group.take_redis(host, id, asked, op) {
+                    Some(stage) => stage,
+                    None => return Ok(NextStep::Done),
+                },
                 _ => unreachable!("the router answers it, or turns it into others"),
             },
             (_, leader) if asked.from_peer.is_some() => {
@@ -263,12 +274,7 @@ impl RaftGroups {
             }
             _ => return Ok(NextStep::NoLeader),
         };
-        let (request, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
-        self.requests.insert(
-            host.config.lane_of(group_id),
-            id,
-            ActiveRequest { request, deadline_ms, stage },
-        );
+        self.requests.insert(host.config.lane_of(group_id), id, ActiveRequest::new(asked, stage));
         Ok(NextStep::Kept)
     }
 
@@ -368,6 +374,7 @@ impl RaftGroups {
                 group.raft.role() == Role::Leader || group.raft.has_output() || group.has_new_role(),
             )
         })?;
+        self.tick_programs(host);
         self.tick_snapshots(host);
         Ok(())
     }
@@ -385,6 +392,7 @@ impl RaftGroups {
         let name = &taken.request.keyspace;
         match taken.stage {
             Stage::Queued => problems::deadline_not_applied(),
+            Stage::Proposed(_) if taken.is_query() => problems::read_unconfirmed(name),
             Stage::Proposed(index) if group.raft.commit_index() >= index => problems::deadline_unknown(),
             Stage::Proposed(_) => problems::no_quorum_unknown(name),
             Stage::PendingAck(index) => pending_acks::why_pending(group, index),
@@ -409,6 +417,7 @@ impl RaftGroups {
     pub fn on_peer_down(&mut self, peer: NodeId) {
         for group in self.groups.values_mut() {
             group.raft.report_unreachable(peer);
+            group.programs.waiters.remove_node(peer);
             group.leader_down |= group.raft.leader() == Some(peer);
         }
         let ended = self.sending.drop_where(|_, to| to == peer);

@@ -34,7 +34,7 @@ pub(crate) struct PendingAck {
 fn asks_for_all(host: &Host<'_>, taken: &ActiveRequest) -> bool {
     let keyspace = host.directory.get(&taken.request.keyspace);
     let of_contract = keyspace.map_or(contract::Ack::Quorum, |keyspace| keyspace.contract.ack);
-    taken.request.options.ack.unwrap_or(of_contract) == contract::Ack::All
+    taken.request.options.ack.unwrap_or(of_contract) == contract::Ack::All && !taken.is_query()
 }
 
 /// Number of these voters that this leader knows to have an entry on disk.

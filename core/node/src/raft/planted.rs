@@ -129,12 +129,7 @@ pub(super) fn keep_alive(
     let mut answer = keyspace::answer(host.store, id, query)?;
     if !matches!(group.tell_time(host, host.now.mono_ms, query, &mut answer), Some(LeaseWait::Expiry(_))) {
         let term = group.raft.term();
-        let (taken, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
-        engine.requests.insert(
-            host.config.lane_of(id),
-            request,
-            ActiveRequest { request: taken, deadline_ms, stage: Stage::Reading },
-        );
+        engine.requests.insert(host.config.lane_of(id), request, ActiveRequest::new(asked, Stage::Reading));
         let acks = super::members::confirmed_by(group.raft.members());
         engine.answer_confirmed(host, request, &group, ReplyBody::Answer(answer), (Role::Leader, term), acks);
     }

@@ -1,9 +1,11 @@
 //! Commands on their way into the log: all that wait become one proposal.
 
-use keyspace::{Command, IdempotencyKey, IdempotencyTerms, LeaseCommand, Terms, entry::encode_entry};
+use keyspace::{
+    Command, IdempotencyKey, IdempotencyTerms, LeaseCommand, Terms, entry::encode_entry, restore::Restore,
+};
 use raft_group::ProposeError;
 use stream::RuleSet;
-use types::{GroupId, versions};
+use types::{GroupId, SessionToken, versions};
 
 use super::{
     RaftGroups, early_acks,
@@ -11,10 +13,15 @@ use super::{
     requests::{ActiveRequest, Stage},
     streams::appends,
 };
-use crate::{api::Op, engine::Host, problems, request::value_kinds::typed_contract};
+use crate::{
+    api::{Op, Request},
+    engine::Host,
+    problems,
+    request::value_kinds::typed_contract,
+};
 
 /// Command bytes proposed per group and poll: bounds a batch, and so the time until the next poll.
-const PROPOSE_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(super) const PROPOSE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 impl RaftGroups {
     /// Puts waiting commands into the log, as one proposal. Returns whether commands wait: appends to streams for room,
@@ -48,7 +55,9 @@ impl RaftGroups {
             };
             // A grant need not wait, since the leader records the end of an unstamped lease afterwards.
             let is_of_streams = matches!(command, Command::Stream(_) | Command::StreamTxn { .. });
-            if is_of_streams && group.awaits_clock(host) {
+            let needs_clock =
+                is_of_streams || matches!(command, Command::Restore { restore: Restore::Keys(_), .. });
+            if needs_clock && group.awaits_clock(host) {
                 awaits_clock = true;
                 break;
             }
@@ -83,10 +92,9 @@ impl RaftGroups {
             let own_key = if let Command::Provisional(own) = command { own.idempotency_key() } else { None };
             let key = key.or(own_key.as_ref());
             let typed = typed_contract(host.directory, &group.name, command);
-            let is_other = |(seen, _): &(GroupId, u64)| ![group.id, GroupId::META].contains(seen);
             let terms = Terms {
                 once: key.map(|key| once(host, group, key, stamped)),
-                seen: request.options.session.iter().filter(is_other).collect(),
+                seen: seen_elsewhere(group, request),
                 quota_bytes: quota_of(host, group),
                 early: early_acks::early(host, request),
                 fence: request.options.fence.clone(),
@@ -95,7 +103,7 @@ impl RaftGroups {
                 at_least: typed.and_then(|contract| contract.at_least),
                 now: is_of_streams.then_some(host.now),
                 ids_from: ids_from_of(host, group, command),
-                clock_ms: group.stamp_ms(host).filter(|_| is_of_streams || is_grant),
+                clock_ms: group.stamp_ms(host).filter(|_| needs_clock || is_grant),
                 stream_rules: if is_of_streams {
                     RuleSet::of_cluster(host.cluster_version)
                 } else {
@@ -167,8 +175,13 @@ impl RaftGroups {
     }
 }
 
+/// The positions in other shards that a write depends on.
+pub(super) fn seen_elsewhere(group: &Group, request: &Request) -> SessionToken {
+    request.options.session.iter().filter(|(seen, _)| ![group.id, GroupId::META].contains(seen)).collect()
+}
+
 /// The group's part of its keyspace's quota.
-fn quota_of(host: &Host<'_>, group: &Group) -> Option<u64> {
+pub(super) fn quota_of(host: &Host<'_>, group: &Group) -> Option<u64> {
     let contract = host.directory.get(&group.name)?.contract;
     types::planted!(let contract = super::planted::contract(host, contract, group.raft.term()));
     Some(contract.quota_bytes? / u64::from(contract.shards))

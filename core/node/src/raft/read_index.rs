@@ -9,15 +9,16 @@ use storage::ReadRows;
 use types::{NodeId, Role};
 
 use super::{
-    RaftGroups, RoutedRequest,
+    RaftGroups,
     blocked_reads::ends_wait,
     group::{ConfirmedReads, Group, ReadEvidence},
     members,
+    programs::refuse_records,
     renewals::LeaseWait,
     shared_keep_alives,
 };
 use crate::{
-    api::{Fatal, Op, ReplyBody, locks::needs_leader, space_level::SpaceLevel},
+    api::{Fatal, Op, ReplyBody, Request, locks::needs_leader, space_level::SpaceLevel},
     engine::Host,
     problems,
 };
@@ -35,10 +36,10 @@ const READS_ANSWERED_MAX: usize = 1_024;
 impl Group {
     /// Takes a strong read at the leader. The read waits for a confirmation, unless the follower that forwarded it
     /// completes a majority.
-    pub(super) fn take_read(&mut self, host: &Host<'_>, id: u64, asked: &RoutedRequest) {
+    pub(super) fn take_read(&mut self, host: &Host<'_>, id: u64, sender: Option<NodeId>, request: &Request) {
         // With read leases, reads must go through the queue, since they renew the lease.
-        let is_confirmed = asked.from_peer.is_some_and(|sender| self.is_quorum_with(host, sender))
-            && !host.directory.contract_of(&asked.request).lease_reads;
+        let is_confirmed = sender.is_some_and(|sender| self.is_quorum_with(host, sender))
+            && !host.directory.contract_of(request).lease_reads;
         let Some(index) = self.raft.committed_in_term().filter(|_| is_confirmed) else {
             return self.reads.waiting.push(id);
         };
@@ -114,15 +115,25 @@ impl RaftGroups {
 
     /// Answers the reads whose index the state has reached.
     pub(super) fn answer_reads(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
+        group.release_unchanged();
         if group.reads.confirmed.is_empty() {
             return Ok(());
         }
         let applied = host.store.state(group.id).applied_index;
         while group.reads.confirmed.front().is_some_and(|confirmed| confirmed.index <= applied) {
             let confirmed = group.reads.confirmed.pop_front().expect("the front was just seen");
-            for id in confirmed.ids {
+            for &id in &confirmed.ids {
                 let Some(waiting) = self.requests.get(id) else { continue };
-                let Op::Query(query) = &waiting.request.op else { unreachable!("only queries are read") };
+                let Op::Query(query) = &waiting.request.op else {
+                    if let Some(body) = self.body_of_confirmed(host, group, id, &confirmed)? {
+                        self.answer_read(host, group, id, body, &confirmed);
+                    }
+                    continue;
+                };
+                if let Some(problem) = refuse_records(host.store, group.id, &waiting.request)? {
+                    self.refuse(host, id, problem);
+                    continue;
+                }
                 types::planted!(let query = &super::planted::query(host.config, query));
                 let mut answer = group.counts.answer(host.store, group.id, query)?;
                 let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;
@@ -157,21 +168,29 @@ impl RaftGroups {
                     }
                     continue;
                 }
-                let body = ReplyBody::Answer(answer);
-                match confirmed.backing {
-                    ReadEvidence::Majority(acks) => {
-                        self.answer_confirmed(host, id, group, body, (Role::Leader, confirmed.term), acks);
-                    }
-                    ReadEvidence::Lease(lease) => {
-                        self.answer_leased(host, id, group, body, confirmed.term, lease)
-                    }
-                    ReadEvidence::ReadIndex { acks, .. } => {
-                        types::mark!("strong_read_at_follower");
-                        self.answer_confirmed(host, id, group, body, (Role::Follower, confirmed.term), acks);
-                    }
-                }
+                self.answer_read(host, group, id, ReplyBody::Answer(answer), &confirmed);
             }
         }
         Ok(())
+    }
+
+    fn answer_read(
+        &mut self,
+        host: &mut Host<'_>,
+        group: &Group,
+        id: u64,
+        body: ReplyBody,
+        confirmed: &ConfirmedReads,
+    ) {
+        match confirmed.backing {
+            ReadEvidence::Majority(acks) => {
+                self.answer_confirmed(host, id, group, body, (Role::Leader, confirmed.term), acks);
+            }
+            ReadEvidence::Lease(lease) => self.answer_leased(host, id, group, body, confirmed.term, lease),
+            ReadEvidence::ReadIndex { acks, .. } => {
+                types::mark!("strong_read_at_follower");
+                self.answer_confirmed(host, id, group, body, (Role::Follower, confirmed.term), acks);
+            }
+        }
     }
 }

@@ -39,7 +39,7 @@ impl RaftGroups {
         let is_allowed = |id: &mut u64| {
             self.requests.get(*id).is_some_and(|taken| match &taken.request.op {
                 Op::Query(Query::Lease(query)) => matches!(query, LeaseQuery::KeepAlive { .. }),
-                _ => true,
+                op => op.is_query(),
             })
         };
         let ids: Vec<u64> = group.reads.waiting.extract_if(.., is_allowed).collect();

@@ -13,7 +13,10 @@ use types::{
     contract::{OnPartition, Read},
 };
 
-use super::{RaftGroups, group::Group, read_proof::ReadProof, staleness::PROOF_EVERY_MS};
+use super::{
+    RaftGroups, apply::revision_of, group::Group, programs::refuse_records, read_proof::ReadProof,
+    staleness::PROOF_EVERY_MS,
+};
 use crate::{
     api::{Fatal, NodeConfig, Op, ReplyBody, Request},
     directory::Directory,
@@ -60,29 +63,50 @@ impl Replicas<'_> {
         }
     }
 
-    /// The answer of a group's replica to a query. `None` if the replica does not meet the requested level.
+    /// Reads a replica's applied rows for the request with this number.
+    fn read_rows(
+        &self,
+        now: Now,
+        group: &Group,
+        id: u64,
+        request: &Request,
+    ) -> Result<LocalRead, StoreError> {
+        match &request.op {
+            Op::Query(query) if refuse_records(self.store, group.id, request)?.is_none() => {
+                types::planted!(let query = &super::planted::query(self.config, query));
+                let answer = group.counts.answer(self.store, group.id, query)?;
+                Ok(LocalRead { body: Some(ReplyBody::Answer(answer)), work_us: 0 })
+            }
+            Op::Redis(op) => self.read_program(now, group, id, op),
+            _ => Ok(LocalRead::default()),
+        }
+    }
+
+    /// The answer of a group's replica to a read, and the work of its program. There is no answer if the replica does
+    /// not meet the requested level.
     fn answer_here(
         &self,
         now: Now,
         group: &Group,
+        id: u64,
         request: &Request,
-    ) -> Result<Option<ReadResponse>, StoreError> {
-        let Op::Query(query) = &request.op else { return Ok(None) };
-        let Some(delivered) = self.level_here(now, group, request) else { return Ok(None) };
-        types::planted!(let query = &super::planted::query(self.config, query));
-        let answer = group.counts.answer(self.store, group.id, query)?;
+    ) -> Result<(Option<ReadResponse>, u64), StoreError> {
+        let (Op::Query(_) | Op::Redis(_)) = &request.op else { return Ok((None, 0)) };
+        let Some(delivered) = self.level_here(now, group, request) else { return Ok((None, 0)) };
+        let LocalRead { body, work_us } = self.read_rows(now, group, id, request)?;
+        let Some(body) = body else { return Ok((None, work_us)) };
         let applied = self.store.state(group.id).applied_index;
         let staleness_ms = group.staleness.staleness_ms(applied, now.mono_ms);
         types::planted!(let staleness_ms = super::planted::staleness(self.config, staleness_ms));
         let acks = group.local_acks();
         let facts = ReceiptFacts {
-            revision: Some(answer.revision()),
+            revision: Some(revision_of(self.store, group.id, &body)),
             staleness_ms,
             role: group.raft.role(),
             term: group.raft.term(),
             ..group.facts_at(applied, ReceiptFacts::new(self.directory.requested(request), delivered, acks))
         };
-        Ok(Some((ReplyBody::Answer(answer), facts)))
+        Ok((Some((body, facts)), work_us))
     }
 
     /// Answers a read without changing the engine. `None` if the read must take the usual path. That includes a few
@@ -98,19 +122,20 @@ impl Replicas<'_> {
                 && !group.is_proof_due(now, PROOF_EVERY_MS)
                 && self.raft.key_use.is_recent(now.mono_ms)
         };
-        self.raft.get(group).filter(is_ready).map_or(Ok(None), |group| self.answer_here(now, group, request))
+        let Some(group) = self.raft.get(group).filter(is_ready) else { return Ok(None) };
+        self.answer_here(now, group, 0, request).map(|(response, _)| response)
     }
 
     /// Answers a strong read with the proof of a read that began later. `None` if the read must take the usual path.
     pub fn read_proven(
         &self,
+        now: Now,
         id: GroupId,
         request: &Request,
         proof: &ReadProof,
     ) -> Result<Option<ReadResponse>, StoreError> {
         let may_serve = |group: &&Group| id == proof.group && group.differs().is_none() && !group.is_new();
-        let group = self.raft.get(id).filter(may_serve);
-        let (Some(group), Op::Query(query)) = (group, &request.op) else { return Ok(None) };
+        let Some(group) = self.raft.get(id).filter(may_serve) else { return Ok(None) };
         let applied = self.store.state(id).applied_index;
         if applied < proof.index && !types::has_bug!(self.config.has_bug(raft_group::Planted::ReadSkipsIndex))
         {
@@ -118,9 +143,9 @@ impl Replicas<'_> {
             return Ok(None);
         }
         types::mark!("strong_read_without_poll");
-        let answer = keyspace::answer(self.store, id, query)?;
+        let Some(body) = self.read_rows(now, group, 0, request)?.body else { return Ok(None) };
         let facts = ReceiptFacts {
-            revision: Some(answer.revision()),
+            revision: Some(revision_of(self.store, group.id, &body)),
             staleness_ms: Some(0),
             role: if proof.leader == Some(self.config.node) { Role::Leader } else { Role::Follower },
             term: proof.term,
@@ -129,8 +154,17 @@ impl Replicas<'_> {
                 ReceiptFacts::new(self.directory.requested(request), Guarantee::Linearizable, proof.acks),
             )
         };
-        Ok(Some((ReplyBody::Answer(answer), facts)))
+        Ok(Some((body, facts)))
     }
+}
+
+/// The result of a read of a replica's applied rows.
+#[derive(Default)]
+pub(super) struct LocalRead {
+    /// `None` if the leader must answer.
+    pub body: Option<ReplyBody>,
+    /// Estimated work of a program, in microseconds.
+    pub work_us: u64,
 }
 
 /// The body of a response, and the facts for its receipt.
@@ -155,9 +189,9 @@ impl RaftGroups {
     ) -> Result<bool, Fatal> {
         let replicas =
             Replicas { config: host.config, directory: host.directory, store: host.store, raft: self };
-        let Some((body, facts)) = replicas.answer_here(host.now, &self.groups[group], request)? else {
-            return Ok(false);
-        };
+        let (response, work_us) = replicas.answer_here(host.now, &self.groups[group], id, request)?;
+        self.budget.spend(work_us);
+        let Some((body, facts)) = response else { return Ok(false) };
         host.answer(id, body, facts);
         self.ask_for_proof(host, group, PROOF_EVERY_MS);
         Ok(true)

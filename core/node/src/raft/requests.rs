@@ -2,12 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::api::{Op, Request};
+use super::{RoutedRequest, programs::HeldAnswer};
+use crate::{
+    api::{Op, Request},
+    request::ForwardId,
+};
 
 /// Stage of a request. This alone determines which effects the request may have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// A command waits to enter this leader's log.
+    /// A command waits to enter this leader's log, or a blocked client for its turn.
     Queued,
     /// The command is in this node's log at this index, and may be committed.
     Proposed(u64),
@@ -29,16 +33,24 @@ pub(super) struct ActiveRequest {
     pub request: Arc<Request>,
     pub deadline_ms: u64,
     pub stage: Stage,
+    pub from_peer: Option<ForwardId>,
+    /// Set once a program has run at the end of the log.
+    pub held: Option<Box<HeldAnswer>>,
 }
 
 impl ActiveRequest {
+    pub fn new(asked: &RoutedRequest, stage: Stage) -> ActiveRequest {
+        let RoutedRequest { deadline_ms, from_peer, .. } = *asked;
+        ActiveRequest { request: asked.request.clone(), deadline_ms, stage, from_peer, held: None }
+    }
+
     pub fn is_query(&self) -> bool {
-        matches!(self.request.op, Op::Query(_))
+        self.request.op.is_query()
     }
 
     /// Whether the request is safe to retry even if an earlier attempt was carried out.
     pub fn is_repeatable(&self) -> bool {
-        matches!(self.request.op, Op::Query(_) | Op::Once(..))
+        self.is_query() || matches!(self.request.op, Op::Once(..))
     }
 }
 
@@ -55,12 +67,16 @@ impl Requests {
         self.0.iter().find_map(|requests| requests.get(&id))
     }
 
+    pub fn get_mut(&mut self, id: u64) -> Option<&mut ActiveRequest> {
+        self.0.iter_mut().find_map(|requests| requests.get_mut(&id))
+    }
+
     pub fn remove(&mut self, id: u64) -> Option<ActiveRequest> {
         self.0.iter_mut().find_map(|requests| requests.remove(&id))
     }
 
     pub fn place(&mut self, id: u64, stage: Stage) {
-        if let Some(taken) = self.0.iter_mut().find_map(|requests| requests.get_mut(&id)) {
+        if let Some(taken) = self.get_mut(id) {
             taken.stage = stage;
         }
     }

@@ -14,9 +14,9 @@ use types::{Entry, GroupId, Role, versions};
 use super::group::Group;
 use crate::{api::space_level::SpaceLevel, engine::Host};
 
-/// Longest time between stamps while a shard has leases. It bounds the time that the clock loses in a restart.
+/// Longest time between stamps while a shard has leases or deadlines. It bounds the clock's loss in a restart.
 const STAMP_EVERY_MS: u64 = 10_000;
-/// The same while a lease is about to end, and at the beginning of a term: leaders may keep restarting.
+/// The same while a lease or key is about to end, and at the beginning of a term: leaders may keep restarting.
 const STAMP_OFTEN_MS: u64 = 1_000;
 /// Interval at which a leader checks whether a stamp is due.
 const CHECK_EVERY_MS: u64 = 100;
@@ -60,6 +60,12 @@ impl ShardClock {
     /// The clock at a reading of this node's monotonic clock.
     pub(super) fn at(&self, mono_ms: u64) -> u64 {
         self.base_ms.saturating_add(mono_ms.saturating_sub(self.base_mono_ms))
+    }
+
+    /// The clock at the beginning of this node's last term as a leader.
+    #[cfg(feature = "planted")]
+    pub(super) fn led_since_ms(&self) -> u64 {
+        self.led.as_ref().map_or(0, |led| led.since_ms)
     }
 
     /// Whether times are recorded in the log. A stamp proves the cluster's version to a node that has not learned it
@@ -110,6 +116,11 @@ impl ShardClock {
 }
 
 impl Group {
+    /// This replica's reading of the shard's clock, whatever its role.
+    pub(crate) fn replica_clock_ms(&self, mono_ms: u64) -> u64 {
+        self.clock.at(mono_ms)
+    }
+
     /// The shard's clock, if this node leads and may read it.
     pub(super) fn clock_ms(&self, host: &Host<'_>) -> Option<u64> {
         let runs = self.clock.led.as_ref().is_some_and(|led| led.term == self.raft.term());
@@ -163,11 +174,21 @@ impl Group {
         Ok(is_proposed)
     }
 
+    /// Whether a key is about to expire, and the last stamp is not recent. A busy shard thus needs no scan.
+    fn lacks_stamp_for_deadline(&self, host: &Host<'_>) -> Result<bool, StoreError> {
+        let (now_ms, cleanup) = (self.clock.at(host.now.mono_ms), &self.programs.cleanup);
+        let is_recent = self.clock.stamp.is_some_and(|stamp| now_ms < stamp.now_ms + STAMP_OFTEN_MS);
+        Ok(!is_recent
+            && cleanup.has_deadlines()
+            && cleanup.is_any_due_at(host, self.id, now_ms + STAMP_EVERY_MS)?)
+    }
+
     /// Longest time between stamps, in a term of this age. `None` if nothing in the shard ages.
     fn stamp_interval_ms(&self, host: &Host<'_>, led_ms: u64) -> Result<Option<u64>, StoreError> {
         let is_young = led_ms < STAMP_EVERY_MS;
-        if keyspace::lease::count(host.store, self.id)? > 0 {
-            let ends_soon = self.leases.any_ends_by(host.now.mono_ms + STAMP_EVERY_MS);
+        if self.programs.cleanup.has_deadlines() || keyspace::lease::count(host.store, self.id)? > 0 {
+            let ends_soon = self.leases.any_ends_by(host.now.mono_ms + STAMP_EVERY_MS)
+                || self.lacks_stamp_for_deadline(host)?;
             return Ok(Some(if is_young || ends_soon { STAMP_OFTEN_MS } else { STAMP_EVERY_MS }));
         }
         // Later in the term, the ticks of the streams are stamps.

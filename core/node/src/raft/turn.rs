@@ -39,6 +39,8 @@ impl RaftGroups {
     fn turn(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         self.take_read_index_answers(host, group);
         let commands_wait = self.propose(host, group);
+        self.serve_programs(host, group)?;
+        let queued = group.programs.queued();
         self.keep_time(host, group)?;
         self.keep_history(host, group)?;
         self.ask_reads(host, group);
@@ -51,6 +53,13 @@ impl RaftGroups {
             self.leave_to_others(host, group);
         }
         self.answer_reads(host, group)?;
+        // Reads have just met due keys, and should not wait for the next poll.
+        if group.programs.queued() > queued {
+            self.serve_programs(host, group)?;
+            self.ask_reads(host, group);
+            self.run_engine(host, group, false)?;
+            self.answer_reads(host, group)?;
+        }
         // Keep-alives have just requested their renewals, which should not wait for the next poll.
         if group.record_clock(host)? {
             self.run_engine(host, group, false)?;

@@ -56,6 +56,19 @@ impl Submission {
     }
 }
 
+/// Identity of one attempt of a forwarded request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ForwardId {
+    /// The peer that sent it.
+    pub from: NodeId,
+    /// Random number of the peer's start.
+    pub boot: u64,
+    /// Number of the request at the peer.
+    pub id: u64,
+    /// Term in which the peer knew the receiver as leader.
+    pub term: u64,
+}
+
 /// Receiver of the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -65,14 +78,7 @@ pub(crate) enum Origin {
         token: u64,
     },
     /// A peer, on behalf of its client.
-    Peer {
-        /// The peer.
-        from: NodeId,
-        /// Random number of the peer's start.
-        boot: u64,
-        /// Number of the request at the peer.
-        id: u64,
-    },
+    Peer(ForwardId),
     /// This node, asking every shard of a keyspace.
     Gather {
         /// Number of the request that needs all shards.
@@ -103,6 +109,11 @@ pub(crate) enum Origin {
     Nobody,
     /// A client of this node, about the list of lost writes.
     LostTask {
+        /// The driver's token for the request.
+        token: u64,
+    },
+    /// A client of this node, about the stored scripts.
+    ScriptTask {
         /// The driver's token for the request.
         token: u64,
     },

@@ -1,6 +1,6 @@
 //! Keyspaces of typed values: the operations and reads that each kind supports.
 
-use keyspace::{Command, Query, Txn, TxnOp};
+use keyspace::{Command, Query, Txn, TxnOp, program::Change};
 use types::{
     Contract, ErrorCode, Problem,
     contract::{Replication, Values},
@@ -105,6 +105,8 @@ pub(crate) fn refuse_op(kind: Values, op: &Op) -> Option<Problem> {
         Op::Query(_)
         | Op::Catalog(_)
         | Op::Lost(_)
+        | Op::Redis(_)
+        | Op::Script(_)
         | Op::Acquire(_)
         | Op::Superseded { .. }
         | Op::Each(_)
@@ -114,7 +116,8 @@ pub(crate) fn refuse_op(kind: Values, op: &Op) -> Option<Problem> {
     }
 }
 
-fn refuse_command(kind: Values, command: &Command) -> Option<Problem> {
+/// The refusal of a command that a kind of values does not support.
+pub(crate) fn refuse_command(kind: Values, command: &Command) -> Option<Problem> {
     let names = Operation::names_of(kind);
     match command {
         Command::Operate { operations, .. } => {
@@ -128,6 +131,10 @@ fn refuse_command(kind: Values, command: &Command) -> Option<Problem> {
             ))
         }
         Command::Put { .. } if kind != Values::Register => Some(plain_write(kind, names)),
+        Command::Program(entry) if kind != Values::Register => {
+            let assigns = |change: &Change| matches!(change, Change::Put { value: Some(_), .. });
+            entry.changes.iter().any(assigns).then(|| plain_write(kind, names))
+        }
         Command::Txn(txn) | Command::StreamTxn { txn, .. } if kind != Values::Register && writes(txn) => {
             Some(plain_write(kind, names))
         }

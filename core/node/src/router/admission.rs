@@ -4,12 +4,15 @@ use types::Problem;
 
 use super::Router;
 use crate::{
-    api::{NodeConfig, Op, Request},
+    api::{NodeConfig, Op, Request, redis::RedisOp},
     directory::Directory,
     leaderless, problems,
     raft::early_acks,
     request::versions::{refuse_newer, refuse_version},
 };
+
+/// Most waits of blocked clients on a node. They do not count as pending requests.
+const WAITS_MAX: usize = 65_536;
 
 impl Router {
     /// Refuses a request that is invalid, or that exceeds the limit of waiting requests.
@@ -31,8 +34,12 @@ impl Router {
             Op::Fetch(fetch) => fetch.validate().map_err(Problem::from),
             Op::Superseded { .. } | Op::Provisional(_) => Ok(()),
             Op::Each(ops) => leaderless::validate(ops),
-            Op::Copies(_) => Ok(()),
-            Op::Lost(_) | Op::Catalog(_) | Op::Acquire(_) => {
+            Op::Redis(RedisOp::Run { program, .. }) => program.validate(),
+            Op::Redis(RedisOp::Wait { .. }) if self.waiting.waits() >= WAITS_MAX => {
+                Err(problems::overloaded("blocked clients on this node", WAITS_MAX))
+            }
+            Op::Copies(_) | Op::Redis(_) => Ok(()),
+            Op::Lost(_) | Op::Script(_) | Op::Catalog(_) | Op::Acquire(_) => {
                 unreachable!("it was turned into other requests")
             }
         }?;

@@ -2,7 +2,7 @@
 
 use types::{Applied, Problem};
 
-use super::Router;
+use super::{Router, programs::LogEvidence};
 use crate::{
     api::Reply,
     directory::Keyspace,
@@ -21,7 +21,9 @@ impl Router {
     ) -> Option<(Place, Origin, Result<Reply, Problem>)> {
         let waiting = self.remove(id)?;
         let under_key = waiting.is_once();
+        let is_applied = waiting.evidence == LogEvidence::Applied;
         let result = result.map_err(|problem| match waiting.maybe_applied {
+            _ if is_applied && problem.applied == Applied::Unknown => problems::reply_lost(problem),
             true => problems::after_a_try(problem),
             false if under_key && problem.applied == Applied::Unknown => problems::under_key(problem),
             false => problem,
@@ -50,7 +52,7 @@ impl Router {
             _ => Applied::NotApplied,
         };
         // A peer that forwards a request accounts for its earlier tries itself.
-        let tried = waiting.maybe_applied && !matches!(waiting.origin, Origin::Peer { .. });
+        let tried = waiting.maybe_applied && !matches!(waiting.origin, Origin::Peer(_));
         Some(if effect == Applied::NotApplied && tried { Applied::Unknown } else { effect })
     }
 }

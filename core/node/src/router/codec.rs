@@ -1,6 +1,8 @@
 //! Requests and answers as they travel between nodes, inside [`wire::message::Forward`] and its reply.
 //! Protocol Buffers, so that fields can be added; numbers are never reused.
 
+use std::collections::BTreeMap;
+
 use keyspace::codec::{
     DecodeError, decode_answer, decode_command, decode_outcome, decode_query, encode_answer, encode_command,
     encode_outcome, encode_query,
@@ -9,13 +11,19 @@ use keyspace::{Fence, IdempotencyKey};
 use prost::Message;
 use types::{Acks, Applied, ErrorCode, Guarantee, Hlc, LeaseId, NodeId, Problem, ReadLease, Receipt, Role};
 
-use crate::api::{Op, Options, Reply, ReplyBody, Request};
+use super::redis_codec::WireRedis;
+use crate::api::{Op, Options, Reply, ReplyBody, Request, redis::FORWARDED_RESULT_BYTES_MAX};
+
+/// Length of each part of a long answer.
+const PART_BYTES: usize = 1024 * 1024;
+/// Longest answer that is sent in parts: the longest result, and its receipt.
+pub const PARTED_BYTES_MAX: usize = FORWARDED_RESULT_BYTES_MAX + PART_BYTES;
 
 #[derive(Clone, PartialEq, Message)]
 struct WireRequest {
     #[prost(string, tag = "1")]
     keyspace: String,
-    #[prost(oneof = "WireOp", tags = "2, 3, 4")]
+    #[prost(oneof = "WireOp", tags = "2, 3, 4, 6")]
     op: Option<WireOp>,
     #[prost(message, optional, tag = "5")]
     options: Option<WireOptions>,
@@ -39,6 +47,8 @@ struct WireOptions {
     /// A leader of an earlier release skips this field, so it renews none of these leases and reports none.
     #[prost(uint64, repeated, tag = "8")]
     also_renew: Vec<u64>,
+    #[prost(bool, tag = "9")]
+    refuses_records: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -57,6 +67,8 @@ enum WireOp {
     Query(Vec<u8>),
     #[prost(message, tag = "4")]
     Once(WireOnce),
+    #[prost(message, tag = "6")]
+    Redis(WireRedis),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -71,7 +83,7 @@ struct WireOnce {
 struct WireReply {
     #[prost(message, optional, tag = "1")]
     receipt: Option<WireReceipt>,
-    #[prost(oneof = "WireBody", tags = "2, 3, 4, 40")]
+    #[prost(oneof = "WireBody", tags = "2, 3, 4, 5, 6, 40")]
     body: Option<WireBody>,
 }
 
@@ -83,12 +95,27 @@ enum WireBody {
     Answer(Vec<u8>),
     #[prost(message, tag = "4")]
     Problem(WireProblem),
+    #[prost(message, tag = "5")]
+    Redis(WireRedis),
+    #[prost(message, tag = "6")]
+    Part(WirePart),
     #[prost(message, tag = "40")]
     Accepted(WireAccepted),
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
 struct WireAccepted {}
+
+/// A part of an encoded [`WireReply`] that is too long for one message.
+#[derive(Clone, PartialEq, Message)]
+struct WirePart {
+    #[prost(uint32, tag = "1")]
+    number: u32,
+    #[prost(uint32, tag = "2")]
+    count: u32,
+    #[prost(bytes = "vec", tag = "3")]
+    data: Vec<u8>,
+}
 
 #[derive(Clone, PartialEq, Message)]
 struct WireReceipt {
@@ -164,7 +191,9 @@ pub fn encode_request(request: &Request) -> Vec<u8> {
             WireOp::Once(WireOnce { key: key.as_bytes().to_vec(), command: encode_command(command) })
         }
         Op::Query(query) => WireOp::Query(encode_query(query)),
+        Op::Redis(op) => WireOp::Redis(WireRedis::of_op(op)),
         Op::Catalog(_)
+        | Op::Script(_)
         | Op::Lost(_)
         | Op::Acquire(_)
         | Op::Superseded { .. }
@@ -191,6 +220,7 @@ pub fn decode_request(bytes: &[u8]) -> Result<Request, DecodeError> {
             let key = IdempotencyKey::new(once.key).map_err(|problem| malformed(problem.message))?;
             Op::Once(key, decode_command(&once.command)?)
         }
+        Some(WireOp::Redis(op)) => Op::Redis(op.into_op().ok_or_else(|| malformed("a Redis request"))?),
         None => return Err(malformed("request of an unknown kind")),
     };
     let options = wire.options.map(decode_options).transpose()?.unwrap_or_default();
@@ -211,6 +241,7 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         request_id,
         fence,
         also_renew,
+        refuses_records,
         copies: _,
         may_degrade: _,
         reconcile: _,
@@ -219,7 +250,16 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
     let (client, request_id) = (client.clone(), request_id.clone());
     let fence = fence.as_ref().map(|fence| WireFence { name: fence.name.clone(), token: fence.token });
     let also_renew = also_renew.iter().map(|id| id.0).collect();
-    Some(WireOptions { ack, read, session: session.to_string(), client, request_id, fence, also_renew })
+    Some(WireOptions {
+        ack,
+        read,
+        session: session.to_string(),
+        client,
+        request_id,
+        fence,
+        also_renew,
+        refuses_records: *refuses_records,
+    })
 }
 
 fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
@@ -232,7 +272,17 @@ fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
     let fence = wire.fence.map(|fence| Fence { name: fence.name, token: fence.token });
     let (client, request_id) = (wire.client, wire.request_id);
     let also_renew = wire.also_renew.into_iter().map(LeaseId).collect();
-    Ok(Options { ack, read, session, client, request_id, fence, also_renew, ..Options::default() })
+    Ok(Options {
+        ack,
+        read,
+        session,
+        client,
+        request_id,
+        fence,
+        also_renew,
+        refuses_records: wire.refuses_records,
+        ..Options::default()
+    })
 }
 
 /// Encodes an answer for [`wire::message::ForwardReply`].
@@ -244,7 +294,9 @@ pub fn encode_reply(result: &Result<Reply, Problem>) -> Vec<u8> {
                 ReplyBody::Outcome(outcome) => WireBody::Outcome(encode_outcome(outcome)),
                 ReplyBody::Answer(answer) => WireBody::Answer(encode_answer(answer)),
                 ReplyBody::Accepted => WireBody::Accepted(WireAccepted {}),
+                ReplyBody::Redis(answer) => WireBody::Redis(WireRedis::of_answer(answer)),
                 ReplyBody::Catalog(_)
+                | ReplyBody::Script(_)
                 | ReplyBody::Lost(_)
                 | ReplyBody::Acquired(_)
                 | ReplyBody::Superseded(_)
@@ -273,18 +325,49 @@ pub fn encode_reply(result: &Result<Reply, Problem>) -> Vec<u8> {
     wire.encode_to_vec()
 }
 
-/// Decodes an answer.
+/// Splits an encoded answer into several.
+pub fn encode_parts(encoded: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let count = encoded.len().div_ceil(PART_BYTES) as u32;
+    (0..).zip(encoded.chunks(PART_BYTES)).map(move |(number, data)| {
+        let part = WirePart { number, count, data: data.to_vec() };
+        WireReply { receipt: None, body: Some(WireBody::Part(part)) }.encode_to_vec()
+    })
+}
+
+/// Decodes an answer. A part of an answer is added to `parts`, and gives `None` while others are missing.
 ///
 /// # Errors
 /// When the bytes are not an answer that this version knows. The outcome is then unknown.
-pub fn decode_reply(bytes: &[u8]) -> Result<Result<Reply, Problem>, DecodeError> {
-    let wire = WireReply::decode(bytes).map_err(|error| malformed(error.to_string()))?;
+pub fn decode_reply(
+    bytes: &[u8],
+    parts: &mut BTreeMap<u32, Vec<u8>>,
+) -> Result<Option<Result<Reply, Problem>>, DecodeError> {
+    let decode = |bytes: &[u8]| WireReply::decode(bytes).map_err(|error| malformed(error.to_string()));
+    let wire = decode(bytes)?;
+    let Some(WireBody::Part(WirePart { number, count, data })) = wire.body else {
+        return decode_whole(wire).map(Some);
+    };
+    if number >= count || count as usize > PARTED_BYTES_MAX / PART_BYTES || data.len() > PART_BYTES {
+        return Err(malformed("a part beyond the limits"));
+    }
+    parts.insert(number, data);
+    if parts.len() < count as usize {
+        return Ok(None);
+    }
+    let parts: Vec<Vec<u8>> = std::mem::take(parts).into_values().collect();
+    decode_whole(decode(&parts.concat())?).map(Some)
+}
+
+fn decode_whole(wire: WireReply) -> Result<Result<Reply, Problem>, DecodeError> {
     let body = match wire.body {
         Some(WireBody::Outcome(bytes)) => ReplyBody::Outcome(decode_outcome(&bytes)?),
         Some(WireBody::Answer(bytes)) => ReplyBody::Answer(decode_answer(&bytes)?),
         Some(WireBody::Accepted(_)) => ReplyBody::Accepted,
         Some(WireBody::Problem(problem)) => return Ok(Err(decode_problem(problem)?)),
-        None => return Err(malformed("answer of an unknown kind")),
+        Some(WireBody::Redis(answer)) => {
+            ReplyBody::Redis(answer.into_answer().ok_or_else(|| malformed("a Redis answer"))?)
+        }
+        Some(WireBody::Part(_)) | None => return Err(malformed("answer of an unknown kind")),
     };
     let receipt = wire.receipt.ok_or_else(|| malformed("answer without a receipt"))?;
     Ok(Ok(Reply { body, receipt: decode_receipt(receipt)? }))

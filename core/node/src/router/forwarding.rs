@@ -11,12 +11,12 @@ use wire::{
 
 use super::{Router, codec, routing::may_come_by};
 use crate::{
-    api::{NodeConfig, Op, Options, Reply, ReplyBody, Request},
+    api::{NodeConfig, Options, Reply, ReplyBody, Request},
     directory::{Directory, META_NAME},
     outbox::Outbox,
     problems,
     raft::RaftGroups,
-    request::{FORWARD_TIMEOUT_MS_MAX, Origin, Place, Submission, forward_timeout_ms},
+    request::{FORWARD_TIMEOUT_MS_MAX, ForwardId, Origin, Place, Submission, forward_timeout_ms},
 };
 
 /// Longest response to a forwarded request, in bytes. The rest of a frame is enough for the message's other fields.
@@ -51,7 +51,7 @@ impl Router {
             self.forwarded.insert((now.mono_ms + patience_ms, id));
         }
         self.place(id, Place::Forwarded(group_id, leader));
-        self.sent(id, now.mono_ms);
+        self.sent(id, now.mono_ms, forward.term);
         out.send(group_id, leader, PeerBody::Forward(forward));
     }
 
@@ -76,7 +76,11 @@ impl Router {
             return None;
         }
         let again_ms = now.mono_ms + 2 * config.timing.tick_ms;
-        match codec::decode_reply(&reply.reply) {
+        let decoded =
+            codec::decode_reply(&reply.reply, &mut self.waiting.get_mut(reply.id)?.parts).transpose()?;
+        let waiting = self.get(reply.id)?;
+        match decoded {
+            Ok(Err(problem)) if problem.applied == Applied::Unknown && self.awaits_log(reply.id) => None,
             Ok(Err(problem)) if is_misrouted(&problem) => {
                 self.retry(reply.id, again_ms);
                 None
@@ -156,8 +160,8 @@ pub(crate) fn admit(
         out.disconnect(from, "a forwarded request came by another keyspace's group");
         return None;
     }
-    let is_command = !matches!(request.op, Op::Query(_));
-    let origin = Origin::Peer { from, boot: forward.boot, id: forward.id };
+    let is_command = !request.op.is_query();
+    let origin = Origin::Peer(ForwardId { from, boot: forward.boot, id: forward.id, term: forward.term });
     match raft.admit_forward(config.node, id, from, forward, is_command)? {
         Ok(()) => {
             let deadline_ms = now.mono_ms + forward.timeout_ms.min(FORWARD_TIMEOUT_MS_MAX);
@@ -181,8 +185,7 @@ pub(crate) fn refuse_deleted(from: NodeId, id: GroupId, forward: &Forward, out: 
     match codec::decode_request(&forward.request) {
         Ok(request) => {
             // A duplicate of the request may have arrived while the group still ran.
-            let applied =
-                if matches!(request.op, Op::Query(_)) { Applied::NotApplied } else { Applied::Unknown };
+            let applied = if request.op.is_query() { Applied::NotApplied } else { Applied::Unknown };
             let problem = problems::keyspace_deleted(&request.keyspace, applied);
             reply(from, forward.boot, forward.id, &Err(problem), out);
         }
@@ -195,15 +198,24 @@ pub(crate) fn refuse_deleted(from: NodeId, id: GroupId, forward: &Forward, out: 
 /// Sends a peer the result of the request that it forwarded under `boot` and `id`.
 pub(crate) fn reply(to: NodeId, boot: u64, id: u64, result: &Result<Reply, Problem>, out: &mut Outbox) {
     let mut encoded = codec::encode_reply(result);
-    // The link would drop the message, and the client would wait until its deadline.
-    if let Ok(Reply { body: ReplyBody::Answer(_), receipt }) = result
-        && encoded.len() > REPLY_BYTES_MAX
+    let has_parts = matches!(result, Ok(Reply { body: ReplyBody::Redis(_), .. }));
+    let limit = if has_parts { codec::PARTED_BYTES_MAX } else { REPLY_BYTES_MAX };
+    // The link would drop the message, and the client would wait until its deadline. A program with so long a result
+    // has changed nothing.
+    if let Ok(Reply { body: ReplyBody::Answer(_) | ReplyBody::Redis(_), receipt }) = result
+        && encoded.len() > limit
     {
-        let problem = problems::too_long_to_forward(encoded.len(), REPLY_BYTES_MAX, receipt.served_by);
+        let problem = problems::too_long_to_forward(encoded.len(), limit, receipt.served_by);
         encoded = codec::encode_reply(&Err(problem));
     }
-    let reply = ForwardReply { id, boot, reply: encoded.into() };
-    out.send(GroupId::META, to, PeerBody::ForwardReply(reply));
+    let mut send = |encoded: Vec<u8>| {
+        out.send(GroupId::META, to, PeerBody::ForwardReply(ForwardReply { id, boot, reply: encoded.into() }));
+    };
+    if encoded.len() > REPLY_BYTES_MAX && has_parts {
+        codec::encode_parts(&encoded).for_each(send);
+    } else {
+        send(encoded);
+    }
 }
 
 /// The request without the session's position in the target group. The leader has reached that position, and its answer

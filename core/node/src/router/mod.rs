@@ -15,7 +15,9 @@ mod deadlines;
 pub mod forwarding;
 mod gather;
 pub mod positions;
+mod programs;
 mod receipts;
+mod redis_codec;
 pub mod routing;
 mod table;
 pub mod unknown_keyspaces;
@@ -41,7 +43,7 @@ pub(crate) struct Router {
     gathers: gather::Gathers,
     /// Requests for locks.
     acquires: acquire::Acquires,
-    /// A request for a lock began a further step, which need not wait for the next poll.
+    /// A request for a lock or a program began a further step, which need not wait for the next poll.
     more_to_do: bool,
 }
 
@@ -67,7 +69,7 @@ impl Router {
         self.forwarded.extend(lent.forwarded);
     }
 
-    /// Whether a request for a lock began a further step since the last call.
+    /// Whether a request for a lock or a program began a further step since the last call.
     pub fn take_more_to_do(&mut self) -> bool {
         std::mem::take(&mut self.more_to_do)
     }

@@ -100,7 +100,8 @@ impl KnownPositions<'_> {
         came_ms: u64,
         to_ask: &mut BTreeSet<GroupId>,
     ) -> bool {
-        let stores = matches!(request.op, Op::Command(_) | Op::Once(..) | Op::Acquire(_));
+        let stores = matches!(request.op, Op::Command(_) | Op::Once(..) | Op::Acquire(_))
+            || matches!(&request.op, Op::Redis(op) if op.may_write());
         let waits = matches!(request.op, Op::Fetch(_));
         // A replica serves the requests for its fallback alone, also while it is cut off.
         if !(stores || waits) || request.op.is_for_fallback() || request.options.session.groups() == 0 {

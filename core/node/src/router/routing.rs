@@ -3,7 +3,7 @@
 use keyspace::Placement;
 use types::{GroupId, Problem};
 
-use super::waiting::PendingRequest;
+use super::{programs, waiting::PendingRequest};
 use crate::{
     api::{NodeConfig, Op, Request},
     degrade,
@@ -46,10 +46,10 @@ impl PendingRequest {
         RoutedRequest {
             request: self.request.clone(),
             deadline_ms: self.deadline_ms,
-            from_peer: if let Origin::Peer { from, .. } = self.origin { Some(from) } else { None },
+            from_peer: if let Origin::Peer(peer) = self.origin { Some(peer) } else { None },
             may_read_here: !matches!(
                 self.origin,
-                Origin::Peer { .. }
+                Origin::Peer(_)
                     | Origin::KeyspaceList { .. }
                     | Origin::Probe { .. }
                     | Origin::ReadIndex { .. }
@@ -70,6 +70,7 @@ pub(crate) fn refuse_by_contract(
         .or_else(|| value_kinds::refuse_copies(&contract, request))
         .or_else(|| degrade::refuse_by_contract(&contract, request))
         .or_else(|| refuse_restore(directory, request, cluster_version))
+        .or_else(|| programs::refuse_by_contract(&contract, request, cluster_version))
 }
 
 /// Whether the fallback of a Raft shard sees a client's request before the Raft engine does.
@@ -89,11 +90,13 @@ pub(crate) fn group_of(
     }
     let shards = keyspace.contract.shards;
     let shard = match &request.op {
-        op @ (Op::Command(_) | Op::Once(..) | Op::Query(_)) => placement(op, shards)?.map(|at| match at {
-            Placement::One(shard) => shard,
-            Placement::Any => 0,
-            Placement::All => unreachable!("it was taken apart when it came"),
-        }),
+        op @ (Op::Command(_) | Op::Once(..) | Op::Query(_) | Op::Redis(_)) => {
+            placement(op, shards)?.map(|at| match at {
+                Placement::One(shard) => shard,
+                Placement::Any => 0,
+                Placement::All => unreachable!("it was taken apart when it came"),
+            })
+        }
         Op::Provisional(lookup) => lookup.shard(shards),
         Op::Fetch(_) => keyspace::shard_of_streams(shards),
         Op::Superseded { .. } => Ok(0),
@@ -103,7 +106,7 @@ pub(crate) fn group_of(
         )),
         // Each part of a batch is routed to its own shard later.
         Op::Copies(_) | Op::Each(_) => Ok(0),
-        Op::Catalog(_) | Op::Lost(_) | Op::Acquire(_) => {
+        Op::Catalog(_) | Op::Lost(_) | Op::Script(_) | Op::Acquire(_) => {
             unreachable!("it was turned into other requests")
         }
     };
@@ -138,6 +141,7 @@ fn placement(op: &Op, shards: u32) -> Option<Result<Placement, Problem>> {
     match op {
         Op::Command(command) | Op::Once(_, command) => Some(command.shard(shards).map(Placement::One)),
         Op::Query(query) => Some(query.placement(shards)),
+        Op::Redis(op) => Some(op.placement(shards)),
         _ => None,
     }
 }

@@ -6,12 +6,15 @@ use std::{
 };
 
 use super::waiting::PendingRequest;
+use crate::api::redis::Ticket;
 
 #[derive(Debug, Default)]
 struct Table {
     waiting: BTreeMap<u64, PendingRequest>,
     /// Deadline and number of each request.
     deadlines: BTreeSet<(u64, u64)>,
+    /// Ticket and number of each wait of a blocked client.
+    waits: BTreeSet<(Ticket, u64)>,
 }
 
 /// All waiting requests. A request stays in its table, so a lane gets its requests by a move of that table.
@@ -30,12 +33,26 @@ impl Tables {
         iter::once(&mut self.own).chain(&mut self.lanes)
     }
 
+    /// Number of requests, without the waits of blocked clients.
     pub fn len(&self) -> usize {
-        self.all().map(|table| table.waiting.len()).sum()
+        self.all().map(|table| table.waiting.len() - table.waits.len()).sum()
+    }
+
+    /// Number of waits of blocked clients.
+    pub fn waits(&self) -> usize {
+        self.all().map(|table| table.waits.len()).sum()
+    }
+
+    /// The waits with this ticket, in any shard.
+    pub fn waits_with(&self, ticket: Ticket) -> impl Iterator<Item = u64> {
+        self.all()
+            .flat_map(move |table| table.waits.range((ticket, 0)..=(ticket, u64::MAX)))
+            .map(|(_, id)| *id)
     }
 
     pub fn insert(&mut self, id: u64, waiting: PendingRequest) {
         self.own.deadlines.insert((waiting.deadline_ms, id));
+        self.own.waits.extend(waiting.ticket_of_wait().map(|ticket| (ticket, id)));
         self.own.waiting.insert(id, waiting);
     }
 
@@ -52,6 +69,9 @@ impl Tables {
         self.all_mut().find_map(|table| {
             let waiting = table.waiting.remove(&id)?;
             table.deadlines.remove(&(waiting.deadline_ms, id));
+            if let Some(ticket) = waiting.ticket_of_wait() {
+                table.waits.remove(&(ticket, id));
+            }
             Some(waiting)
         })
     }

@@ -3,11 +3,11 @@
 //! Guarantee G-PROMPT: every request is answered once, by its deadline; without a majority it is refused sooner, with
 //! `NO_QUORUM`.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use types::{GroupId, NodeId};
 
-use super::Router;
+use super::{Router, programs::LogEvidence};
 use crate::{
     api::{Op, Request},
     request::{Origin, Place, Submission},
@@ -32,11 +32,15 @@ pub(crate) struct PendingRequest {
     /// Whether an earlier try may have been carried out, or may yet be.
     pub maybe_applied: bool,
     pub place: Place,
+    /// What this node's log can prove about the last forwarded try.
+    pub evidence: LogEvidence,
+    /// The received parts of a long answer to that try, by their numbers.
+    pub parts: BTreeMap<u32, Vec<u8>>,
 }
 
 impl PendingRequest {
     pub(crate) fn is_query(&self) -> bool {
-        matches!(self.request.op, Op::Query(_))
+        self.request.op.is_query()
     }
 
     /// Whether the request is a write with an idempotency key, which is safe to retry even if an earlier attempt was
@@ -72,6 +76,8 @@ impl Router {
             attempts,
             maybe_applied: false,
             place,
+            evidence: LogEvidence::None,
+            parts: BTreeMap::new(),
         };
         self.waiting.insert(id, waiting);
         id
@@ -101,10 +107,13 @@ impl Router {
         }
     }
 
-    /// Notes that a request is forwarded to the leader now.
-    pub(super) fn sent(&mut self, id: u64, now_ms: u64) {
+    /// Notes that a request is forwarded to the leader of this term now.
+    pub(super) fn sent(&mut self, id: u64, now_ms: u64, term: u64) {
         if let Some(waiting) = self.waiting.get_mut(id) {
             waiting.sent_ms = now_ms;
+            if matches!(&waiting.request.op, Op::Redis(op) if op.may_write()) {
+                waiting.evidence = LogEvidence::AwaitedIn(term);
+            }
         }
     }
 
@@ -112,6 +121,9 @@ impl Router {
     pub(crate) fn retry(&mut self, id: u64, not_before_ms: u64) {
         if let Some(waiting) = self.waiting.get_mut(id) {
             waiting.place = Place::Unrouted;
+            waiting.evidence = LogEvidence::None;
+            waiting.parts.clear();
+            self.more_to_do |= matches!(waiting.request.op, Op::Redis(_));
             waiting.attempts = waiting.attempts.saturating_add(1);
             waiting.not_before_ms = not_before_ms;
             self.unrouted.insert(id);

@@ -2,6 +2,7 @@
 //! when a test says so.
 
 pub mod nodes;
+pub mod programs;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -235,6 +236,7 @@ impl Cluster {
             newest_version: self.knows.get(&id).copied().unwrap_or(versions::NEWEST),
             finalize_after_s: self.finalize_after_s,
             seed: 1_000 * self.boots + id.0,
+            scripts: Some(|| Box::new(programs::SlowScripts)),
             #[cfg(feature = "planted")]
             planted: self.planted,
         };

@@ -29,8 +29,9 @@ pub fn view(
 ) -> ShardView {
     let mut index = None;
     for _ in 0..100 {
+        let now = cluster.now_at(at);
         let machine = cluster.machines.get_mut(&at).expect("it runs");
-        match machine.node.view_shard("default", 0, session, index).expect("there is such a shard") {
+        match machine.node.view_shard(now, "default", 0, session, index).expect("there is such a shard") {
             ViewOutcome::Now(view) => return *view,
             ViewOutcome::Later(entry) => index = Some(entry),
         }

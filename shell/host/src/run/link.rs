@@ -8,8 +8,7 @@ use std::{
     time::Duration,
 };
 
-use keyspace::Query;
-use node::{Input, NodeStatus, Op, ReadProof, Reply, Request, backup::ViewOutcome, shared_keep_alives};
+use node::{Input, NodeStatus, ReadProof, Reply, Request, backup::ViewOutcome, shared_keep_alives};
 use storage::ShrinkResult;
 use tokio::{
     runtime::Handle,
@@ -46,7 +45,7 @@ const SHARE_LATE: Duration = Duration::from_millis(25);
 const PROVEN_TRIES_MAX: usize = 4;
 
 fn is_get(request: &Request) -> bool {
-    matches!(request.op, Op::Query(Query::Get { .. }))
+    request.op.key_of_get().is_some()
 }
 
 /// The way to a running node. It admits every request. Clones share it.

@@ -262,7 +262,8 @@ impl Rounds {
                 Ok(())
             }
             NodeMessage::View { keyspace, shard, session, index, reply } => {
-                let _ = reply.send(self.parts.node.view_shard(&keyspace, shard, &session, index));
+                let now = self.parts.clock.now();
+                let _ = reply.send(self.parts.node.view_shard(now, &keyspace, shard, &session, index));
                 Ok(())
             }
             NodeMessage::Scrub { keyspace, shard, verify, reply } => {

@@ -9,8 +9,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use keyspace::Query;
-use node::{Op, Options, ReadProof, Reply, Request, shared_keep_alives};
+use node::{Options, ReadProof, Reply, Request, shared_keep_alives};
 use tokio::sync::oneshot;
 use types::{
     Contract, LeaseId,
@@ -97,7 +96,7 @@ fn shard_to_share(contract: &Contract, request: &Request) -> Option<u32> {
     if contract.replication != Replication::Raft || may_degrade {
         return None;
     }
-    if let Op::Query(Query::Get { key }) = &request.op {
+    if let Some(key) = request.op.key_of_get() {
         let needs_majority = options.read.unwrap_or(contract.read) == Read::Strong && !contract.lease_reads;
         return needs_majority.then(|| shard_of(key, contract.shards));
     }
@@ -142,7 +141,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use keyspace::LeaseQuery;
+    use keyspace::{LeaseQuery, Query};
+    use node::Op;
     use tokio::sync::oneshot::error::TryRecvError;
     use types::GroupId;
 

@@ -268,6 +268,7 @@ impl RaftGroups {
                 self.refuse(host, id, problems::replaced_by_snapshot());
             }
         }
+        host.effects.push(Effect::LogSkipped { group: group.id });
         let IncomingSnapshot { from, transfer, next, staging, .. } = receiving;
         group.installing = Some(Installation { position, from, transfer, last: next - 1, held: Vec::new() });
         let job = host.store.begin_install(group.id, staging, position)?;

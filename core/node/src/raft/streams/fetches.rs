@@ -98,12 +98,7 @@ impl RaftGroups {
             id,
             BlockedFetch { until_ms: host.now.mono_ms + wait_ms.min(left_ms), ..BlockedFetch::default() },
         );
-        let (request, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
-        self.requests.insert(
-            host.config.lane_of(group),
-            id,
-            ActiveRequest { request, deadline_ms, stage: Stage::Fetching },
-        );
+        self.requests.insert(host.config.lane_of(group), id, ActiveRequest::new(asked, Stage::Fetching));
         NextStep::Kept
     }
 

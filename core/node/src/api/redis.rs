@@ -1,0 +1,161 @@
+//! Requests of the Redis API to Raft keyspaces. All of them need cluster version 8.
+//!
+//! # Blocking commands
+//!
+//! A blocked client only waits, and pops after it is woken. Its driver follows these steps:
+//!
+//! 1. Send the lone command as [`RedisOp::Run`] without a ticket. [`RedisAnswer::Ran`] or an error ends the command.
+//! 2. After [`RedisAnswer::Blocked`], send [`RedisOp::Wait`] with the time limit [`WAIT_MS`], whatever the command's
+//!    timeout is. Send it again after [`RedisAnswer::NotWoken`]. The error `OVERLOADED` ends the command.
+//! 3. After [`RedisAnswer::Woken`] or another error of the wait, check that the client is still connected. Then run the
+//!    wait's `arguments` with the ticket, as in step 1. Always await that answer, since it may have an element.
+//! 4. If the client leaves or its timeout ends in step 2, abandon the wait, and send [`RedisOp::Leave`].
+//!
+//! The leader keeps a waiter's place for [`PLACE_KEPT_MS`] between two requests. The ticket restores the place later,
+//! and at another leader.
+
+use bytes::Bytes;
+use keyspace::Placement;
+use redis::{Program, ProgramResult, Script, Scripts, Wait};
+use serde::Serialize;
+use types::{ErrorCode, Problem, shard_of};
+
+/// Time limit of one [`RedisOp::Wait`], in milliseconds.
+pub const WAIT_MS: u64 = 5_000;
+/// Time after which a waiter without a request is passed over, in milliseconds.
+pub const PLACE_KEPT_MS: u64 = 250;
+/// Longest result that a leader sends to another node. It fits into the queue of a link.
+pub(crate) const FORWARDED_RESULT_BYTES_MAX: usize = 24 * 1024 * 1024;
+/// Name of the [fact](crate::Fact) whose revision changes with each [`ScriptOp::Flush`].
+pub const SCRIPTS_FLUSHED_FACT: &str = "redis-scripts-flushed";
+
+/// Creates the script engine of one lane.
+pub type ScriptsFactory = fn() -> Box<dyn Scripts>;
+
+/// A blocked client's place among the waiters of a shard. The leader issues it, so the order depends on no clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket {
+    /// Term of the leader.
+    pub term: u64,
+    /// Number of the ticket at that leader.
+    pub number: u64,
+}
+
+/// An operation on the shard of its keys; on the first shard if it names no key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RedisOp {
+    /// Runs a program. A program that cannot write, block or run a script is a read at the keyspace's level.
+    Run {
+        /// The program.
+        program: Program,
+        /// The ticket of a blocking command that has waited.
+        ticket: Option<Ticket>,
+    },
+    /// Waits until a blocking command can be served. It has no effect.
+    Wait {
+        /// The command, from [`RedisAnswer::Blocked`].
+        wait: Wait,
+        /// The client's ticket.
+        ticket: Ticket,
+    },
+    /// Gives up a waiter's place.
+    Leave {
+        /// The command, which selects the shard.
+        wait: Wait,
+        /// The client's ticket.
+        ticket: Ticket,
+    },
+}
+
+/// The answer to a [`RedisOp`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RedisAnswer {
+    /// The program ran. The result has no `wait`.
+    Ran(ProgramResult),
+    /// A blocking command found nothing, or only elements for earlier waiters. Its reply at a timeout is a null array.
+    Blocked {
+        /// The command to wait for, and its timeout.
+        wait: Wait,
+        /// The client's ticket.
+        ticket: Ticket,
+    },
+    /// The waiter should run its command now.
+    Woken,
+    /// The request ended before the waiter's turn. This is also the answer to [`RedisOp::Leave`].
+    NotWoken,
+}
+
+/// An operation on the scripts that the meta group stores. The request's keyspace is ignored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScriptOp {
+    /// Stores a script, and removes the oldest scripts beyond the limits.
+    Store(Script),
+    /// Reads the text of the script with this hash. With `read = eventual`, this node's replica answers.
+    Read(Bytes),
+    /// Removes all scripts.
+    Flush,
+}
+
+/// A replica's data of the Redis API, and its work as a leader since the node started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct RedisStatus {
+    /// Keys with a deadline.
+    pub deadlines: u64,
+    /// Paged collections.
+    pub collections: u64,
+    /// Bytes of their pages.
+    pub page_bytes: u64,
+    /// Blocked clients of all nodes; 0 unless this node leads.
+    pub waiters: u64,
+    /// Programs that ran at the end of this node's log.
+    pub programs: u64,
+    /// Scripts that these programs ran.
+    pub scripts: u64,
+    /// Scripts that were stopped.
+    pub scripts_stopped: u64,
+    /// Due keys whose deletion this node proposed by itself.
+    pub expired_keys: u64,
+    /// Bytes of large collections that programs rewrote whole. `collections = paged` avoids them.
+    pub whole_bytes_written: u64,
+}
+
+impl RedisOp {
+    /// Whether carrying out the operation twice can differ from carrying it out once.
+    pub fn may_write(&self) -> bool {
+        matches!(self, RedisOp::Run { program, .. } if program.may_write())
+    }
+
+    /// The program, if any replica may run it.
+    pub(crate) fn as_read(&self) -> Option<&Program> {
+        let RedisOp::Run { program, .. } = self else { return None };
+        (program.scripts.is_empty() && !program.may_write() && !program.may_block()).then_some(program)
+    }
+
+    /// The key of a program that is a lone `GET`.
+    pub(crate) fn key_of_get(&self) -> Option<&[u8]> {
+        let RedisOp::Run { program, .. } = self else { return None };
+        let [command] = &program.commands[..] else { return None };
+        let [name, key] = &command[..] else { return None };
+        (name.eq_ignore_ascii_case(b"get") && program.watched.is_empty()).then_some(key)
+    }
+
+    /// The shard of the operation's keys.
+    pub(crate) fn placement(&self, shards: u32) -> Result<Placement, Problem> {
+        match self {
+            _ if shards == 1 => Ok(Placement::One(0)),
+            RedisOp::Run { program, .. } => common_shard(program.keys(), shards),
+            RedisOp::Wait { wait, .. } | RedisOp::Leave { wait, .. } => common_shard(wait.keys(), shards),
+        }
+    }
+}
+
+fn common_shard(keys: impl IntoIterator<Item: AsRef<[u8]>>, shards: u32) -> Result<Placement, Problem> {
+    let mut of_keys = keys.into_iter().map(|key| shard_of(key.as_ref(), shards));
+    let first = of_keys.next().unwrap_or(0);
+    let Some(other) = of_keys.find(|shard| *shard != first) else { return Ok(Placement::One(first)) };
+    Err(Problem::not_applied(
+        ErrorCode::InvalidArgument,
+        format!("the keys are in shards {first} and {other}, and a command can use only one shard"),
+        "give the keys a common hash tag, as in {user}:a and {user}:b, or use a keyspace with one shard",
+    ))
+}

@@ -1,0 +1,152 @@
+//! Answers to programs: after their entry is applied, or after a confirmation of the leader if they have no entry.
+
+use keyspace::{Outcome, TxnOutcome, program};
+use redis::ProgramResult;
+use storage::{ReadRows, StoreError};
+use types::{Acks, Entry, ErrorCode, Guarantee, LogPosition, Problem, Role};
+
+use crate::{
+    api::{Op, ReplyBody, redis::RedisAnswer},
+    engine::{Effect, Host, ReceiptFacts},
+    raft::{
+        RaftGroups,
+        group::{ConfirmedReads, Group},
+        members,
+        reads::Replicas,
+        requests::Stage,
+    },
+};
+
+/// The answer of a program that has run at the end of the log.
+#[derive(Debug)]
+pub(crate) struct HeldAnswer {
+    /// `None` once it is released.
+    pub answer: Option<RedisAnswer>,
+    /// The program's entry, or else the last entry that it saw.
+    pub position: LogPosition,
+    /// The revision after that entry.
+    pub revision: u64,
+}
+
+/// The error of a program whose entry has this outcome, if the entry has no effect.
+fn refusal(outcome: &Outcome) -> Option<Problem> {
+    let unfit = || {
+        let message = "the command's changes do not fit the stored data";
+        Problem::not_applied(
+            ErrorCode::Conflict,
+            message,
+            "send it again; run quorate verify if this persists",
+        )
+    };
+    (!matches!(outcome, Outcome::Txn(TxnOutcome::Done { .. })))
+        .then(|| redis::refused(outcome).unwrap_or_else(unfit))
+}
+
+impl Group {
+    /// Follows an applied entry that has an outcome. If this node forwarded its program, the entry answers the request.
+    pub(in crate::raft) fn follow_outcome(&mut self, host: &mut Host<'_>, entry: &Entry, outcome: &Outcome) {
+        if !program::is_program_entry(&entry.data) {
+            return self.programs.waiters.note_unknown_changes();
+        }
+        let is_own = |origin: &program::Origin| (origin.node, origin.boot) == (host.config.node, host.boot);
+        let Some(origin) = program::origin_in(&entry.data).filter(is_own) else { return };
+        if self.differs().is_some() {
+            return host.effects.push(Effect::LogSkipped { group: self.id });
+        }
+        if let Some(problem) = refusal(outcome) {
+            return host.refuse(origin.number, problem);
+        }
+        let acks = members::confirmed_by(self.committers(entry.index, entry.term));
+        let acks = Acks { durable: acks.got, ..acks };
+        let facts = ReceiptFacts {
+            revision: Some(outcome.revision()),
+            staleness_ms: Some(0),
+            term: entry.term,
+            ..self.facts_at(
+                entry.index,
+                ReceiptFacts::new(Guarantee::Linearizable, Guarantee::Linearizable, acks),
+            )
+        };
+        let result = Some(origin.result)
+            .filter(|result| !result.is_empty())
+            .and_then(|result| ProgramResult::decode(result).ok());
+        let answer = result.map(|result| (ReplyBody::Redis(RedisAnswer::Ran(result)), Box::new(facts)));
+        host.effects.push(Effect::ProgramApplied { id: origin.number, answer });
+    }
+
+    /// Returns the confirmed programs whose entries are applied by now to the confirmed reads.
+    pub(in crate::raft) fn release_unchanged(&mut self) {
+        let applied = self.raft.applied_index();
+        for confirmed in self.programs.unchanged.extract_if(.., |confirmed| confirmed.index <= applied) {
+            self.reads.confirmed.push_front(confirmed);
+        }
+    }
+}
+
+impl RaftGroups {
+    /// Follows the first applied entry of a term: no program of an earlier term takes effect from here on.
+    pub(in crate::raft) fn follow_term(&mut self, host: &mut Host<'_>, group: &mut Group, term: u64) {
+        let is_program = |id: u64| self.requests.get(id).is_some_and(|taken| taken.held.is_some());
+        let replaced = group.proposed.extract_if(.., |(_, of), id| *of < term && is_program(*id));
+        for (_, id) in replaced.collect::<Vec<_>>() {
+            self.retry(host, id);
+        }
+        host.effects.push(Effect::TermApplied { group: group.id, term });
+    }
+
+    /// The answer to a request whose entry is applied with this outcome.
+    pub(in crate::raft) fn body_of_applied(
+        &mut self,
+        id: u64,
+        outcome: Outcome,
+    ) -> Result<ReplyBody, Problem> {
+        match self.release_answer(id) {
+            Some(body) => refusal(&outcome).map_or(Ok(body), Err),
+            None => Ok(ReplyBody::Outcome(outcome)),
+        }
+    }
+
+    pub(super) fn release_answer(&mut self, id: u64) -> Option<ReplyBody> {
+        self.requests.get_mut(id)?.held.as_mut()?.answer.take().map(ReplyBody::Redis)
+    }
+
+    /// The answer to a program for which the leader is confirmed. `None` if the program continues elsewhere.
+    pub(in crate::raft) fn body_of_confirmed(
+        &mut self,
+        host: &mut Host<'_>,
+        group: &mut Group,
+        id: u64,
+        confirmed: &ConfirmedReads,
+    ) -> Result<Option<ReplyBody>, StoreError> {
+        let Some(taken) = self.requests.get(id) else { return Ok(None) };
+        let leads = group.raft.role() == Role::Leader;
+        match (taken.held.as_ref().map(|held| held.position), &taken.request.op) {
+            (Some(LogPosition { index, term }), _) if leads && group.raft.term() == term => {
+                if index <= host.store.state(group.id).applied_index {
+                    return Ok(self.release_answer(id));
+                }
+                group.programs.unchanged.push(ConfirmedReads { index, ids: vec![id], ..*confirmed });
+            }
+            (None, Op::Redis(op)) => {
+                let replicas = Replicas {
+                    config: host.config,
+                    directory: host.directory,
+                    store: host.store,
+                    raft: self,
+                };
+                let read = replicas.read_program(host.now, group, id, op)?;
+                self.budget.spend(read.work_us);
+                match read.body {
+                    Some(body) => return Ok(Some(body)),
+                    None if leads => {
+                        group.programs.queue.push_back(id);
+                        self.requests.place(id, Stage::Queued);
+                    }
+                    None => self.retry(host, id),
+                }
+            }
+            _ => self.retry(host, id),
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,116 @@
+//! The leader's deletion of due keys, and of the pages of dropped collections.
+//!
+//! Guarantee G-DEADLINE: only an entry deletes a key, and only once its deadline has come on the shard's clock. A leader
+//! looks for due keys at each tick. Guarantee G-PAGES: the leader removes the pages that belong to no key, in steps.
+
+use bytes::Bytes;
+use keyspace::{
+    Command, Terms,
+    codec::encode_command,
+    entry::encode_entry,
+    program::{self, Change, DueKey, ProgramEntry, RECLAIM_PAGES_MAX, Totals},
+};
+use storage::StoreError;
+use types::GroupId;
+
+use crate::{
+    api::{Fatal, space_level::SpaceLevel},
+    engine::Host,
+    raft::group::Group,
+};
+
+/// Most keys that one entry expires.
+const EXPIRED_KEYS_MAX: usize = 1_000;
+
+/// Progress of a leader's deletions in its term.
+#[derive(Debug, Default)]
+pub(crate) struct Cleanup {
+    is_check_due: bool,
+    /// Index of the last proposed deletion. The next deletion waits until it is applied.
+    proposed_index: u64,
+    /// The expiry index has no key up to this position.
+    scanned_to: Option<DueKey>,
+    /// The shard's totals, and the applied index at which they were read.
+    totals: (u64, Totals),
+}
+
+impl Cleanup {
+    pub fn request_check(&mut self) {
+        self.is_check_due = true;
+    }
+
+    /// Whether the shard had a deadline at the last check.
+    pub fn has_deadlines(&self) -> bool {
+        self.totals.1.deadlines > 0
+    }
+
+    /// Whether a key is due at this time on the shard's clock.
+    pub fn is_any_due_at(&self, host: &Host<'_>, group: GroupId, clock_ms: u64) -> Result<bool, StoreError> {
+        Ok(!program::due_keys(host.store, group, self.scanned_to.as_ref(), clock_ms, 1)?.is_empty())
+    }
+}
+
+impl Group {
+    /// Proposes the next deletions, if a check is due. After a rejected proposal, the next tick tries again.
+    pub(super) fn clean_up(&mut self, host: &Host<'_>, clock_ms: u64) -> Result<(), Fatal> {
+        let (cleanup, applied) = (&mut self.programs.cleanup, self.raft.applied_index());
+        if self.id == GroupId::META
+            || applied < cleanup.proposed_index
+            || !std::mem::take(&mut cleanup.is_check_due)
+        {
+            return Ok(());
+        }
+        if cleanup.totals.0 != applied {
+            cleanup.totals = (applied, program::totals(host.store, self.id)?);
+        }
+        let (_, totals) = cleanup.totals;
+        if host.room() < SpaceLevel::Freeing || host.is_memory_full() {
+            return Ok(());
+        }
+        if totals.deadlines > 0 {
+            self.expire_keys(host, clock_ms)?;
+        }
+        let reclaim = || vec![encode_command(&Command::ReclaimPages { pages_max: RECLAIM_PAGES_MAX }).into()];
+        if totals.dropped > 0
+            && let Ok(proposed) = self.raft.propose(reclaim())
+        {
+            self.programs.cleanup.proposed_index = proposed.first_index;
+        }
+        Ok(())
+    }
+
+    fn expire_keys(&mut self, host: &Host<'_>, clock_ms: u64) -> Result<(), Fatal> {
+        self.reach_log_end(host)?;
+        let (rows, after) =
+            (self.programs.pending.over(host.store), self.programs.cleanup.scanned_to.as_ref());
+        let due = program::due_keys(&rows, self.id, after, clock_ms, EXPIRED_KEYS_MAX)?;
+        if !due.is_empty() && !self.propose_expiry(host, &due) {
+            return Ok(());
+        }
+        // Later entries add no deadline before the present time.
+        let mut scanned_to = DueKey { clock_ms: clock_ms.saturating_sub(1), key: Bytes::new() };
+        if let Some(last) = due.get(EXPIRED_KEYS_MAX - 1) {
+            scanned_to = scanned_to.min(last.clone());
+            self.programs.cleanup.request_check();
+        }
+        self.programs.cleanup.scanned_to = Some(scanned_to);
+        Ok(())
+    }
+
+    /// Proposes the deletion of keys that are due at the end of the log. Returns whether it entered the log.
+    fn propose_expiry(&mut self, host: &Host<'_>, due: &[DueKey]) -> bool {
+        let changes: Vec<Change> = due.iter().map(|due| Change::Delete { key: due.key.clone() }).collect();
+        self.programs.waiters.note_changes(&changes);
+        let index = self.raft.last_index() + 1;
+        let terms =
+            Terms { clock_ms: self.stamp_ms(host), mark_ms: self.due_mark_ms(host), ..Terms::default() };
+        let entry = encode_entry(&terms, &Command::Program(ProgramEntry { index, changes, origin: None }));
+        let Ok(proposed) = self.raft.propose(vec![entry.into()]) else { return false };
+        if terms.mark_ms.is_some() {
+            self.marked = Some((proposed.term, host.now));
+        }
+        self.programs.cleanup.proposed_index = index;
+        self.programs.counts.expired_keys += due.len() as u64;
+        true
+    }
+}

@@ -1,0 +1,173 @@
+//! Programs of the Redis API in a Raft group (`docs/internals/redis-programs.md`).
+//!
+//! Guarantee G-PROGRAM: a program that may write runs at the leader, on the state at the end of the leader's log. All
+//! its changes become the next entry, so the program takes effect atomically or not at all. Its answer waits until every
+//! entry that it saw is committed.
+//!
+//! | module | content |
+//! |---|---|
+//! | `run` | programs at the end of the log, and their proposal |
+//! | `answers` | answers after an entry or a confirmation |
+//! | `reads` | programs that any replica runs on its applied rows |
+//! | `waiters`, `wake` | the queues of blocked clients, and their requests |
+//! | `expiry` | the leader's deletion of due keys and dropped pages |
+//! | `budget`, `scripts` | the share of time that programs get, and the script engines |
+
+mod answers;
+mod budget;
+mod expiry;
+#[cfg(feature = "planted")]
+mod planted;
+mod reads;
+mod run;
+mod scripts;
+mod waiters;
+mod wake;
+
+use std::collections::VecDeque;
+
+use keyspace::{Pending, program};
+use storage::{ReadRows, Store};
+use types::LogPosition;
+
+pub(super) use self::{
+    answers::HeldAnswer, budget::WorkBudget, reads::refuse_records, scripts::ScriptEngines,
+};
+use self::{expiry::Cleanup, waiters::Waiters};
+use super::{
+    RaftGroups, RoutedRequest,
+    apply::fatal,
+    group::{ConfirmedReads, Group},
+    requests::Stage,
+};
+use crate::{
+    api::{
+        Fatal,
+        redis::{RedisOp, RedisStatus},
+    },
+    engine::Host,
+};
+
+/// A group's programs and blocked clients. Only a leader has any.
+#[derive(Debug, Default)]
+pub(crate) struct Programs {
+    /// Programs that wait to run.
+    queue: VecDeque<u64>,
+    /// Time since which the first of them has waited for the [`WorkBudget`].
+    postponed_ms: Option<u64>,
+    /// Rows of the log's unapplied entries, as far as a program has needed them.
+    pending: Pending,
+    /// Confirmed programs without changes that wait for the entries which they saw.
+    unchanged: Vec<ConfirmedReads>,
+    pub(super) waiters: Waiters,
+    pub(super) cleanup: Cleanup,
+    /// The counters of the status.
+    counts: RedisStatus,
+    #[cfg(feature = "planted")]
+    has_run: bool,
+    /// The pending rows at the end of the last leadership in which a program has run.
+    #[cfg(feature = "planted")]
+    earlier_pending: Option<Pending>,
+}
+
+impl Programs {
+    /// Number of programs that wait to run.
+    pub(super) fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Forgets the state of a leadership that has ended. Returns its requests, none of which has had an effect.
+    pub(super) fn take_unstarted(&mut self) -> impl Iterator<Item = u64> + use<> {
+        let ended = std::mem::take(self);
+        self.counts = ended.counts;
+        types::planted!(
+            self.earlier_pending = ended.has_run.then_some(ended.pending).or(ended.earlier_pending)
+        );
+        let unchanged = ended.unchanged.into_iter().flat_map(|confirmed| confirmed.ids);
+        ended.queue.into_iter().chain(unchanged).chain(ended.waiters.into_requests())
+    }
+}
+
+impl Group {
+    /// Takes an operation at the leader. Returns its stage, unless it has ended.
+    pub(super) fn take_redis(
+        &mut self,
+        host: &mut Host<'_>,
+        id: u64,
+        asked: &RoutedRequest,
+        op: &RedisOp,
+    ) -> Option<Stage> {
+        let node = asked.from_peer.map(|peer| peer.from);
+        self.programs.waiters.note_request_from(node);
+        match op {
+            RedisOp::Run { .. } if op.as_read().is_some() => {
+                self.take_read(host, id, node, &asked.request);
+                Some(Stage::Reading)
+            }
+            RedisOp::Run { .. } => {
+                self.programs.queue.push_back(id);
+                Some(Stage::Queued)
+            }
+            RedisOp::Wait { wait, ticket } => self.take_wait(host, id, asked, wait, *ticket),
+            RedisOp::Leave { ticket, .. } => {
+                self.take_leave(host, id, *ticket);
+                None
+            }
+        }
+    }
+
+    /// The clock of deadlines, if this node leads and may read it.
+    fn deadline_clock_ms(&self, host: &Host<'_>) -> Option<u64> {
+        let clock_ms = self.clock_ms(host)?;
+        types::planted!(let clock_ms = planted::clock_ms(host, self, clock_ms));
+        Some(clock_ms)
+    }
+
+    /// Applies the log's remaining entries to the pending rows. All of them are of this leader's term.
+    fn reach_log_end(&mut self, host: &Host<'_>) -> Result<(), Fatal> {
+        let mut rows = self.programs.pending.over(host.store);
+        for index in rows.state(self.id).applied_index + 1..=self.raft.last_index() {
+            let data = self.raft.data_at(index).expect("unapplied entries stay in memory");
+            types::planted!(let data = planted::pending_entry(host, data));
+            keyspace::apply(&mut rows, self.id, LogPosition { index, term: self.raft.term() }, data)
+                .map_err(|error| fatal(self.id, index, error))?;
+        }
+        Ok(())
+    }
+
+    /// The counts of the status. Totals that cannot be read count as 0.
+    pub(crate) fn redis_status(&self, store: &Store) -> RedisStatus {
+        let totals = program::totals(store, self.id).unwrap_or_default();
+        RedisStatus {
+            deadlines: totals.deadlines,
+            collections: totals.collections,
+            page_bytes: totals.page_bytes,
+            waiters: self.programs.waiters.len() as u64,
+            ..self.programs.counts
+        }
+    }
+}
+
+impl RaftGroups {
+    /// Does a leader's work at the end of its log: it deletes due keys, runs programs, and wakes blocked clients.
+    pub(super) fn serve_programs(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
+        let postponed_ms = group.programs.postponed_ms.take();
+        let Some(clock_ms) = group.deadline_clock_ms(host) else { return Ok(()) };
+        if group.differs().is_some() {
+            return Ok(());
+        }
+        group.programs.pending.release(group.raft.applied_index());
+        if !group.raft.is_transferring() {
+            group.clean_up(host, clock_ms)?;
+            self.run_programs(host, group, clock_ms, postponed_ms)?;
+        }
+        self.wake_waiters(host, group, clock_ms)
+    }
+
+    /// Grants programs the time of a tick.
+    pub(super) fn tick_programs(&mut self, host: &Host<'_>) {
+        let postponed =
+            self.groups.active().filter_map(|group| Some((group.programs.postponed_ms?, group.id)));
+        self.budget.tick(host.config, postponed.min().map(|(_, id)| id));
+    }
+}

@@ -1,0 +1,72 @@
+//! Bugs of programs, to prove that a checker catches them.
+
+use keyspace::program::is_program_entry;
+use raft_group::Planted;
+use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
+use types::{GroupId, Role};
+
+use crate::{
+    engine::Host,
+    raft::{RaftGroups, group::Group, members},
+};
+
+/// The clock by which a leader with a bug sets and checks deadlines.
+pub(super) fn clock_ms(host: &Host<'_>, group: &Group, clock_ms: u64) -> u64 {
+    match host.config.planted {
+        Some(Planted::ClockFromWall) => host.now.wall_ms,
+        Some(Planted::ClockRestarts) => clock_ms - group.clock.led_since_ms(),
+        _ => clock_ms,
+    }
+}
+
+/// An unapplied entry as the programs of a leader with a bug see it.
+pub(super) fn pending_entry<'a>(host: &Host<'_>, data: &'a [u8]) -> &'a [u8] {
+    if host.has_bug(Planted::PendingSkipsPuts) && !is_program_entry(data) { &[] } else { data }
+}
+
+/// A leader with a bug answers a program without changes at once.
+pub(super) fn answer_early(engine: &mut RaftGroups, host: &mut Host<'_>, group: &Group, id: u64) {
+    if host.has_bug(Planted::UnchangedAnsweredEarly)
+        && let Some(body) = engine.release_answer(id)
+    {
+        let acks = members::confirmed_by(group.raft.members());
+        engine.answer_confirmed(host, id, group, body, (Role::Leader, group.raft.term()), acks);
+    }
+}
+
+/// Rows that claim to have applied nothing, so that pending rows over them are never released.
+pub(super) struct NothingApplied<'a>(pub &'a dyn ReadRows);
+
+impl ReadRows for NothingApplied<'_> {
+    fn state(&self, group: GroupId) -> GroupState {
+        GroupState { applied_index: 0, ..self.0.state(group) }
+    }
+
+    fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError> {
+        self.0.meta(group, key)
+    }
+
+    fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {
+        self.0.get(group, key)
+    }
+
+    fn scan(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], Row) -> bool,
+    ) -> Result<(), StoreError> {
+        self.0.scan(group, start, end, visit)
+    }
+
+    fn scan_meta(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], RowMeta) -> bool,
+    ) -> Result<(), StoreError> {
+        self.0.scan_meta(group, start, end, visit)
+    }
+}

@@ -1,0 +1,103 @@
+//! Requests of the Redis API in the router, and the outcome of a forwarded program whose leader is lost.
+//!
+//! Guarantee G-QUEUE: a forwarded program takes effect at most once, and a failover does not lose its reply. The leader
+//! runs the program only in the term that the forward names, and the entry has the forward's number and the reply. This
+//! node either applies that entry, and answers from it, or applies an entry of a later term first, and sends the program
+//! again. The outcome stays unknown after a snapshot, at the deadline, and without a majority.
+
+use types::{
+    Contract, ErrorCode, GroupId, Problem,
+    contract::{Ack, Replication},
+    versions,
+};
+
+use super::{Router, waiting::PendingRequest};
+use crate::{
+    api::{
+        Op, Request,
+        redis::{RedisOp, Ticket},
+    },
+    directory::Directory,
+    raft::early_acks::ack_of,
+    request::{Origin, Place, versions::refuse_version},
+};
+
+/// What the log of this node can prove about a forwarded request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LogEvidence {
+    /// Nothing.
+    None,
+    /// The request's entry has this term if there is one, and this replica has not passed it.
+    AwaitedIn(u64),
+    /// The request is applied, but only the leader can answer it.
+    Applied,
+}
+
+impl PendingRequest {
+    /// The ticket, if the request is the wait of a blocked client.
+    pub(super) fn ticket_of_wait(&self) -> Option<Ticket> {
+        let Op::Redis(RedisOp::Wait { ticket, .. }) = self.request.op else { return None };
+        Some(ticket)
+    }
+}
+
+impl Router {
+    /// Whether the log will decide the outcome of a forwarded request, even if its leader is lost.
+    pub fn awaits_log(&self, id: u64) -> bool {
+        self.get(id).is_some_and(|waiting| matches!(waiting.evidence, LogEvidence::AwaitedIn(_)))
+    }
+
+    /// Notes that this replica has applied a forwarded program. Returns whether that is enough to acknowledge it.
+    pub fn on_program_applied(&mut self, directory: &Directory, id: u64) -> bool {
+        let Some(waiting) = self.waiting.get_mut(id) else { return false };
+        waiting.evidence = LogEvidence::Applied;
+        ack_of(directory, &waiting.request) != Ack::All
+    }
+
+    /// Routes the programs of earlier terms again, since this replica has applied an entry of `term` without them.
+    pub fn on_term_applied(&mut self, group: GroupId, term: u64) {
+        for id in self.awaited_before(group, term) {
+            self.retry(id, 0);
+        }
+    }
+
+    /// Stops relying on the log of a replica that skips entries, or may apply them wrongly.
+    pub fn on_log_skipped(&mut self, group: GroupId) {
+        for id in self.awaited_before(group, u64::MAX) {
+            if let Some(waiting) = self.waiting.get_mut(id) {
+                waiting.evidence = LogEvidence::None;
+            }
+        }
+    }
+
+    fn awaited_before(&self, group: GroupId, term: u64) -> Vec<u64> {
+        self.which(|waiting| {
+            matches!(waiting.evidence, LogEvidence::AwaitedIn(sent) if sent < term)
+                && matches!(waiting.place, Place::Forwarded(of, _) if of == group)
+        })
+    }
+
+    /// The wait of this node's client that a request gives up. A repetition of that wait would take its place again.
+    pub fn wait_ended_by(&self, request: &Request) -> Option<u64> {
+        let Op::Redis(RedisOp::Leave { wait: left, ticket }) = &request.op else { return None };
+        let is_ended = |waiting: &PendingRequest| {
+            matches!(waiting.origin, Origin::Client { .. })
+                && waiting.request.keyspace == request.keyspace
+                && matches!(&waiting.request.op, Op::Redis(RedisOp::Wait { wait, .. }) if wait.arguments == left.arguments)
+        };
+        self.waiting.waits_with(*ticket).find(|id| self.get(*id).is_some_and(is_ended))
+    }
+}
+
+/// The refusal of a request of the Redis API that its keyspace or the cluster's version does not support.
+pub(super) fn refuse_by_contract(contract: &Contract, request: &Request, version: u32) -> Option<Problem> {
+    let (Op::Redis(_), replication) = (&request.op, contract.replication) else { return None };
+    if replication == Replication::Raft {
+        return refuse_version("command", versions::EIGHTH, version).err();
+    }
+    Some(Problem::not_applied(
+        ErrorCode::InvalidArgument,
+        format!("the command needs replication = raft, and this keyspace has replication = {replication}"),
+        "select a database whose keyspace has replication = raft",
+    ))
+}
