@@ -154,6 +154,14 @@ pub fn search(bug: Planted) -> Search {
         | Planted::CommittedAtDelivery => Outcomes("streams_late_requests"),
         Planted::AgeByProducer => Outcomes("streams_clocks"),
         Planted::DamageEndsSegment => Outcomes("streams_damage"),
+        Planted::PendingSkipsPuts | Planted::PendingSurvivesTerm => Outcomes("redis_failovers"),
+        Planted::UnchangedAnsweredEarly => Outcomes("redis_cut_off_leaders"),
+        Planted::ProgramResentInSameTerm => Outcomes("redis_partitions"),
+        Planted::PopForClosedConnection | Planted::TicketRenewed => Outcomes("redis_waiters"),
+        Planted::ClockFromWall | Planted::ReaderExpiresKey => Outcomes("redis_clocks"),
+        Planted::WakeNotPassedOn => Outcomes("redis_idle_workers"),
+        Planted::ClockRestarts => Outcomes("redis_long_terms"),
+        Planted::PutKeepsPages | Planted::StoppedScriptCommits => Outcomes("redis_crashes"),
         Planted::JointSkipped | Planted::LearnerCommits => Worlds("topology_registers"),
         Planted::AcksOfLaterMembers => Worlds("topology_receipts"),
         Planted::ReplicaIdReused | Planted::LeaseOutlivesChange | Planted::SnapshotLacksReceiver => {
@@ -219,7 +227,7 @@ pub struct Detection {
 pub fn options(like: Planted, bug: Option<Planted>, left_out: OmittedInvariants) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
-        let folder = ["degrade", "streams", "threads", "topology"]
+        let folder = ["degrade", "redis", "streams", "threads", "topology"]
             .into_iter()
             .find(|folder| name.starts_with(folder))
             .unwrap_or("fast");

@@ -9,7 +9,12 @@ use std::{
     fmt,
 };
 
-use keyspace::{Command, Expect, LogCommand, codec::encode_command, entry::decode_entry};
+use keyspace::{
+    Command, Expect, LogCommand,
+    codec::encode_command,
+    entry::decode_entry,
+    program::{Change, ProgramEntry},
+};
 use types::{Entry, GroupId, LeaseId};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -160,6 +165,7 @@ impl Model {
             Command::Put { key, expect, .. }
             | Command::Delete { key, expect }
             | Command::Operate { key, expect, .. } => (key, expect),
+            Command::Program(program) => return self.program(group, index, program),
             other => {
                 self.used.extend(used);
                 if let Command::Txn(txn) = other
@@ -211,7 +217,7 @@ impl Model {
             None => Ok(()),
             Some(before) => Err(Violation::safety(
                 "one_effect_per_request",
-                format!("group {group}: the put of entry {before} takes effect again in entry {index}"),
+                format!("group {group}: the write of entry {before} takes effect again in entry {index}"),
             )),
         }
     }
@@ -248,6 +254,34 @@ impl Model {
         self.tenure.keep(key, revision);
         self.rows.entry(key.clone()).or_default().0 = revision;
         Ok(())
+    }
+
+    /// Replays the changes of a Redis program, in a keyspace without a quota. Returns whether a key changed.
+    fn program(&mut self, group: GroupId, index: u64, program: &ProgramEntry) -> Result<bool, Violation> {
+        if program.index != index {
+            return Ok(false);
+        }
+        if let Some(origin) = &program.origin {
+            self.written_once(
+                group,
+                index,
+                format!("forward {} {} {}", origin.node, origin.boot, origin.number).as_bytes(),
+            )?;
+        }
+        let (revision, mut has_changed) = (self.revision() + 1, false);
+        for change in &program.changes {
+            match change {
+                Change::Put { key, value, lease, .. } => {
+                    self.tenure.put(key, revision, *lease);
+                    let row = self.rows.entry(key.to_vec()).or_default();
+                    *row = (revision, value.as_ref().map_or(row.1, |value| (key.len() + value.len()) as u64));
+                    has_changed = true;
+                }
+                Change::Delete { key } => has_changed |= self.remove(key),
+                Change::SplicePage { .. } | Change::DeletePage { .. } => {}
+            }
+        }
+        Ok(has_changed)
     }
 
     fn remove(&mut self, key: &[u8]) -> bool {

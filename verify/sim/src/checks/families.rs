@@ -29,7 +29,7 @@ macro_rules! families {
 families! {
     linearizability {
         /// The history of each key is linearizable. If a read covers several keys, the combined history of these keys
-        /// is linearizable too.
+        /// is linearizable too. The sums that `INCR` returns are unique, in order, and not too high.
         linearizable,
         /// The revisions in a history agree with the order of its operations.
         revisions_in_order,
@@ -38,7 +38,8 @@ families! {
     }
     transactions {
         /// The workload has a set of keys that it always changes together, in a single transaction. A read must find
-        /// the same value and revision in all of these keys (`transactions.rs`).
+        /// the same value and revision in all of these keys (`transactions.rs`). Redis clients do the same with
+        /// `MULTI` and scripts, and some scripts are stopped between their writes (`clients/redis`).
         transactions_are_atomic,
         /// Transactions move money between accounts. Whenever a client reads all accounts, the balances add up to 0
         /// (`transfers.rs`).
@@ -234,6 +235,20 @@ families! {
         stable_offset_holds,
         /// No client receives a delayed record before its delivery time.
         delays_hold,
+    }
+    redis {
+        /// Each acknowledged push is popped once or remains. A plain pop with an unknown outcome excuses one missing
+        /// element. `BLMOVE`, `XREADGROUP` and clients that vanish while they wait excuse none.
+        queue_conserves,
+        /// No blocking command is served before a command that had blocked earlier and still waits. No client waits
+        /// for 1 s beside an element. Only time with a leader and without faults counts (`waiters.rs`).
+        waiters_are_served,
+        /// A key lives as long as requested, minus the clocks' drift. It is deleted before leaders have served for 1 s
+        /// more. No read misses the key before an entry has deleted it, and the key never returns (`expiry.rs`).
+        expiry_is_timely,
+        /// On every replica, each page belongs to one key whose value is a head, or to a dropped collection. The expiry
+        /// index and the totals agree with the records (`pages.rs`). A renamed or copied collection keeps its members.
+        pages_are_owned,
     }
     consensus {
         /// Each term has at most one leader (Raft paper, figure 3).

@@ -84,6 +84,7 @@ impl World {
             || self.increment_clients.are_busy()
             || self.degraders.are_busy(self.now_us)
             || self.streams.are_busy()
+            || self.redis.are_busy()
             || self.prober.is_busy
             || self.awaits_outcomes()
             || !self.copies_agree();
@@ -175,6 +176,7 @@ impl World {
     fn all_settled(&self) -> Result<(), String> {
         self.settled()?;
         self.watches_are_complete()?;
+        self.pages_are_reclaimed()?;
         self.histories_are_reclaimed()
     }
 

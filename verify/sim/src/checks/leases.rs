@@ -123,6 +123,7 @@ impl Tenure {
                 Step::Nothing
             }
             LeaseCommand::Revoke { id } => self.end(*id),
+            LeaseCommand::RevokeWithin { .. } => unreachable!("simulated clients have no users"),
             LeaseCommand::Expire { id, granted, term } => match self.leases.get(id) {
                 Some((index, _)) if index == granted && *term == at.term => self.end(*id),
                 _ => Step::Nothing,

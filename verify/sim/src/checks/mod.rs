@@ -17,6 +17,7 @@ pub(crate) mod past;
 pub(crate) mod promises;
 pub(crate) mod read_leases;
 pub(crate) mod receipts;
+pub(crate) mod redis;
 pub(crate) mod rescue;
 pub(crate) mod streams;
 pub(crate) mod times;

@@ -11,6 +11,8 @@ pub(crate) mod locks;
 pub(crate) mod operations;
 pub(crate) mod paxos;
 pub(crate) mod probes;
+mod procedure;
+pub(crate) mod redis;
 pub(crate) mod sessions;
 pub(crate) mod silence;
 pub(crate) mod streams;

@@ -70,6 +70,11 @@ impl Injector {
         self.passes_us = self.passes_us.max(at_us);
     }
 
+    /// Returns the kinds of fault whose effects have not ended.
+    pub(crate) fn active(&self, now_us: u64) -> impl Iterator<Item = Fault> {
+        self.under_way.iter().filter(move |(_, passes_us)| *passes_us > now_us).map(|(kind, _)| *kind)
+    }
+
     /// Whether this kind may start now, so that at most `together` kinds are active at once.
     fn admits(&mut self, kind: Fault, now_us: u64, together: u64) -> bool {
         self.under_way.retain(|(_, passes_us)| *passes_us > now_us);

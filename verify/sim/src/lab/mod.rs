@@ -337,6 +337,7 @@ fn quiet(nodes: u64) -> Plan {
         probe: None,
         degraders: 0,
         streams: false,
+        redis: false,
         keys: 1,
         think_us: 0,
         transactions: true,

@@ -14,7 +14,7 @@ use crate::{
     },
     clients::{
         degrade::DegradeClients, increments::IncrementClients, leaderless::LeaderlessClients,
-        paxos::PaxosClients, streams::StreamClients,
+        paxos::PaxosClients, redis::RedisClients, streams::StreamClients,
     },
     machine::{
         network::LostDirection,
@@ -107,6 +107,9 @@ impl World {
         if StreamClients::owns(token) {
             return self.on_stream_request(node, token);
         }
+        if RedisClients::owns(token) {
+            return self.on_redis_request(node, token);
+        }
         if self.delay_read(node, token) {
             return Ok(());
         }
@@ -176,6 +179,7 @@ impl World {
         let seen = self.follow_topology(node).unless_left_out();
         let seen = seen.and_then(|()| self.check_degradable(node, &outputs));
         let seen = seen.and_then(|()| self.oracle.after_poll(self.now_us, &self.hosts, node.0 as usize));
+        let seen = seen.and_then(|()| self.check_redis_replica(node));
         troubles.look(false);
         seen.unless_left_out().map_err(StopReason::Broken)?;
         self.check_version(node).unless_left_out().map_err(StopReason::Broken)?;

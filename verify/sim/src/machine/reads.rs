@@ -61,7 +61,7 @@ impl World {
 
     /// Lets a node answer a request at once, unless the node is within a turn of its loop. The seed decides how long
     /// each turn takes. Returns whether the node took the request.
-    pub(super) fn read_without_poll(
+    pub(crate) fn read_without_poll(
         &mut self,
         node: NodeId,
         token: u64,

@@ -18,6 +18,7 @@ use crate::{
         keyspaces::{self, KeyspaceRequest},
         leaderless::LeaderlessClients,
         paxos::PaxosClients,
+        redis::RedisClients,
         sessions,
         streams::StreamClients,
         watches::Watchers,
@@ -70,6 +71,9 @@ impl World {
         }
         if StreamClients::owns(token) {
             return self.on_stream_reply(node, token, result);
+        }
+        if RedisClients::owns(token) {
+            return self.on_redis_reply(token, result);
         }
         if Watchers::owns(token) {
             return self.on_watcher_reply(token, &result);

@@ -11,6 +11,11 @@ use crate::world::{
     plan::{KEYSPACES, MS},
 };
 
+/// Creates an engine that stops endless scripts soon, and reads no real clock.
+fn script_engine() -> Box<dyn redis::Scripts> {
+    Box::new(lua::Engine::new(lua::Limits { instructions: 20_000, cpu_time: None, ..lua::Limits::default() }))
+}
+
 impl World {
     /// Starts a process on a machine that has none.
     pub(crate) fn start(&mut self, node: NodeId) -> Result<(), Violation> {
@@ -36,8 +41,13 @@ impl World {
             limits: self.plan.limits,
             lanes: if self.plan.threads { self.dice.between(2, 4) as usize } else { 1 },
             newest_version: self.hosts[number].release.newest,
-            // Changes of the nodes need the newest cluster version.
-            finalize_after_s: if self.changes_nodes() { 0 } else { releases::FINALIZE_AFTER_S },
+            // Changes of the nodes and Redis programs need the newest cluster version.
+            finalize_after_s: if self.changes_nodes() || self.plan.redis {
+                0
+            } else {
+                releases::FINALIZE_AFTER_S
+            },
+            scripts: Some(script_engine),
             seed: self.dice.next(),
             #[cfg(feature = "planted")]
             planted: self.options.planted,

@@ -193,6 +193,7 @@ impl Constraints {
         plan.increment_clients = if wanted(Kind::Increments) { dice.between(3, 5) } else { 0 };
         plan.degraders = if wanted(Kind::Degrade) { dice.between(3, 4) } else { 0 };
         plan.streams = wanted(Kind::Streams);
+        plan.redis = wanted(Kind::Redis);
         if plan.leaderless_clients + plan.increment_clients > 0 {
             // With so little space for missed changes, nodes that were away for a second must compare their data.
             plan.limits.handoff_bytes_max = dice.pick(&[1, 8, 1_024]) as usize * 1_024;
@@ -212,6 +213,7 @@ impl Cut {
         plan.chaos_us = plan.chaos_us.min(self.chaos_us_max.unwrap_or(u64::MAX));
         plan.idle.extend(&self.idle);
         plan.streams &= !plan.idle.contains(&Kind::Streams);
+        plan.redis &= !plan.idle.contains(&Kind::Redis);
         plan.transactions &= !plan.idle.contains(&Kind::Transactions);
         if plan.idle.contains(&Kind::Locks) {
             plan.holders = 0;

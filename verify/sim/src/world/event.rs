@@ -61,6 +61,8 @@ pub enum Event {
     DegraderTurn(usize),
     /// The pause of this client of streams is over, or its request has ended.
     StreamTurn(usize, Option<Box<CallResult>>),
+    /// This Redis client has a response, or a time has come for which it waited.
+    RedisTurn(usize),
     /// The next turn of the probing client is due.
     ProbeTurn,
     /// The next turn of the operators who change the cluster's nodes is due.

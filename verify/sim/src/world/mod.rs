@@ -29,8 +29,8 @@ use crate::{
     },
     clients::{
         Clients, degrade::DegradeClients, early_acks::EarlyWrites, increments::IncrementClients,
-        leaderless::LeaderlessClients, paxos::PaxosClients, probes::Prober, silence::Silence,
-        streams::StreamClients, watches::Watchers,
+        leaderless::LeaderlessClients, paxos::PaxosClients, probes::Prober, redis::RedisClients,
+        silence::Silence, streams::StreamClients, watches::Watchers,
     },
     faults::{Injector, load::Load, topology::Operators},
     lab::ResponseLog,
@@ -167,6 +167,7 @@ pub struct World {
     /// The shards of the keyspace that degrades, once a node runs them.
     pub(crate) degradable: Vec<degrade::Shard>,
     pub(crate) streams: StreamClients,
+    pub(crate) redis: RedisClients,
     pub(crate) prober: Prober,
     pub(crate) early: EarlyWrites,
     pub(crate) proofs: Proofs,
@@ -273,6 +274,7 @@ impl World {
             degraders: DegradeClients::new(Dice::new(seed ^ 0xde62ade), &plan),
             degradable: Vec::new(),
             streams: StreamClients::new(Dice::new(seed ^ 0x5742ea), &plan),
+            redis: RedisClients::new(Dice::new(seed ^ 0x3ed15), &plan, options),
             prober: Prober::default(),
             early: EarlyWrites::default(),
             proofs: Proofs::default(),
@@ -316,6 +318,7 @@ impl World {
         self.start_increment_clients();
         self.start_degraders();
         self.start_stream_clients();
+        self.start_redis_clients();
         self.start_prober();
         self.start_operators();
         for watcher in 0..self.watchers.count() {
@@ -347,6 +350,7 @@ impl World {
         let verdicts = [
             self.paxos_clients.check()?,
             self.check_streams()?,
+            self.check_redis()?,
             verdict::check(&self.clients, &mut self.counts)?,
         ];
         Ok(verdicts.into_iter().rfind(|verdict| *verdict != Verdict::Passed).unwrap_or(Verdict::Passed))
@@ -402,6 +406,7 @@ impl World {
                 Ok(())
             }
             Event::StreamTurn(client, response) => self.on_stream_turn(client, response),
+            Event::RedisTurn(client) => self.on_redis_turn(client),
             Event::ProbeTurn => self.on_probe_turn(),
             Event::OperatorTurn => self.on_operator_turn(),
             Event::Overdue { node, token } => self.on_overdue(node, token),
@@ -498,6 +503,7 @@ impl World {
             false if IncrementClients::owns(token) => self.increment_clients.overdue(token),
             false if DegradeClients::owns(token) => self.degraders.overdue(token),
             false if StreamClients::owns(token) => self.streams.overdue(token),
+            false if RedisClients::owns(token) => self.redis.overdue(token),
             false => {
                 self.clients.waiting(token).and_then(|waiting| Some((waiting.delivered?, waiting.timeout_ms)))
             }
@@ -560,6 +566,9 @@ impl World {
         }
         if StreamClients::owns(token) {
             return self.end_stream_request(token, Err(applied));
+        }
+        if RedisClients::owns(token) {
+            return self.end_redis_request(token, Err(applied));
         }
         if let Some(ended) = self.clients.lose(self.now_us, token, applied) {
             self.note(format_args!("client {} loses request {token}: {applied:?}", ended.client));

@@ -156,6 +156,8 @@ pub struct Plan {
     pub degraders: u64,
     /// Whether further clients use streams. Only a scenario can demand them.
     pub streams: bool,
+    /// Whether further clients send Redis programs. Only a scenario can demand them.
+    pub redis: bool,
     /// Number of keys in a keyspace.
     pub keys: u64,
     /// Mean pause of a client between two operations, in microseconds.
@@ -207,15 +209,15 @@ impl Plan {
         if has_spares { self.nodes.max(3) + SPARES } else { self.nodes }
     }
 
-    /// Whether the world has the [`KEYSPACES`]. It saves their cost if its only clients use streams, or the
+    /// Whether the world has the [`KEYSPACES`]. It saves their cost if its only clients use streams, Redis or the
     /// keyspace that degrades.
     pub fn has_usual_keyspaces(&self) -> bool {
-        (self.degraders == 0 && !self.streams) || self.idle.len() + 1 < Kind::ALL.len()
+        (self.degraders == 0 && !self.streams && !self.redis) || self.idle.len() + 1 < Kind::ALL.len()
     }
 
     /// Returns the number of keyspaces in the configuration.
     pub fn configured(&self) -> usize {
-        if self.has_usual_keyspaces() { CONFIGURED } else { self.streams.into() }
+        if self.has_usual_keyspaces() { CONFIGURED } else { (self.streams || self.redis).into() }
     }
 
     /// Returns the virtual time at which all faults end, in microseconds.
@@ -295,6 +297,7 @@ impl Plan {
             probe: None,
             degraders: 0,
             streams: false,
+            redis: false,
             keys: dice.between(1, 6),
             think_us: dice.between(5, 40) * MS,
             clock_drift_ppm,

@@ -6,6 +6,7 @@
 
 mod by_one_invariant;
 mod probes;
+mod redis;
 mod topology;
 
 use std::{path::Path, sync::Arc};
@@ -485,7 +486,7 @@ fn a_read_that_skips_the_index_is_caught() {
 }
 
 /// For each family of invariants, a bug that only this family finds in the given seeds.
-const ALONE: [(&str, Planted); 20] = [
+const ALONE: [(&str, Planted); 21] = [
     ("linearizability", Planted::ReadUnconfirmed),
     ("transactions", Planted::TxnAppliedInPart),
     ("sessions", Planted::SessionIgnored),
@@ -498,6 +499,7 @@ const ALONE: [(&str, Planted); 20] = [
     ("degradation", Planted::DegradesBesideAMajority),
     ("reconciliation", Planted::OverwrittenInSilence),
     ("streams", Planted::DuplicateIsAGap),
+    ("redis", Planted::TicketRenewed),
     ("consensus", Planted::LeaseOutlastsRefusal),
     ("durability", Planted::VoteNotPersisted),
     ("topology", Planted::RetiredBeforeDrained),

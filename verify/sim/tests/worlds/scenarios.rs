@@ -39,6 +39,11 @@ fn stream_scenarios_run() {
 }
 
 #[test]
+fn redis_scenarios_run() {
+    run_each("redis", 1_000);
+}
+
+#[test]
 fn thread_scenarios_run() {
     run_each("threads", 1_000);
 }

@@ -3,9 +3,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
-    future::poll_fn,
     rc::Rc,
-    task::Poll,
 };
 
 use check::{DeliveryHistory, Kind, LogForm, ledger::Form};
@@ -17,7 +15,10 @@ use stream::{
 use types::{Applied, NodeId, SessionToken};
 
 use super::setup::{KEYSPACE, Setup};
-use crate::world::{dice::Dice, plan::MS};
+use crate::{
+    clients::procedure::next_turn,
+    world::{dice::Dice, plan::MS},
+};
 
 /// A request that a client hands to the world.
 #[derive(Debug)]
@@ -226,12 +227,6 @@ impl Client {
         let ClientContext { history, now_us, .. } = &mut *self.shared.borrow_mut();
         history.add(process, kind, *now_us, form).expect("each operation has its own process");
     }
-}
-
-/// Returns control to the world until the client's next turn.
-async fn next_turn() {
-    let mut has_waited = false;
-    poll_fn(|_| if std::mem::replace(&mut has_waited, true) { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
 impl Streams for Client {

@@ -10,14 +10,7 @@ mod records;
 mod setup;
 mod transactions;
 
-use std::{
-    cell::RefCell,
-    collections::BTreeMap,
-    fmt,
-    pin::Pin,
-    rc::Rc,
-    task::{Context, Waker},
-};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
 use node::{Input, Reply, ReplyBody};
 use stream::Refusal;
@@ -26,6 +19,7 @@ use types::{Applied, NodeId, Problem, Role};
 use client::{Call, Client, ClientContext, Response};
 use setup::{KEYSPACE, Setup};
 
+use super::procedure::Procedure;
 use crate::{
     checks::{invariants::CheckOutcome, streams},
     world::{
@@ -38,15 +32,6 @@ use crate::{
 };
 
 const TOKENS_FROM: u64 = 1 << 55;
-
-/// A client's procedure.
-struct Task(Pin<Box<dyn Future<Output = Result<(), Violation>>>>);
-
-impl fmt::Debug for Task {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Task")
-    }
-}
 
 /// A request without a response yet.
 #[derive(Debug)]
@@ -63,7 +48,7 @@ struct PendingCall {
 pub struct StreamClients {
     shared: Rc<RefCell<ClientContext>>,
     /// The clients that have not finished, by number.
-    tasks: BTreeMap<usize, Task>,
+    tasks: BTreeMap<usize, Procedure<Result<(), Violation>>>,
     pending: BTreeMap<u64, PendingCall>,
     next_token: u64,
 }
@@ -75,14 +60,14 @@ impl StreamClients {
         let shared = Rc::new(RefCell::new(ClientContext::new(dice, &setup)));
         let client = || Client::new(shared.clone(), setup.clone());
         let tasks = [
-            Task(Box::pin(operator::run(client()))),
-            Task(Box::pin(producers::native(client()))),
-            Task(Box::pin(producers::idempotent(client()))),
-            Task(Box::pin(transactions::run(client(), 0))),
-            Task(Box::pin(transactions::run(client(), 1))),
-            Task(Box::pin(consumers::reader(client()))),
-            Task(Box::pin(consumers::member(client(), "ann"))),
-            Task(Box::pin(consumers::member(client(), "bob"))),
+            Procedure::new(operator::run(client())),
+            Procedure::new(producers::native(client())),
+            Procedure::new(producers::idempotent(client())),
+            Procedure::new(transactions::run(client(), 0)),
+            Procedure::new(transactions::run(client(), 1)),
+            Procedure::new(consumers::reader(client())),
+            Procedure::new(consumers::member(client(), "ann")),
+            Procedure::new(consumers::member(client(), "bob")),
         ];
         let tasks = tasks.into_iter().filter(|_| plan.streams).enumerate().collect();
         StreamClients { shared, tasks, pending: BTreeMap::new(), next_token: TOKENS_FROM }
@@ -126,8 +111,7 @@ impl World {
     ) -> Result<(), Violation> {
         self.inform_stream_client(response);
         let mut task = self.streams.tasks.remove(&client).expect("a finished client has no turn");
-        if let std::task::Poll::Ready(result) = task.0.as_mut().poll(&mut Context::from_waker(Waker::noop()))
-        {
+        if let std::task::Poll::Ready(result) = task.resume() {
             return result;
         }
         self.streams.tasks.insert(client, task);

@@ -1,0 +1,35 @@
+//! Bugs of Redis programs. Each is caught by the invariant that its test names.
+
+use raft_group::Planted;
+
+use super::by_one_invariant::are_caught;
+
+#[test]
+fn programs_on_a_wrong_state_are_caught() {
+    are_caught(&[
+        (Planted::PendingSkipsPuts, "linearizable"),
+        (Planted::PendingSurvivesTerm, "linearizable"),
+        (Planted::UnchangedAnsweredEarly, "linearizable"),
+        (Planted::StoppedScriptCommits, "transactions_are_atomic"),
+    ]);
+}
+
+#[test]
+fn bugs_of_queues_are_caught() {
+    are_caught(&[
+        (Planted::ProgramResentInSameTerm, "queue_conserves"),
+        (Planted::PopForClosedConnection, "queue_conserves"),
+        (Planted::WakeNotPassedOn, "waiters_are_served"),
+        (Planted::TicketRenewed, "waiters_are_served"),
+    ]);
+}
+
+#[test]
+fn bugs_of_expiry_and_pages_are_caught() {
+    are_caught(&[
+        (Planted::ClockFromWall, "expiry_is_timely"),
+        (Planted::ClockRestarts, "expiry_is_timely"),
+        (Planted::ReaderExpiresKey, "expiry_is_timely"),
+        (Planted::PutKeepsPages, "pages_are_owned"),
+    ]);
+}
