@@ -1,0 +1,121 @@
+#!/usr/bin/env python3
+"""Tests that job queues, locks and rate limiters for Redis work unchanged on a cluster of three nodes.
+
+Each queue has its producer on one node, and a worker on each other node. Celery, RQ, redis-py and limits come from
+PyPI, BullMQ from npm, and Sidekiq from Debian (`ruby-sidekiq`).
+"""
+
+import argparse
+import contextlib
+import functools
+import os
+import random
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path[:0] = [str(HERE.parent), str(HERE.parents[1])]
+
+import harness
+import programs
+from clients import REDIS_PORT_OFFSET
+from cluster import Cluster
+from redis_server import RedisServer
+
+RUN_SECONDS = 180
+# Workers log some errors of the server, and continue.
+SERVER_ERROR = re.compile(r"ResponseError|ReplyError|CommandError|\bERR |not carried out")
+
+# The commands of a library's test and of its worker, if it has workers.
+Commands = tuple[list[str], list[str] | None]
+
+
+@functools.cache
+def python(scratch: Path) -> str:
+    """Installs the Python libraries once, and returns their interpreter."""
+    return programs.python("", str(scratch / "venv"), f"--requirement={HERE / 'requirements.txt'}")[0]
+
+
+def celery(scratch: Path) -> Commands:
+    worker = ["-m", "celery", "--app=with_celery", "worker", "--concurrency=2", "--hostname=node{node}@test"]
+    return [python(scratch), "with_celery.py"], [python(scratch), *worker]
+
+
+def rq(scratch: Path) -> Commands:
+    worker = ["-m", "rq.cli", "worker", "--with-scheduler", "--url={url}", "default", "node{node}"]
+    return [python(scratch), "with_rq.py"], [python(scratch), *worker]
+
+
+def sidekiq(_scratch: Path) -> Commands:
+    programs.need("ruby", "sidekiq")
+    worker = ["sidekiq", "--require=./with_sidekiq.rb", "--concurrency=3", "--queue=default", "--queue=node{node}"]
+    return ["ruby", "with_sidekiq.rb"], worker
+
+
+def bullmq(scratch: Path) -> Commands:
+    command = programs.javascript(str(HERE / "bullmq"), str(scratch / "npm"))
+    return command, [*command, "worker"]
+
+
+def lock(scratch: Path) -> Commands:
+    return [python(scratch), "with_lock.py"], None
+
+
+def limits(scratch: Path) -> Commands:
+    return [python(scratch), "with_limits.py"], None
+
+
+@contextlib.contextmanager
+def ports(options: argparse.Namespace, folder: str) -> Iterator[list[int]]:
+    """Starts the server, and yields the Redis port of each node."""
+    if options.on_redis:
+        with RedisServer(folder) as port:
+            yield [port] * 3
+    else:
+        with Cluster(options.binary, os.path.join(folder, "quorate")).start() as cluster:
+            yield [cluster.base + REDIS_PORT_OFFSET + node for node in range(3)]
+
+
+@contextlib.contextmanager
+def started(command: list[str], urls: list[str], node: int, log: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a client of one node. It is killed at the end, with its children."""
+    command = [word.format(node=node, url=urls[node]) for word in command]
+    variables = {**os.environ, "NODE_NUMBER": str(node), "REDIS_URL": urls[node], "REDIS_URLS": " ".join(urls)}
+    with (
+        log.open("wb") as out,
+        subprocess.Popen(command, cwd=HERE, env=variables, stdout=out, stderr=out, start_new_session=True) as process,
+    ):
+        try:
+            yield process
+        finally:
+            if process.returncode is None:
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def run(library: Callable[[Path], Commands], options: argparse.Namespace, folder: str, dice: random.Random) -> str:
+    test, worker = library(Path(folder).parent)
+    logs = [Path(folder, f"{name}.log") for name in ("test", "worker-1", "worker-2")]
+    with ports(options, folder) as nodes, contextlib.ExitStack() as clients:
+        urls = [f"redis://127.0.0.1:{port}/0" for port in dice.sample(nodes, len(nodes))]
+        if worker:
+            for node in (1, 2):
+                clients.enter_context(started(worker, urls, node, logs[node]))
+        status = clients.enter_context(started(test, urls, 0, logs[0])).wait(RUN_SECONDS)
+    assert status == 0, f"the test ended with {status}"
+    lines = [line for log in logs if log.exists() for line in log.read_text().splitlines()]
+    errors = [line for line in lines if SERVER_ERROR.search(line)]
+    assert not errors, f"the clients logged errors: {errors[:5]}"
+    return logs[0].read_text().splitlines()[-1]
+
+
+def arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--on-redis", action="store_true", help="use redis-server instead, to check the tests")
+
+
+if __name__ == "__main__":
+    parts = {one.__name__: functools.partial(run, one) for one in (celery, rq, sidekiq, bullmq, lock, limits)}
+    harness.main_of_parts("redis_libraries", __doc__, parts, arguments)
