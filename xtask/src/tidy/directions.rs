@@ -9,24 +9,26 @@ use super::SourceFile;
 /// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
 /// is its only way to the node. Each API also has only its own protocol. The node and its host know no users. No API
 /// depends on the console, so a changed page rebuilds little. No part of a server can reach the lab's faults.
-const ALLOWED: [(&str, &[&str]); 14] = [
+const ALLOWED: [(&str, &[&str]); 15] = [
     ("quorate-console", &[]),
     ("survey", &[]),
     ("access", &[]),
-    ("node", &[]),
+    ("node", &["redis"]),
     ("etcd", &["access"]),
     ("redis", &["access"]),
+    ("lua", &["redis"]),
     ("host", &["node"]),
-    ("gateway", &["access", "etcd", "node", "host"]),
+    ("gateway", &["access", "etcd", "redis", "node", "host"]),
     ("api-http", &["access", "node", "gateway", "survey"]),
     ("api-etcd", &["access", "node", "gateway", "etcd"]),
-    ("api-redis", &["access", "node", "gateway", "redis"]),
+    ("api-redis", &["access", "node", "gateway", "redis", "lua"]),
     ("api-kafka", &["access", "node", "gateway"]),
     (
         "server",
         &[
             "access",
             "node",
+            "lua",
             "host",
             "gateway",
             "api-http",

@@ -20,6 +20,7 @@ const BANNED_CRATES: &[&str] = &[
     "rustls",
     "rustix",
     "notify",
+    "mlua",
 ];
 
 /// Words that core sources may not contain outside tests, each with the reason.

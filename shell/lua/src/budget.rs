@@ -1,0 +1,286 @@
+//! The limits of a script, and the accounts of the running script.
+//!
+//! Lua's hook counts instructions. Library functions run no instructions, so they charge their work themselves, in
+//! units of one instruction.
+
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use mlua::{Error, HookTriggers, Lua, Result, Value, VmState};
+use redis::{Failure, Stopped};
+use rustix::time::{ClockId, clock_gettime};
+
+/// Instructions between two checks of the limits.
+const PERIOD: u32 = 100;
+/// The period once a script has a large string or table, on which one instruction can take milliseconds.
+const SHORT_PERIOD: u32 = 8;
+/// Size of a string, or growth of the memory between two checks, that counts as large.
+const LARGE_BYTES: usize = 1 << 20;
+/// Copied bytes that count as one instruction. The instruction limit thus also bounds buffers outside Lua's memory.
+const BYTES_PER_INSTRUCTION: usize = 8;
+/// Instructions that count for a value which enters or leaves Lua.
+const VALUE_INSTRUCTIONS: u64 = 16;
+const INSTRUCTIONS_PER_MICROSECOND: u64 = 200;
+
+/// Limits of one run of a script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Lua's instructions, and the equivalent work of library functions.
+    pub instructions: u64,
+    /// CPU time of the thread, including the script's commands. A script that has used a tenth of it is also stopped
+    /// after twice as much real time. With `None`, no clock is read.
+    pub cpu_time: Option<Duration>,
+    /// Growth of Lua's memory.
+    pub memory_bytes: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            instructions: 10_000_000,
+            cpu_time: Some(Duration::from_millis(100)),
+            memory_bytes: 32 << 20,
+        }
+    }
+}
+
+/// The accounts of a Lua state. Only one thread uses them at a time.
+pub(crate) struct Budget {
+    limits: Limits,
+    spent: AtomicU64,
+    /// Value of `spent` at the next check of the limits.
+    check_at: AtomicU64,
+    marks: Mutex<Marks>,
+    /// Never reset, because the state of a stopped script is discarded.
+    stopped: OnceLock<Failure>,
+}
+
+/// Earlier readings of the clocks and the memory.
+#[derive(Default)]
+struct Marks {
+    /// Monotonic time and CPU time at the start of the run.
+    started: Option<(Instant, Duration)>,
+    bytes_max: usize,
+    checked_bytes: usize,
+    collected_bytes: usize,
+    has_short_period: bool,
+}
+
+impl Marks {
+    /// The run's CPU time, if it is above `threshold`. The monotonic clock is cheaper, and never behind.
+    fn cpu_time_above(&self, threshold: Duration) -> Option<Duration> {
+        let (_, before) = self.started.filter(|(started, _)| started.elapsed() > threshold)?;
+        Some(cpu_time().saturating_sub(before)).filter(|time| *time > threshold)
+    }
+
+    /// Whether a long run has blocked its thread for twice the limit of CPU time. A short run is exempt, since its
+    /// thread was merely paused.
+    fn is_starved(&self, limit: Duration) -> bool {
+        self.started.is_some_and(|(started, _)| started.elapsed() > 2 * limit)
+            && self.cpu_time_above(limit / 10).is_some()
+    }
+}
+
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
+/// Locks a value that stays valid when its holder panics.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The error of a script that was stopped.
+pub(crate) fn stop_failure(reason: &str) -> Failure {
+    Failure::new(format!(
+        "ERR the script was stopped and had no effect: {reason}; split its work into several calls"
+    ))
+}
+
+impl Budget {
+    pub(crate) fn new(limits: Limits) -> Arc<Budget> {
+        let (spent, check_at, marks, stopped) = Default::default();
+        Arc::new(Budget { limits, spent, check_at, marks, stopped })
+    }
+
+    /// Stops the script, and returns the error that unwinds it. The first reason stays.
+    pub(crate) fn stop(&self, failure: Failure) -> Error {
+        self.check_at.store(0, Relaxed);
+        Error::runtime(self.stopped.get_or_init(|| failure))
+    }
+
+    pub(crate) fn stop_for_memory(&self) -> Error {
+        self.stop(stop_failure(&format!("it needs more than {} bytes of memory", self.limits.memory_bytes)))
+    }
+
+    pub(crate) fn stopped(&self) -> Option<Stopped> {
+        self.stopped.get().cloned().map(Stopped)
+    }
+
+    /// The run's work in microseconds: estimated from its instructions, or measured if the run was long.
+    pub(crate) fn work(&self) -> u64 {
+        let estimate = self.spent.load(Relaxed).min(self.limits.instructions) / INSTRUCTIONS_PER_MICROSECOND;
+        let marks = lock(&self.marks);
+        let starved = self.limits.cpu_time.filter(|limit| marks.is_starved(*limit));
+        let measured = marks.cpu_time_above(Duration::from_millis(1)).max(starved);
+        measured.map_or(estimate, |time| time.as_micros() as u64)
+    }
+}
+
+/// A Lua state with its accounts.
+#[derive(Clone, Copy)]
+pub(crate) struct Vm<'a> {
+    pub(crate) lua: &'a Lua,
+    pub(crate) budget: &'a Arc<Budget>,
+}
+
+impl Vm<'_> {
+    /// Opens the accounts of a run.
+    pub(crate) fn start(self) -> Result<()> {
+        let (limits, used) = (self.budget.limits, self.lua.used_memory());
+        self.budget.spent.store(0, Relaxed);
+        self.budget.check_at.store(PERIOD.into(), Relaxed);
+        *lock(&self.budget.marks) = Marks {
+            started: limits.cpu_time.map(|_| (Instant::now(), cpu_time())),
+            bytes_max: used.saturating_add(limits.memory_bytes),
+            checked_bytes: used,
+            collected_bytes: used,
+            has_short_period: false,
+        };
+        self.set_hook(PERIOD)
+    }
+
+    fn set_hook(self, period: u32) -> Result<()> {
+        let budget = Arc::clone(self.budget);
+        self.lua.set_global_hook(HookTriggers::new().every_nth_instruction(period), move |lua, _| {
+            budget.check_at.store(0, Relaxed);
+            Vm { lua, budget: &budget }.charge(period.into()).map(|()| VmState::Continue)
+        })
+    }
+
+    /// Runs Lua code, during which the allocator enforces the memory limit.
+    pub(crate) fn in_lua<T>(self, run: impl FnOnce() -> Result<T>) -> Result<T> {
+        let bytes_max = lock(&self.budget.marks).bytes_max;
+        self.with_allocator_limit(bytes_max, run)
+    }
+
+    /// Runs Rust code, during which its charges enforce the memory limit. With a limit in the allocator, `mlua` would
+    /// make a protected call for each new value.
+    pub(crate) fn in_rust<T>(self, run: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.with_allocator_limit(0, run)
+    }
+
+    fn with_allocator_limit<T>(self, bytes: usize, run: impl FnOnce() -> Result<T>) -> Result<T> {
+        let before = self.lua.set_memory_limit(bytes)?;
+        let result = run();
+        self.lua.set_memory_limit(before)?;
+        result
+    }
+
+    /// Counts work. Fails if the script is stopped.
+    #[inline]
+    pub(crate) fn charge(self, instructions: u64) -> Result<()> {
+        let spent = self.budget.spent.load(Relaxed).saturating_add(instructions);
+        self.budget.spent.store(spent, Relaxed);
+        if spent < self.budget.check_at.load(Relaxed) { Ok(()) } else { self.check(spent) }
+    }
+
+    pub(crate) fn charge_value(self) -> Result<()> {
+        self.charge(VALUE_INSTRUCTIONS)
+    }
+
+    /// Counts bytes that are about to be copied or searched.
+    pub(crate) fn charge_bytes(self, bytes: usize) -> Result<()> {
+        if bytes > self.budget.limits.memory_bytes {
+            return Err(self.budget.stop_for_memory());
+        }
+        if bytes >= LARGE_BYTES {
+            self.shorten_period(&mut lock(&self.budget.marks))?;
+        }
+        self.charge(bytes.div_ceil(BYTES_PER_INSTRUCTION) as u64)
+    }
+
+    /// Creates a string, and charges it.
+    pub(crate) fn string(self, bytes: &[u8]) -> Result<Value> {
+        let string = self.lua.create_string(bytes)?;
+        self.charge_bytes(bytes.len())?;
+        Ok(Value::String(string))
+    }
+
+    /// Appends bytes to a buffer, and charges them.
+    pub(crate) fn append(self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
+        if out.len() + bytes.len() > self.budget.limits.memory_bytes {
+            return Err(self.budget.stop_for_memory());
+        }
+        self.charge_bytes(bytes.len())?;
+        out.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn shorten_period(self, marks: &mut Marks) -> Result<()> {
+        if marks.started.is_none() || std::mem::replace(&mut marks.has_short_period, true) {
+            return Ok(());
+        }
+        self.set_hook(SHORT_PERIOD)
+    }
+
+    /// Checks the limits after work that no instruction counts.
+    pub(crate) fn check_now(self) -> Result<()> {
+        self.check(self.budget.spent.load(Relaxed))
+    }
+
+    fn check(self, spent: u64) -> Result<()> {
+        let (budget, limits) = (self.budget, self.budget.limits);
+        if let Some(failure) = budget.stopped.get() {
+            return Err(Error::runtime(failure));
+        }
+        if spent > limits.instructions {
+            let reason = format!("it needs more than {} instructions", limits.instructions);
+            return Err(budget.stop(stop_failure(&reason)));
+        }
+        let mut marks = lock(&budget.marks);
+        if let Some(limit) = limits.cpu_time.filter(|limit| marks.cpu_time_above(*limit).is_some()) {
+            let reason = format!("it needs more than {} ms of CPU time", limit.as_millis());
+            return Err(budget.stop(stop_failure(&reason)));
+        }
+        if let Some(limit) = limits.cpu_time.filter(|limit| marks.is_starved(*limit)) {
+            let reason = format!("it ran for more than {} ms on a busy node", (2 * limit).as_millis());
+            return Err(budget.stop(stop_failure(&reason)));
+        }
+        let mut used = self.lua.used_memory();
+        if used >= marks.checked_bytes + LARGE_BYTES {
+            self.shorten_period(&mut marks)?;
+        }
+        // The collector of Lua 5.1 falls behind long strings, and does not run when an allocation fails.
+        if used > marks.collected_bytes + limits.memory_bytes / 4 {
+            self.lua.gc_collect()?;
+            used = self.lua.used_memory();
+            marks.collected_bytes = used;
+        }
+        if used > marks.bytes_max {
+            return Err(budget.stop_for_memory());
+        }
+        marks.checked_bytes = used;
+        budget.check_at.store(spent.saturating_add(4 * u64::from(PERIOD)), Relaxed);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_run_is_stopped_for_its_real_time() {
+        let marks =
+            |ago, cpu_before| Marks { started: Some((Instant::now() - ago, cpu_before)), ..Marks::default() };
+        let (second, used) = (Duration::from_secs(1), cpu_time());
+        assert!(marks(5 * used, Duration::ZERO).is_starved(2 * used));
+        assert!(!marks(3 * second, used).is_starved(second));
+    }
+}

@@ -1,0 +1,239 @@
+-- Builds the globals of scripts, and returns them with the function that runs a script.
+--
+-- Scripts see only the names that are listed here. Each table that outlives a run is behind a read-only proxy. Lua's
+-- hook does not run inside C functions, so the guards below charge the work of those that can take long.
+
+local caught, charge, charge_bytes, line = host.caught, host.charge, host.charge_bytes, host.line
+local error, next, pcall, rawget, rawset, select = error, next, pcall, rawget, rawset, select
+local setmetatable, tonumber, type, unpack, xpcall = setmetatable, tonumber, type, unpack, xpcall
+local coroutine, redis, tostring = coroutine, redis, tostring
+
+local READ_ONLY = "Attempt to modify a readonly table"
+-- Differences of two such positions fit into C's int (CVE-2025-46817).
+local POSITION_MAX = 2 ^ 30 - 1
+-- Shorter strings and shifts cost less than a charge does.
+local FREE_BYTES, FREE_SHIFTS = 1024, 32
+-- A new coroutine runs this many instructions before its first hook.
+local COROUTINE_INSTRUCTIONS = 100
+
+local globals = {}
+for _, name in ipairs({
+  "_VERSION", "assert", "error", "getmetatable", "ipairs", "next", "pairs", "rawequal", "select", "tonumber",
+  "tostring", "type",
+}) do
+  globals[name] = _G[name]
+end
+
+-- Read-only tables
+
+local behind = {}
+
+local function refuse()
+  error(READ_ONLY, 2)
+end
+
+local function read_only(content, shown_metatable)
+  local proxy = setmetatable({}, { __index = content, __newindex = refuse, __metatable = shown_metatable })
+  behind[proxy] = content
+  return proxy
+end
+
+local sealed = read_only({}, false)
+
+function globals.rawget(t, key)
+  return rawget(behind[t] or t, key)
+end
+
+function globals.rawset(t, key, value)
+  if behind[t] then refuse() end
+  return rawset(t, key, value)
+end
+
+function globals.setmetatable(t, ...)
+  if behind[t] then refuse() end
+  return setmetatable(t, ...)
+end
+
+-- Catching errors. `caught` raises the error of a stopped script again.
+
+local function checked(succeeded, ...)
+  if succeeded then return true, ... end
+  return false, caught((...))
+end
+
+local function with_message(succeeded, ...)
+  if succeeded then return true, ... end
+  local problem = caught((...))
+  local text = type(problem) == "table" and rawget(problem, "err")
+  return false, type(text) == "string" and text or problem
+end
+
+function globals.pcall(...)
+  return with_message(pcall(...))
+end
+
+-- The handler runs after the stack has unwound: during an error of the hook, it would run without the hook.
+local function handled(handler, succeeded, ...)
+  if succeeded then return true, ... end
+  local _, result = checked(pcall(handler, caught((...))))
+  return false, result
+end
+
+function globals.xpcall(body, handler)
+  return handled(handler, pcall(body))
+end
+
+local create, resume = coroutine.create, coroutine.resume
+
+function coroutine.create(body)
+  charge(COROUTINE_INSTRUCTIONS)
+  return create(body)
+end
+
+function coroutine.resume(...)
+  return checked(resume(...))
+end
+
+local function raised(succeeded, ...)
+  if succeeded then return ... end
+  error(caught((...)), 0)
+end
+
+function coroutine.wrap(body)
+  local thread = coroutine.create(body)
+  return function(...) return raised(resume(thread, ...)) end
+end
+
+-- Tables
+
+local concat, insert, remove, sort = table.concat, table.insert, table.remove, table.sort
+
+local function is_far(position)
+  position = tonumber(position)
+  return position and not (position >= -POSITION_MAX and position <= POSITION_MAX)
+end
+
+function globals.unpack(t, first, last)
+  if first == nil and last == nil then return unpack(t) end
+  if is_far(first) or is_far(last or type(t) == "table" and #t) then error("too many results to unpack") end
+  return unpack(t, first, last)
+end
+
+local function charge_shifts(t, position)
+  if type(t) ~= "table" or not tonumber(position) then return end
+  if is_far(position) then error("position out of bounds") end
+  if #t - position > FREE_SHIFTS then charge(#t - position) end
+end
+
+function table.insert(t, ...)
+  if behind[t] then refuse() end
+  if select("#", ...) > 1 then charge_shifts(t, (...)) end
+  insert(t, ...)
+end
+
+function table.remove(t, position)
+  if position then charge_shifts(t, position) end
+  return remove(t, position)
+end
+
+local function ascending(a, b)
+  return a < b
+end
+
+-- Each comparison is a Lua function, in which the hook runs.
+function table.sort(t, precedes)
+  if precedes == nil then return sort(t, ascending) end
+  sort(t, type(precedes) == "function" and function(a, b) return precedes(a, b) end or precedes)
+end
+
+local foreach, foreachi = table.foreach, table.foreachi
+
+function table.foreach(t, visit)
+  return foreach(t, function(key, value) return visit(key, value) end)
+end
+
+function table.foreachi(t, visit)
+  return foreachi(t, function(index, value) return visit(index, value) end)
+end
+
+function table.maxn(t)
+  local highest = 0
+  for key in next, t do
+    if type(key) == "number" and key > highest then highest = key end
+  end
+  return highest
+end
+
+-- Strings
+
+local format, lower, reverse, upper = string.format, string.lower, string.reverse, string.upper
+
+local function charged(text)
+  if #text > FREE_BYTES then charge_bytes(#text) end
+  return text
+end
+
+function table.concat(...) return charged(concat(...)) end
+function string.format(...) return charged(format(...)) end
+function string.lower(...) return charged(lower(...)) end
+function string.reverse(...) return charged(reverse(...)) end
+function string.upper(...) return charged(upper(...)) end
+
+local match_from, substitute = host.gmatch, host.gsub
+
+function string.gmatch(text, pattern)
+  local offset = 0
+  local function advance(following, ...)
+    offset = following
+    return ...
+  end
+  return function() return advance(match_from(text, pattern, offset)) end
+end
+
+-- An error of the replacement passes through Rust as a value, so that a table stays a table.
+function string.gsub(text, pattern, replacement, count)
+  local lookup = replacement
+  if type(replacement) == "table" then lookup = function(key) return replacement[key] end end
+  if type(lookup) ~= "function" then return raised(substitute(text, pattern, replacement, count)) end
+  return raised(substitute(text, pattern, function(...) return pcall(lookup, ...) end, count))
+end
+
+string.gfind, string.dump = string.gmatch, nil
+
+-- The environment
+
+for _, name in ipairs({ "bit", "cjson", "cmsgpack", "coroutine", "math", "redis", "string", "struct", "table" }) do
+  globals[name] = read_only(_G[name], sealed)
+end
+getmetatable("").__metatable = read_only({ __index = globals.string }, sealed)
+globals._G = read_only(globals, sealed)
+setmetatable(globals, {
+  __index = function(_, name)
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+  end,
+})
+
+local failed_line
+
+local function located(problem)
+  failed_line = line()
+  return type(problem) == "string" and caught(problem) or problem
+end
+
+-- Lua would call the handler again for the handler's own error.
+local function locate(problem)
+  return (select(2, pcall(located, problem)))
+end
+
+local function enter(script, keys, arguments, call, protected_call)
+  globals.KEYS, globals.ARGV, redis.call, redis.pcall, failed_line = keys, arguments, call, protected_call, nil
+  local succeeded, result = xpcall(script, locate)
+  globals.KEYS, globals.ARGV = false, false
+  return succeeded, result, failed_line
+end
+
+-- mlua searches the state's own globals for the names in the traceback of each error, which would take long.
+local own = _G
+for name in next, own do own[name] = nil end
+
+return globals._G, enter

@@ -1,0 +1,73 @@
+//! A Lua state whose globals no script can change. `sandbox.lua` chooses and guards them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mlua::{Function, Lua, LuaOptions, MultiValue, Result, StdLib, Table, Value};
+use redis::{Reply, ScriptCall, ScriptCommands};
+
+use crate::{
+    Limits,
+    budget::{Budget, Vm},
+    commands::Commands,
+    libraries::{self, Library, Settings},
+};
+
+pub(crate) struct Sandbox {
+    environment: Table,
+    /// The function `enter` of `sandbox.lua`.
+    enter: Function,
+    budget: Arc<Budget>,
+    lua: Lua,
+}
+
+impl Sandbox {
+    pub(crate) fn new(limits: Limits) -> Result<Sandbox> {
+        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
+        lua.gc_stop();
+        let budget = Budget::new(limits);
+        let vm = Vm { lua: &lua, budget: &budget };
+        libraries::install(vm)?;
+        let host = Library::open(vm, "host")?;
+        host.define("charge", |vm, arguments| vm.charge(arguments.number(1)? as u64))?;
+        host.define("charge_bytes", |vm, arguments| vm.charge_bytes(arguments.number(1)? as usize))?;
+        host.define("caught", |vm, arguments| vm.caught(arguments.get(1).cloned().unwrap_or(Value::Nil)))?;
+        host.define("line", |vm, _| Ok(vm.line()))?;
+        let (environment, enter) = lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call(())?;
+        lua.gc_restart();
+        Ok(Sandbox { environment, enter, budget, lua })
+    }
+
+    pub(crate) fn vm(&self) -> Vm<'_> {
+        Vm { lua: &self.lua, budget: &self.budget }
+    }
+
+    /// Gives a compiled script the read-only globals.
+    pub(crate) fn confine(&self, script: &Function) -> Result<()> {
+        script.set_environment(self.environment.clone()).map(drop)
+    }
+
+    /// Runs a confined script. The script's own errors are replies.
+    pub(crate) fn run(
+        &self,
+        script: Function,
+        call: &ScriptCall<'_>,
+        is_read_only: bool,
+        commands: &mut ScriptCommands<'_>,
+    ) -> Result<Reply> {
+        let vm = self.vm();
+        *vm.settings() = Settings::new(call.seed);
+        let (keys, arguments) = (self.strings(call.keys)?, self.strings(call.arguments)?);
+        let commands = Commands::new(vm, commands, is_read_only);
+        let (succeeded, value, line): (bool, Value, Option<usize>) = self.lua.scope(|scope| {
+            let raising = scope.create_function(|_, values: MultiValue| commands.call(values))?;
+            let protected = scope.create_function(|_, values: MultiValue| commands.pcall(values))?;
+            vm.in_lua(|| self.enter.call((script, keys, arguments, raising, protected)))
+        })?;
+        if succeeded { vm.reply_of(&value, 0) } else { vm.error_reply(value, &call.script.sha, line) }
+    }
+
+    fn strings(&self, strings: &[Bytes]) -> Result<Table> {
+        self.vm().sequence(strings.iter().map(|bytes| self.vm().string(bytes)))
+    }
+}
