@@ -2,7 +2,7 @@
 
 use scenario::{Problem, Scenario};
 
-const TEXTS: [(&str, &str); 11] = [
+const TEXTS: [(&str, &str); 12] = [
     ("quiet", include_str!("../scenarios/quiet.toml")),
     ("processes", include_str!("../scenarios/processes.toml")),
     ("partitions", include_str!("../scenarios/partitions.toml")),
@@ -13,6 +13,7 @@ const TEXTS: [(&str, &str); 11] = [
     ("degrade", include_str!("../scenarios/degrade.toml")),
     ("leaderless", include_str!("../scenarios/leaderless.toml")),
     ("contracts", include_str!("../scenarios/contracts.toml")),
+    ("redis", include_str!("../scenarios/redis.toml")),
     ("all", include_str!("../scenarios/all.toml")),
 ];
 

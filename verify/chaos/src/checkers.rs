@@ -46,6 +46,7 @@ const FAMILIES: &[Family] = &[
             "effects-once",
         ],
     ),
+    ("redis", &["queue-conserves"]),
     ("liveness", &[PROGRESS]),
     ("crash", &[PROCESSES]),
     ("topology", &[CHANGES]),

@@ -25,8 +25,8 @@ use crate::{
     record::{Counts, Recorder},
     verdict::{self, Case},
     work::{
-        self, Client, ClientSettings, EPOCH, Effects, Locks, Registers, Sessions, Streams, Transactions,
-        Watches,
+        self, Client, ClientSettings, EPOCH, Effects, Locks, MovedElements, PRODUCERS, Queues, Registers,
+        Sessions, Streams, Transactions, Watches,
     },
 };
 
@@ -44,6 +44,8 @@ pub struct ClientContext {
     pub door: Door,
     /// Addresses of the nodes.
     pub doors: Doors,
+    /// Addresses of the Redis API; empty if no client uses it.
+    pub redis_doors: Doors,
     /// Behaviour of the clients.
     pub settings: ClientSettings,
     /// Directory of the histories.
@@ -68,6 +70,7 @@ pub struct ClientPool {
     working: JoinSet<()>,
     /// Number of the set of lists that the clients use now.
     generation: Arc<AtomicU64>,
+    moved: MovedElements,
 }
 
 #[derive(Debug)]
@@ -85,6 +88,7 @@ fn name_of(kind: Kind) -> &'static str {
         Kind::Counters => "effects",
         Kind::Watches => "watches",
         Kind::Streams => "streams",
+        Kind::Redis => "queues",
         _ => "registers",
     }
 }
@@ -104,11 +108,12 @@ impl ClientPool {
     pub fn new(context: ClientContext, seed: u64) -> ClientPool {
         let dice = fastrand::Rng::with_seed(seed ^ 0x636c_6965_6e74_7321);
         let (stop, _) = watch::channel(false);
-        let (histories, generation) = Default::default();
-        ClientPool { context, dice, stop, histories, working: JoinSet::new(), generation }
+        let (histories, generation, moved) = Default::default();
+        ClientPool { context, dice, stop, histories, working: JoinSet::new(), generation, moved }
     }
 
-    /// Starts the clients for these kinds of operation. `clients` is the number of clients with registers.
+    /// Starts the clients for these kinds of operation. `clients` is the number of clients with registers, and
+    /// of workers on queues.
     ///
     /// # Errors
     /// If a history cannot be created.
@@ -116,6 +121,7 @@ impl ClientPool {
         for kind in kinds {
             let count = match kind {
                 Kind::Registers => clients,
+                Kind::Redis => PRODUCERS + clients,
                 Kind::Locks | Kind::Watches => clients.clamp(2, 4),
                 _ => clients.div_ceil(2),
             };
@@ -146,6 +152,9 @@ impl ClientPool {
                         if let Some(client) = Streams::new(client) {
                             self.working.spawn(client.run());
                         }
+                    }
+                    Kind::Redis => {
+                        self.working.spawn(Queues::new(client, Arc::clone(&self.moved)).run());
                     }
                     Kind::Watches => {
                         self.working.spawn(Watches::new(client).run());
@@ -178,10 +187,11 @@ impl ClientPool {
             true => Door::Quorate(Quorate::new(own_keyspace(kind))),
             false => self.context.door.apart(),
         };
+        let nodes = if kind == Kind::Redis { &self.context.redis_doors } else { &self.context.doors };
         Client {
             process,
             door,
-            nodes: self.context.doors.clone(),
+            nodes: nodes.clone(),
             settings: self.context.settings.clone(),
             recorder: Arc::clone(recorder),
             measure: Arc::clone(&self.context.measure),
@@ -218,6 +228,9 @@ impl ClientPool {
             let client = self.client(Kind::Registers, &registers, process);
             asked.spawn(async move { (number, finale::progress(client, node, within).await) });
         }
+        for (number, node) in self.context.redis_doors.open() {
+            asked.spawn(async move { (number, Queues::progress(node, within).await) });
+        }
         let mut findings = Vec::new();
         while let Some(Ok((number, result))) = asked.join_next().await {
             if let Err(words) = result {
@@ -238,7 +251,7 @@ impl ClientPool {
         }
     }
 
-    /// Reads every key and stream once more through every node, as operations of the histories.
+    /// Reads every key, stream and queue once more through every node, as operations of the histories.
     ///
     /// # Errors
     /// If a history cannot be created.
@@ -254,6 +267,11 @@ impl ClientPool {
             }
             if let Some(client) = self.client_of(Kind::Transactions, process) {
                 reads.spawn(finale::read_lists(client, node, self.list_keys()));
+            }
+        }
+        for (number, node) in self.context.redis_doors.open() {
+            if let Some(client) = self.client_of(Kind::Redis, finale::LAST_PROCESSES + number as u64) {
+                reads.spawn(Queues::new(client, Arc::clone(&self.moved)).read_all(node));
             }
         }
         // Reads that take too long have no end in the history.

@@ -72,7 +72,16 @@ pub async fn start_etcd(
         process.start().await.map_err(ChaosError::start)?;
     }
     let clocks = Err(NO_CLOCKS.to_owned());
-    Ok(Cluster { nodes: processes, direct, doors, network: Arc::new(network), clocks, disks, machines: None })
+    Ok(Cluster {
+        nodes: processes,
+        direct,
+        doors,
+        redis_doors: Vec::new(),
+        network: Arc::new(network),
+        clocks,
+        disks,
+        machines: None,
+    })
 }
 
 /// Connects to a running cluster. Clients get links to it, and `pids` names its processes, if faults may affect
@@ -98,6 +107,7 @@ pub async fn join_etcd(endpoints: &[SocketAddr], pids: &[u32]) -> Result<Cluster
         nodes,
         direct: endpoints.to_vec(),
         doors,
+        redis_doors: Vec::new(),
         network: Arc::new(network),
         clocks,
         disks,

@@ -44,6 +44,8 @@ pub struct ClusterNeeds {
     pub links: Links,
     /// The API that clients use.
     pub entrance: ClientApi,
+    /// Whether clients use the Redis API beside the HTTP API.
+    pub redis: bool,
     /// Whether the nodes have several lanes, and a keyspace for each history.
     pub threads: bool,
     /// Number of machines on which further nodes can join.
@@ -57,8 +59,8 @@ struct Addresses {
     clients: Vec<SocketAddr>,
     /// Addresses for peers.
     peers: Vec<SocketAddr>,
-    /// Addresses for clients of the etcd API, if that is a second API.
-    etcd: Vec<SocketAddr>,
+    /// Addresses for clients of a second API, which is etcd's or Redis'.
+    second: Vec<SocketAddr>,
 }
 
 /// Creates a network without links, and the addresses of its nodes. No address has one of the ports `taken`.
@@ -67,14 +69,14 @@ fn network_of(links: Links, nodes: usize, taken: &[u16]) -> Result<(Network, Add
         Links::Proxy => Network::default(),
         Links::Namespaces => Network::of_namespaces(nodes).map_err(ChaosError::usage)?,
     };
-    let [clients, peers, etcd] = match network.namespaces() {
+    let [clients, peers, second] = match network.namespaces() {
         Some(namespaces) => namespaces.addresses(),
         None => {
             let addresses = ports::free(3 * nodes, taken)?;
             [0, 1, 2].map(|of| addresses[of * nodes..][..nodes].to_vec())
         }
     };
-    Ok((network, Addresses { clients, peers, etcd }))
+    Ok((network, Addresses { clients, peers, second }))
 }
 
 /// Wraps the start of a node in `ip netns exec` if the node belongs in a namespace. The command is replaced by the
@@ -97,6 +99,8 @@ pub struct Cluster {
     pub direct: Vec<SocketAddr>,
     /// Address of each node for clients. If links can be disturbed, it is the address of a link.
     pub doors: Vec<SocketAddr>,
+    /// Like `doors`, for the Redis API; empty if no client uses it.
+    pub redis_doors: Vec<SocketAddr>,
     /// The links.
     pub network: Arc<Network>,
     /// The adjustable clocks, or the reason why there are none.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use server::{
-    config::{Member, ServerConfig, TlsFiles},
+    config::{Member, RedisDoor, ServerConfig, TlsFiles},
     tls::CertificateAuthority,
 };
 use types::{ClusterId, NodeId};
@@ -62,7 +62,7 @@ pub async fn start(
     for (node, port) in taken.iter().enumerate() {
         network.fix_port(Place::Clients, Place::Node(node), *port);
     }
-    let Addresses { clients: http, peers, etcd } = addresses;
+    let Addresses { clients: http, peers, second } = addresses;
     let has_etcd = wanted.entrance == ClientApi::Etcd;
     let mut dice = fastrand::Rng::with_seed(seed);
     let mut id = [0; 16];
@@ -84,12 +84,13 @@ pub async fn start(
     let dialers = Dialers::default();
     let announced = link_peers(&mut network, &peers, &dialers).await.map_err(no_link)?;
     let (mut configs, mut processes) = (Vec::new(), Vec::new());
-    let (mut doors, mut direct) = (Vec::new(), Vec::new());
+    let (mut doors, mut redis_doors, mut direct) = (Vec::new(), Vec::new(), Vec::new());
     for node in 0..nodes {
         let mut config = ServerConfig::single(cluster, homes[node].join("data"));
         config.node = node as u64;
         config.http = http[node].to_string();
-        config.etcd = has_etcd.then(|| etcd[node].to_string());
+        config.etcd = has_etcd.then(|| second[node].to_string());
+        config.redis = wanted.redis.then(|| RedisDoor::new(second[node].to_string()));
         config.peer_listen = Some(peers[node].to_string());
         config.limits.segment_bytes = Some(SEGMENT_BYTES);
         config.limits.log_cache_bytes_max = Some(LOG_CACHE_BYTES);
@@ -110,7 +111,7 @@ pub async fn start(
             let port = client_ports.as_ref().map_or(http[member].port(), |ports| ports[member]);
             let http = Some(SocketAddr::new(http[member].ip(), port).to_string());
             let peer = Some(peer.to_string());
-            let etcd = has_etcd.then(|| etcd[member].to_string());
+            let etcd = has_etcd.then(|| second[member].to_string());
             config.members.push(Member { node: member as u64, peer, http, etcd, kafka: None, zone: None });
         }
         let files = authority.issue(cluster, NodeId(node as u64)).map_err(tls)?;
@@ -118,8 +119,12 @@ pub async fn start(
             Some(TlsFiles { authority: files.authority, certificate: files.certificate, key: files.key });
         configs.push(config);
         let path = config_path(&dir, node);
-        let door = if has_etcd { etcd[node] } else { http[node] };
+        let door = if has_etcd { second[node] } else { http[node] };
         doors.push(network.link(Place::Clients, Place::Node(node), door).await.map_err(no_link)?);
+        if wanted.redis {
+            redis_doors
+                .push(network.link(Place::Clients, Place::Node(node), second[node]).await.map_err(no_link)?);
+        }
         direct.push(network.look(http[node]).await.map_err(no_link)?);
         let recipe = ProcessSpec {
             program: binary.to_owned(),
@@ -140,5 +145,5 @@ pub async fn start(
         process.start().await.map_err(ChaosError::start)?;
     }
     let network = Arc::new(network);
-    Ok(Cluster { nodes: processes, direct, doors, network, clocks, disks, machines })
+    Ok(Cluster { nodes: processes, direct, doors, redis_doors, network, clocks, disks, machines })
 }

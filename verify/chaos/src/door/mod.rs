@@ -7,6 +7,7 @@ mod grpc;
 mod http;
 mod locks;
 mod quorate;
+mod redis;
 
 use std::net::SocketAddr;
 
@@ -14,6 +15,7 @@ pub use self::http::{Answer, Http, TransportError};
 pub use etcd::Etcd;
 pub use locks::{CallOutcome, Grant};
 pub use quorate::Quorate;
+pub use redis::RedisConnection;
 
 /// The code for a response that the client cannot interpret.
 pub const MALFORMED: &str = "MALFORMED_ANSWER";

@@ -232,6 +232,7 @@ async fn start_cluster(request: &RunRequest, plan: &RunPlan, site: Site) -> Resu
         disks: plan.palette.faults.contains(&scenario::Fault::DiskFull),
         links: request.links,
         entrance: ClientApi::Http,
+        redis: plan.kinds.contains(&scenario::Kind::Redis),
         threads: plan.threads,
         spares: plan.palette.nodes - plan.nodes,
     };

@@ -54,6 +54,7 @@ impl Round {
                 false => Door::Etcd(setup.etcd.clone()),
             },
             doors: Doors::new(cluster.doors.clone(), cluster.nodes.clone()),
+            redis_doors: Doors::new(cluster.redis_doors.clone(), cluster.nodes.clone()),
             settings: plan.settings.clone(),
             dir: setup.histories.clone(),
             clock,

@@ -39,7 +39,8 @@ pub type Disturbance = (Place, Place, Effect);
 /// The links between nodes and from clients to nodes.
 #[derive(Debug, Default)]
 pub struct Network {
-    links: BTreeMap<(Place, Place), Link>,
+    /// Clients have a link to each API of a node.
+    links: Vec<((Place, Place), Link)>,
     /// Ports of the relays that must not listen on just any free port.
     ports: BTreeMap<(Place, Place), u16>,
     /// Relays into namespaces, which are never disturbed themselves.
@@ -96,9 +97,9 @@ impl Network {
                 }
             };
         }
-        let link = Link::listen(self.ports.get(&(from, to)).copied().unwrap_or(0), target).await?;
+        let link = Link::listen(self.ports.remove(&(from, to)).unwrap_or(0), target).await?;
         let address = link.address();
-        self.links.insert((from, to), link);
+        self.links.push(((from, to), link));
         Ok(address)
     }
 
@@ -201,17 +202,14 @@ impl Network {
     /// Whether there is a link between two places.
     pub fn has(&self, from: Place, to: Place) -> bool {
         match self.namespaces {
-            None => self.links.contains_key(&(from, to)),
+            None => self.links.iter().any(|(ends, _)| *ends == (from, to)),
             Some(_) => from != to,
         }
     }
 
     fn each(&self, from: Place, to: Place, act: impl Fn(&Link, bool)) {
-        if let Some(link) = self.links.get(&(from, to)) {
-            act(link, true);
-        }
-        if let Some(link) = self.links.get(&(to, from)) {
-            act(link, false);
+        for (ends, link) in self.links.iter().filter(|(ends, _)| [(from, to), (to, from)].contains(ends)) {
+            act(link, *ends == (from, to));
         }
     }
 

@@ -218,7 +218,7 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
     asked.retain(|kind| !matches!(kind, Kind::Degrade | Kind::Leaderless));
     let contracts = contracts_of(request, has_changes, &mut skipped);
     let has = |kind: &Kind| match request.target {
-        Target::Quorate { entrance: ClientApi::Http, .. } => KINDS.contains(kind),
+        Target::Quorate { entrance: ClientApi::Http, .. } => KINDS.contains(kind) || *kind == Kind::Redis,
         _ => matches!(kind, Kind::Registers | Kind::Transactions | Kind::Locks | Kind::Watches),
     };
     let (kinds, left): (Vec<Kind>, Vec<Kind>) = asked.iter().partition(|kind| has(kind));
@@ -227,6 +227,7 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
             true if kind == Kind::Counters => "etcd's API has no idempotency keys: nothing may be sent again",
             true if kind == Kind::Streams => "etcd's API has no streams",
             true => "etcd's API has no sessions that are carried from member to member",
+            false if kind == Kind::Redis => "the clients of this run use etcd's API",
             false => "only the simulator has clients of this kind",
         };
         let what = format!("workload: {}", format!("{kind:?}").to_lowercase());

@@ -3,6 +3,7 @@
 
 mod effects;
 mod locks;
+mod queues;
 mod registers;
 mod sessions;
 mod streams;
@@ -27,6 +28,7 @@ use crate::{
 
 pub use effects::Effects;
 pub use locks::{Locks, terms};
+pub use queues::{MovedElements, PRODUCERS, Queues};
 pub use registers::{Registers, completion, read, value_of};
 pub use sessions::Sessions;
 pub use streams::Streams;

@@ -38,7 +38,7 @@ const LOOKING: u8 = 254;
 /// Ports of the nodes. They are the same in each namespace, since a namespace contains nothing else.
 const HTTP_PORT: u16 = 7_401;
 const PEER_PORT: u16 = 7_400;
-const ETCD_PORT: u16 = 7_402;
+const SECOND_API_PORT: u16 = 7_402;
 
 /// The namespace in which a socket is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -132,15 +132,14 @@ impl Namespaces {
         }
     }
 
-    /// Returns the addresses of each node for clients, for peers, and for clients of the etcd API if that is
-    /// separate.
+    /// Returns the addresses of each node for clients, for peers, and for clients of a second API.
     pub fn addresses(&self) -> [Vec<SocketAddr>; 3] {
         let all = |port| {
             let address =
                 |node| SocketAddr::new(IpAddr::V4(address(SocketNamespace::Of(Place::Node(node)))), port);
             (0..self.nodes).map(address).collect()
         };
-        [HTTP_PORT, PEER_PORT, ETCD_PORT].map(all)
+        [HTTP_PORT, PEER_PORT, SECOND_API_PORT].map(all)
     }
 
     /// Returns the reason why delays are impossible, if they are.
