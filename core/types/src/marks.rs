@@ -115,6 +115,16 @@ pub const MARKS: &[(&str, &str)] = &[
     ("block_handed_over", "The leader confirmed a block to a node that leaves"),
     ("writes_paced_for_learner", "A leader slowed a group's writes down for a learner"),
     ("reservation_released_by_drain", "A node that leaves released a reservation"),
+    ("program_resent", "A program was sent again after the term of its forward had ended"),
+    ("program_answered_from_log", "A node answered a forwarded program from its entry"),
+    ("pending_built_from_log", "A leader applied an entry to its pending rows"),
+    ("unchanged_program_awaits_entries", "A program without changes waited for entries that it saw"),
+    ("program_postponed", "A program waited for the budget of a later tick"),
+    ("pop_queued_behind_waiters", "A blocking pop left an element to earlier waiters"),
+    ("waiter_woken", "A leader woke a blocked client"),
+    ("waiter_passed_over", "A blocked client lost its place because it did not return"),
+    ("keys_expired", "A leader proposed the deletion of due keys"),
+    ("dropped_pages_removed", "A leader proposed the removal of dropped pages"),
 ];
 
 /// Index of a mark, computed at compile time.

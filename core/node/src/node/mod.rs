@@ -164,6 +164,7 @@ impl Node {
                     if self.router.on_program_applied(&self.directory, id)
                         && let Some((body, facts)) = answer
                     {
+                        types::mark!("program_answered_from_log");
                         self.answer_with(id, body, *facts);
                     }
                 }

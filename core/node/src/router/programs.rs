@@ -57,6 +57,7 @@ impl Router {
     /// Routes the programs of earlier terms again, since this replica has applied an entry of `term` without them.
     pub fn on_term_applied(&mut self, group: GroupId, term: u64) {
         for id in self.awaited_before(group, term) {
+            types::mark!("program_resent");
             self.retry(id, 0);
         }
     }

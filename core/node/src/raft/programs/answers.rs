@@ -125,6 +125,7 @@ impl RaftGroups {
                 if index <= host.store.state(group.id).applied_index {
                     return Ok(self.release_answer(id));
                 }
+                types::mark!("unchanged_program_awaits_entries");
                 group.programs.unchanged.push(ConfirmedReads { index, ids: vec![id], ..*confirmed });
             }
             (None, Op::Redis(op)) => {

@@ -74,6 +74,7 @@ impl Group {
         if totals.dropped > 0
             && let Ok(proposed) = self.raft.propose(reclaim())
         {
+            types::mark!("dropped_pages_removed");
             self.programs.cleanup.proposed_index = proposed.first_index;
         }
         Ok(())
@@ -106,6 +107,7 @@ impl Group {
             Terms { clock_ms: self.stamp_ms(host), mark_ms: self.due_mark_ms(host), ..Terms::default() };
         let entry = encode_entry(&terms, &Command::Program(ProgramEntry { index, changes, origin: None }));
         let Ok(proposed) = self.raft.propose(vec![entry.into()]) else { return false };
+        types::mark!("keys_expired");
         if terms.mark_ms.is_some() {
             self.marked = Some((proposed.term, host.now));
         }

@@ -128,6 +128,7 @@ impl Group {
         let mut rows = self.programs.pending.over(host.store);
         for index in rows.state(self.id).applied_index + 1..=self.raft.last_index() {
             let data = self.raft.data_at(index).expect("unapplied entries stay in memory");
+            types::mark!("pending_built_from_log");
             types::planted!(let data = planted::pending_entry(host, data));
             keyspace::apply(&mut rows, self.id, LogPosition { index, term: self.raft.term() }, data)
                 .map_err(|error| fatal(self.id, index, error))?;

@@ -69,6 +69,7 @@ impl RaftGroups {
             && group.pace.has_room_for_keys(batch.bytes)
         {
             if !self.budget.admit(host.config, group.id) {
+                types::mark!("program_postponed");
                 group.programs.postponed_ms = postponed_ms.or(Some(host.now.mono_ms));
                 break;
             }
@@ -168,6 +169,7 @@ impl RaftGroups {
             && let Some(wait) = program.as_wait()
             && programs.waiters.must_queue(&wait, ticket, &|wait, key| shard.supply(rows, wait, key))?
         {
+            types::mark!("pop_queued_behind_waiters");
             return Ok(Ok((ProgramResult { wait: Some(wait), ..ProgramResult::default() }, Vec::new())));
         }
         let lease_left_ms = |lease| leases.remaining_ms(lease, host.now.mono_ms);

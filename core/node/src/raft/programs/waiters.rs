@@ -166,6 +166,7 @@ impl Waiters {
                 self.end_request(ticket, RedisAnswer::NotWoken, now_ms);
                 continue;
             }
+            types::mark!("waiter_passed_over");
             self.remove(ticket);
             if let Some(node) = node
                 && !self.silent.insert(node)
@@ -213,6 +214,7 @@ impl Waiters {
             }
         }
         for ticket in woken {
+            types::mark!("waiter_woken");
             self.end_request(ticket, RedisAnswer::Woken, now_ms);
         }
         Ok(())
