@@ -7,7 +7,11 @@
 //! `create_revision` and `version` start again when a deleted key is put again.
 
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows, rows::row_hash};
-use types::{GroupId, LogPosition, Members, Now, contract::Values, limits::is_reserved_key};
+use types::{
+    GroupId, LogPosition, Members, Now,
+    contract::Values,
+    limits::{is_page_key, is_reserved_key},
+};
 
 use crate::clock::{self, ClockEntry, Stamp};
 use crate::codec::{COMMAND, DecodeError};
@@ -18,6 +22,7 @@ use crate::history::{self, Recorder};
 use crate::lease::{self, Fence};
 use crate::members;
 use crate::operate;
+use crate::program;
 use crate::provisional;
 use crate::remembered::IdempotencyTable;
 use crate::restore;
@@ -119,6 +124,7 @@ pub fn apply(
         }
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
+        let sets_records = matches!(command, Command::Program(_));
         // A provisional write uses its idempotency key only if reconciliation lets it run.
         let own_key = if let Command::Provisional(own) = &command { own.idempotency_key() } else { None };
         let once = bounds.once.filter(|once| Some(&once.key) != own_key.as_ref());
@@ -135,7 +141,10 @@ pub fn apply(
         } else {
             let mut recorder = Recorder::new(rows, group);
             let effect = carry_out(&mut recorder, &mut state)?;
-            recorder.finish(&mut state)?;
+            let records = recorder.finish(&mut state)?;
+            if !sets_records {
+                program::drop_records(rows, group, &mut state, &records)?;
+            }
             effect
         };
         frontier::raise(rows, group, &mut state, &terms.seen)?;
@@ -267,10 +276,12 @@ pub(crate) fn run(
         Command::Compact { revision, .. } => history::compact(rows, group, state, revision),
         Command::CompactBefore { revision, .. } => history::compact_before(rows, group, state, revision),
         Command::Reclaim { events_max } => history::reclaim(rows, group, state, events_max),
+        Command::Program(entry) => program::run(rows, group, state, entry, bounds),
+        Command::ReclaimPages { pages_max } => program::reclaim(rows, group, state, pages_max),
         Command::Rewind(rewind) => rewind::run(rows, group, state, &rewind, bounds),
         Command::Lease(command) => lease::run(rows, group, state, command, bounds),
         Command::Provisional(command) => provisional::run(rows, group, state, command, bounds),
-        Command::Restore { restore, .. } => restore::run(rows, group, state, restore, bounds.position.index),
+        Command::Restore { restore, .. } => restore::run(rows, group, state, restore, bounds),
     }
 }
 
@@ -288,22 +299,26 @@ pub(crate) fn conflict(state: &GroupState, old: Option<RowMeta>) -> Outcome {
     Outcome::Conflict { revision: state.revision, current }
 }
 
-/// Subtracts a row from the state's totals. An internal record only counts in the hash.
+/// Subtracts a row from the state's totals. An internal record other than a page only counts in the hash.
 pub(crate) fn subtract(state: &mut GroupState, key: &[u8], old: Option<RowMeta>) {
     if let Some(old) = old {
         state.state_hash = state.state_hash.wrapping_sub(row_hash(key, &old));
         if !is_reserved_key(key) {
             state.keys -= 1;
             state.bytes -= key.len() as u64 + old.value_bytes;
+        } else if is_page_key(key) {
+            state.bytes -= old.value_bytes;
         }
     }
 }
 
-/// Adds a row to the state's totals. An internal record only counts in the hash.
+/// Adds a row to the state's totals. An internal record other than a page only counts in the hash.
 pub(crate) fn add(state: &mut GroupState, key: &[u8], new: RowMeta) {
     state.state_hash = state.state_hash.wrapping_add(row_hash(key, &new));
     if !is_reserved_key(key) {
         state.keys += 1;
         state.bytes += key.len() as u64 + new.value_bytes;
+    } else if is_page_key(key) {
+        state.bytes += new.value_bytes;
     }
 }

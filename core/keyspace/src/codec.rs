@@ -22,6 +22,7 @@ use crate::messages::{
     RangeBody, RowBody, expect_from_wire, expect_to_wire,
 };
 use crate::operate;
+use crate::program;
 use crate::provisional;
 use crate::restore;
 use crate::rewind;
@@ -63,6 +64,8 @@ pub mod kind {
     pub const LOCK_STOP_WAITING: u8 = 52;
     /// [`crate::LeaseCommand::GrantToKeys`]. From cluster version 2 on.
     pub const LEASE_GRANT_TO_KEYS: u8 = 53;
+    /// [`crate::LeaseCommand::RevokeWithin`].
+    pub const LEASE_REVOKE_WITHIN: u8 = 54;
     /// [`types::Members`]. Only in a log entry, from cluster version 7 on.
     pub const MEMBERS: u8 = types::members::ENTRY_KIND;
     /// [`crate::Command::Provisional`]. From cluster version 3 on.
@@ -73,8 +76,12 @@ pub mod kind {
     pub const STREAM_TXN: u8 = 59;
     /// [`crate::Command::Operate`].
     pub const OPERATE: u8 = 60;
+    /// [`crate::Command::Program`]. Only in a log entry, from cluster version 8 on.
+    pub const PROGRAM: u8 = 61;
     /// [`crate::Command::Rewind`]. From cluster version 7 on.
     pub const REWIND: u8 = 62;
+    /// [`crate::Command::ReclaimPages`]. Only in a log entry, from cluster version 8 on.
+    pub const RECLAIM_PAGES: u8 = 63;
     /// [`crate::Query::Get`].
     pub const GET: u8 = 64;
     /// [`crate::Query::Range`].
@@ -129,6 +136,8 @@ pub mod kind {
     pub const OUTCOME_LEASE_FULL: u8 = 159;
     /// [`crate::Outcome::Fenced`].
     pub const OUTCOME_FENCED: u8 = 160;
+    /// [`crate::LeaseOutcome::Forbidden`].
+    pub const OUTCOME_LEASE_FORBIDDEN: u8 = 161;
     /// [`crate::Outcome::Operated`].
     pub const OUTCOME_OPERATED: u8 = 164;
     /// [`crate::Outcome::OperateRefused`].
@@ -235,6 +244,8 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
             encode(kind::COMPACT_BEFORE, &CompactBody { revision, shard })
         }
         &Command::Reclaim { events_max } => encode(kind::RECLAIM, &ReclaimBody { events_max }),
+        Command::Program(entry) => encode_parts(kind::PROGRAM, |data| program::codec::encode(entry, data)),
+        Command::ReclaimPages { pages_max } => encode(kind::RECLAIM_PAGES, pages_max),
         Command::Stream(command) => streams::encode(kind::STREAM, command),
         Command::StreamTxn { txn, streams } => streams::encode_txn(txn, streams),
         Command::Lease(command) => lease::encode_command(command),
@@ -275,6 +286,8 @@ pub fn decode_command(data: &[u8]) -> Result<Command, DecodeError> {
             let ReclaimBody { events_max } = strict(COMMAND, body)?;
             Ok(Command::Reclaim { events_max })
         }
+        kind::PROGRAM => program::codec::decode(body).map(Command::Program),
+        kind::RECLAIM_PAGES => Ok(Command::ReclaimPages { pages_max: strict(COMMAND, body)? }),
         kind::STREAM => streams::decode(COMMAND, body).map(Command::Stream),
         kind::STREAM_TXN => streams::decode_txn(body),
         kind::REWIND => strict(COMMAND, body).map(Command::Rewind),

@@ -7,6 +7,7 @@ use values::{Answer, Operation, Part, Refusal};
 use crate::history::NotReadable;
 use crate::lease::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery};
 use crate::operate::ValueRow;
+use crate::program::ProgramEntry;
 use crate::provisional::{ProvisionalCommand, ProvisionalOutcome};
 use crate::restore::Restore;
 use crate::rewind::{Rewind, RewindAnswer, RewindQuery};
@@ -76,6 +77,13 @@ pub enum Command {
     Reclaim {
         /// Most events to remove, up to [`crate::history::RECLAIM_EVENTS_MAX`].
         events_max: u32,
+    },
+    /// Writes the changes of a Redis program. Only a leader proposes it, never a client.
+    Program(ProgramEntry),
+    /// Removes pages of dropped collections. Only a leader proposes it, never a client.
+    ReclaimPages {
+        /// Most pages to remove, up to [`crate::program::RECLAIM_PAGES_MAX`].
+        pages_max: u32,
     },
     /// Changes leases or locks.
     Lease(LeaseCommand),
@@ -154,7 +162,7 @@ pub enum Outcome {
         /// The reason.
         refusal: Refusal,
     },
-    /// Outcome of [`Command::Txn`] and [`Command::Rewind`].
+    /// Outcome of [`Command::Txn`], [`Command::Program`] and [`Command::Rewind`].
     Txn(TxnOutcome),
     /// Outcome of [`Command::Compact`] and [`Command::CompactBefore`].
     Compacted {
@@ -167,11 +175,11 @@ pub enum Outcome {
         /// The history was already compacted up to the requested revision or a later one; nothing changed.
         already: bool,
     },
-    /// Outcome of [`Command::Reclaim`].
+    /// Outcome of [`Command::Reclaim`] and [`Command::ReclaimPages`].
     Reclaimed {
         /// The keyspace's revision.
         revision: u64,
-        /// Number of removed events.
+        /// Number of removed events or pages.
         events: u64,
         /// Whether nothing is left to remove.
         done: bool,

@@ -15,6 +15,9 @@ use crate::command::Command;
 use crate::lease::{Fence, FenceBody};
 use crate::messages::{EarlyBody, EntryBody, NowBody, OnceBody, SeenBody};
 
+/// Protobuf key of [`EntryBody::command`]: field 1, length-delimited.
+const COMMAND_KEY: u8 = 0x0a;
+
 /// A client's name for one request, within one keyspace
 /// (draft-ietf-httpapi-idempotency-key-header-07, section 2).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,8 +101,8 @@ pub struct Terms {
     /// Number above which the command chooses IDs of leases and streams, and fencing tokens of streams. Deleted
     /// keyspaces have used lower numbers. Written from cluster version 5 on.
     pub ids_from: Option<u64>,
-    /// The [shard's clock](crate::clock) at the proposal, in milliseconds, for grants of leases and commands on
-    /// streams. Written from cluster version 7 on.
+    /// The [shard's clock](crate::clock) at the proposal, in milliseconds, for grants of leases, commands on
+    /// streams, programs and restored deadlines. Written from cluster version 7 on.
     pub clock_ms: Option<u64>,
     /// The rules for a command on streams. The second set is written from cluster version 7 on.
     pub stream_rules: RuleSet,
@@ -227,14 +230,20 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
 
 /// Splits a valid body that begins with its command, without a copy of the command; `None` for any other body.
 fn borrow_command(body: &[u8]) -> Option<(&[u8], EntryBody)> {
-    /// Protobuf key of [`EntryBody::command`]: field 1, length-delimited.
-    const COMMAND_KEY: u8 = 0x0a;
     let mut rest = body.strip_prefix(&[COMMAND_KEY])?;
     let length = prost::decode_length_delimiter(&mut rest).ok()?;
     let is_canonical = length > 0 && body.len() - rest.len() == 1 + prost::length_delimiter_len(length);
     let (command, rest) = rest.split_at_checked(length)?;
     let terms: EntryBody = strict(COMMAND, rest).ok()?;
     (is_canonical && terms.command.is_empty()).then_some((command, terms))
+}
+
+/// The encoded command of an entry that [`encode_entry`] wrote.
+pub(crate) fn command_in(data: &[u8]) -> Option<&[u8]> {
+    let (kind::ENTRY, body) = open(COMMAND, data).ok()? else { return Some(data) };
+    let mut rest = body.strip_prefix(&[COMMAND_KEY])?;
+    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    rest.get(..length)
 }
 
 /// The positions that an entry's writer had seen of other groups. `None` if it has none, or if the bytes are not an

@@ -16,8 +16,10 @@ pub mod members;
 mod messages;
 mod operate;
 mod pages;
+mod pending;
 mod placement;
 pub mod prefix;
+pub mod program;
 pub mod provisional;
 pub mod query;
 mod records;
@@ -41,6 +43,7 @@ pub use lease::{
 };
 pub use operate::ValueRow;
 pub use pages::{Page, merge_pages, shard_limit};
+pub use pending::{Pending, PendingRows};
 pub use placement::{Placement, checked_shard};
 pub use prefix::prefix_range;
 pub use query::answer;

@@ -6,7 +6,7 @@
 //! happen twice.
 //!
 //! The row's value is the canonical encoding. In a keyspace of registers it is the plain bytes. A key that is bound
-//! to a lease stays bound to it.
+//! to a lease stays bound to it, and a key with a deadline keeps it.
 
 use prost::Message;
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
@@ -18,6 +18,7 @@ use crate::codec::{DecodeError, encode, encode_outcome, kind, lenient, strict};
 use crate::command::{Command, Expect, Outcome, Query, QueryAnswer};
 use crate::lease;
 use crate::messages::{expect_from_wire, expect_to_wire};
+use crate::program::{self, KeptParts};
 
 /// A key with the requested part of its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +77,9 @@ pub(crate) fn run(
     let new = RowMeta::of(&row);
     add(state, key, new);
     rows.put(group, key, row);
+    if meta.is_some() {
+        program::keep_record(rows, group, state, key, KeptParts { collection: false, deadline: true })?;
+    }
     lease::changed(rows, group, state, key, meta, Some(new))?;
     Ok(outcome)
 }

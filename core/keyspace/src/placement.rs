@@ -42,7 +42,7 @@ impl Command {
             }
             Command::Provisional(command) => command.shard(shards),
             Command::Stream(_) | Command::StreamTxn { .. } => shard_of_streams(shards),
-            Command::Reclaim { .. } => Ok(0),
+            Command::Reclaim { .. } | Command::Program(_) | Command::ReclaimPages { .. } => Ok(0),
             Command::Rewind(rewind) => rewind.checked_shard(shards),
             &Command::Restore { shard, .. } => checked_shard(Some(shard), shards),
         }

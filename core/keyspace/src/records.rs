@@ -24,6 +24,21 @@ pub(crate) fn put(
     value: Vec<u8>,
 ) -> Result<(), StoreError> {
     let old = rows.meta(group, key)?;
+    replace(rows, group, state, key, old, Some(value));
+    Ok(())
+}
+
+/// Writes or removes a record whose current row is known to be `old`.
+pub(crate) fn replace(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    key: &[u8],
+    old: Option<RowMeta>,
+    value: Option<Vec<u8>>,
+) {
+    subtract(state, key, old);
+    let Some(value) = value else { return rows.delete(group, key) };
     let row = Row {
         create_revision: old.map_or(state.revision, |old| old.create_revision),
         mod_revision: state.revision,
@@ -31,10 +46,8 @@ pub(crate) fn put(
         lease: None,
         value,
     };
-    subtract(state, key, old);
     add(state, key, RowMeta::of(&row));
     rows.put(group, key, row);
-    Ok(())
 }
 
 /// Removes a record, and returns whether it existed.
@@ -45,7 +58,6 @@ pub(crate) fn delete(
     key: &[u8],
 ) -> Result<bool, StoreError> {
     let old = rows.meta(group, key)?;
-    subtract(state, key, old);
-    rows.delete(group, key);
+    replace(rows, group, state, key, old, None);
     Ok(old.is_some())
 }

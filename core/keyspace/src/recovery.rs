@@ -11,7 +11,7 @@ use crate::{
     entry::decode_entry,
     history,
     lease::{self, Records},
-    remembered, streams, term_table,
+    program, remembered, streams, term_table,
 };
 
 /// The numbers at which a group continues.
@@ -64,7 +64,13 @@ pub fn jump(
     // Another client may have the same lease ID from the lost nodes, and would share the lease's locks and tokens.
     for id in leases {
         if lease::record(&*rows, group, id)?.is_some() {
+            let with_record = |key: Vec<u8>| program::record(&*rows, group, &key).map(|record| (key, record));
+            let keys = lease::keys(&*rows, group, id)?
+                .into_iter()
+                .map(with_record)
+                .collect::<Result<Vec<_>, _>>()?;
             Records { rows: &mut *rows, group, state: &mut state }.end(id)?;
+            program::drop_records(rows, group, &mut state, &keys)?;
         }
     }
     // The skipped indexes belong to the new term, so that no lost entry counts as committed.

@@ -27,6 +27,7 @@ use crate::apply::{ApplyError, Bounds, Effect, run};
 use crate::codec::{decode_outcome, encode_command, encode_outcome};
 use crate::command::{Command, Outcome};
 use crate::entry::IdempotencyTerms;
+use crate::lease::{LeaseCommand, LeaseOutcome};
 use crate::provisional;
 use crate::records::{self, record_key};
 use crate::restore::RestoredOnce;
@@ -102,6 +103,7 @@ impl<'a> IdempotencyTable<'a> {
                     outcome,
                     Outcome::OverQuota { .. }
                         | Outcome::Fenced { .. }
+                        | Outcome::Lease(LeaseOutcome::Forbidden { .. })
                         | Outcome::Stream { result: Err(_), .. }
                 ) {
                     types::mark!("key_not_used_up");
@@ -255,6 +257,10 @@ impl<'a> IdempotencyTable<'a> {
 
 /// The digest by which a repeated command is recognized.
 pub(crate) fn fingerprint(command: &Command) -> [u8; FINGERPRINT_BYTES] {
+    // The ranges are not a part of the client's request, and its grants may change before a retry.
+    if let Command::Lease(LeaseCommand::RevokeWithin { id, .. }) = *command {
+        return fingerprint(&Command::Lease(LeaseCommand::Revoke { id }));
+    }
     xxh3_128(&encode_command(command)).to_le_bytes()
 }
 

@@ -51,6 +51,12 @@ impl Command {
                     "compact to a revision instead",
                 ));
             }
+            Command::Program(_) | Command::ReclaimPages { .. } => {
+                return Err(invalid(
+                    "only a leader changes records and pages".to_owned(),
+                    "send Redis commands instead",
+                ));
+            }
             Command::Lease(command) => return command.validate(),
             Command::Rewind(rewind) => return rewind.validate(),
             Command::Provisional(command) => return command.validate(),
@@ -81,6 +87,10 @@ impl Command {
             }
             Command::Operate { operations, .. } => Operation::are_new(operations),
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
+            Command::Lease(LeaseCommand::RevokeWithin { .. })
+            | Command::Program(_)
+            | Command::Restore { restore: crate::Restore::Pages(_) | crate::Restore::Keys(_), .. }
+            | Command::ReclaimPages { .. } => return versions::EIGHTH,
             Command::CompactBefore { .. } | Command::Rewind(_) => return versions::SEVENTH,
             Command::Provisional(crate::provisional::ProvisionalCommand::Restore { .. })
             | Command::Restore { restore: crate::Restore::Superseded(_), .. } => return versions::SEVENTH,

@@ -1,4 +1,4 @@
-//! Deliberate bugs of streams and segments; `verify/planted/README.md` describes them.
+//! Deliberate bugs of streams, segments and pages; `verify/planted/README.md` describes them.
 //!
 //! The state machine and the compactor have no configuration, so a node plants its bug in its thread. A simulated
 //! cluster runs on one thread.
@@ -37,6 +37,7 @@ catalogue! {
     AgeByProducer,
     DamageEndsSegment,
     CommittedAtDelivery,
+    PutKeepsPages,
 }
 
 thread_local! {

@@ -14,7 +14,7 @@ pub struct Row {
     pub mod_revision: u64,
     /// Number of changes since the creation, from 1.
     pub version: u64,
-    /// The lease that the key is bound to. Among internal records, only versions in the history have one.
+    /// The lease that the key is bound to. Among internal records, only those of the history use the field.
     pub lease: Option<LeaseId>,
     /// The value.
     pub value: Vec<u8>,
@@ -22,7 +22,8 @@ pub struct Row {
 
 /// Longest value of a row with a reserved key, in bytes. It is stored in the row itself, so that several records
 /// can share one revision. Records of the history have a new revision, so their values may be as long as any other
-/// ([`types::limits::is_history_key`]). So may those of streams ([`crate::segments::is_stream_key`]).
+/// ([`types::limits::is_history_key`]). So may those of streams ([`crate::segments::is_stream_key`]), and
+/// pages ([`types::limits::is_page_key`]).
 pub const RECORD_BYTES_MAX: usize = 64;
 
 /// A row without its value, which is sufficient to check a write's condition.
@@ -112,7 +113,7 @@ pub struct GroupState {
     pub state_hash: u128,
     /// Number of live keys, without reserved ones.
     pub keys: u64,
-    /// Bytes of live keys and values, without those of reserved keys.
+    /// Bytes of live keys and values, without those of reserved keys, plus the values of pages.
     pub bytes: u64,
 }
 

@@ -32,6 +32,10 @@ pub const TXN_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Most bytes of values that one transaction replaces or deletes, since they are moved to the history through
 /// memory.
 pub const TXN_SUPERSEDED_BYTES_MAX: u64 = 32 * 1024 * 1024;
+/// Most changes of keys and pages in the log entry of one Redis program.
+pub const PROGRAM_CHANGES_MAX: usize = 100_000;
+/// Largest page of a Redis collection, in bytes. A page is the value of a row.
+pub const PAGE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// Most bytes of previous values that one revision sends to its watchers. Further ones are omitted, and can be read
 /// at the revision before.
 pub const WATCH_PREV_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -148,6 +152,17 @@ pub fn is_history_key(key: &[u8]) -> bool {
 
 /// The bytes after the reserved prefix that mark records of the history, in ascending order: events and versions.
 pub const HISTORY_KINDS: [u8; 2] = *b"hv";
+
+/// The byte after the reserved prefix that marks the record of a key with pages or a deadline.
+pub const KEY_RECORD_KIND: u8 = b'f';
+/// The byte after the reserved prefix that marks a page of a Redis collection. Two numbers follow.
+pub const PAGE_KIND: u8 = b'd';
+
+/// Whether a key belongs to a page of a Redis collection. Its value may be long, and counts towards the quota.
+#[inline]
+pub fn is_page_key(key: &[u8]) -> bool {
+    matches!(key.strip_prefix(&RESERVED_KEY_PREFIX), Some([PAGE_KIND, numbers @ ..]) if numbers.len() == 16)
+}
 
 /// Longest key of a row, in bytes: that of a version in the history. It has a prefix of 9 bytes, the escaped key
 /// (at most twice as long, plus 2 bytes at its end), and a revision of 8 bytes.

@@ -29,8 +29,11 @@ pub const SIXTH: u32 = 6;
 /// The formats and effects of release 0.3.0, which `docs/operating/upgrade.md` lists.
 pub const SEVENTH: u32 = 7;
 
+/// Redis programs with their records, deadlines and pages, and the other formats that `docs/operating/upgrade.md` lists.
+pub const EIGHTH: u32 = 8;
+
 /// The newest version that this release knows. New clusters begin with it.
-pub const NEWEST: u32 = SEVENTH;
+pub const NEWEST: u32 = EIGHTH;
 
 /// Time for which all members must run a newer version until the upgrade is finalized automatically, in seconds.
 pub const FINALIZE_AFTER_S: u64 = 24 * 60 * 60;

@@ -6,7 +6,7 @@
 
 use types::{
     Contract,
-    contract::{Ack, Changes, OnPartition, Read, Reconcile, Replication, Values, check_name},
+    contract::{Ack, Changes, Collections, OnPartition, Read, Reconcile, Replication, Values, check_name},
 };
 
 #[test]
@@ -106,6 +106,7 @@ fn all_contracts() -> Vec<Contract> {
                                         degrade_after_ms: reconcile.map(|_| 0),
                                         reconcile,
                                         at_least: (replicas == Some(2)).then_some(0),
+                                        collections: Collections::ALL[usize::from(replicas == Some(1))],
                                     });
                                 }
                             }

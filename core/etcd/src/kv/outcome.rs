@@ -4,7 +4,8 @@ use keyspace::{LeaseOutcome, Outcome, TxnOutcome, TxnRefusal, history::NotReadab
 use types::limits::{LEASE_KEYS_MAX, LEASES_MAX};
 
 use crate::error::{
-    COMPACTED, Code, FUTURE_REVISION, KEY_NOT_FOUND, LEASE_EXISTS, LEASE_NOT_FOUND, NO_SPACE, Refused,
+    COMPACTED, Code, FUTURE_REVISION, KEY_NOT_FOUND, LEASE_EXISTS, LEASE_NOT_FOUND, NO_SPACE,
+    PERMISSION_DENIED, Refused,
 };
 
 /// The error for an outcome; `None` if the command succeeded.
@@ -67,6 +68,7 @@ pub fn of_lease(outcome: &LeaseOutcome) -> Option<Refused> {
         LeaseOutcome::Granted { .. } | LeaseOutcome::Ended { .. } | LeaseOutcome::Entered { .. } => None,
         LeaseOutcome::NotFound { .. } => Some(LEASE_NOT_FOUND),
         LeaseOutcome::Exists { .. } => Some(LEASE_EXISTS),
+        LeaseOutcome::Forbidden { .. } => Some(PERMISSION_DENIED),
         LeaseOutcome::Full { id: Some(id), .. } => Some(Refused::new(
             Code::ResourceExhausted,
             format!(

@@ -26,6 +26,7 @@ mod events;
 mod marks;
 mod messages;
 mod record;
+mod traces;
 
 pub use at::{NotReadable, at};
 pub use compact::{Floor, begin_above, count_records, floor};
@@ -41,6 +42,7 @@ pub(crate) use events::key_changes;
 pub(crate) use marks::{record_mark, revision_at};
 pub(crate) use messages::{AtBody, CompactBody, CompactedBody, NotReadableBody, ReclaimBody, ReclaimedBody};
 pub(crate) use record::Recorder;
+pub(crate) use traces::RecordTrace;
 
 use types::limits::RESERVED_KEY_PREFIX;
 

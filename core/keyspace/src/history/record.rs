@@ -8,7 +8,8 @@ use storage::{
 };
 use types::{GroupId, limits::is_reserved_key};
 
-use super::{event_key, version_key};
+use super::{RecordTrace, event_key, version_key};
+use crate::program::{self, KeyRecord};
 
 /// Rows that record the history of clients' keys. All changes of one entry have the same revision, the one after
 /// the previous state's.
@@ -28,6 +29,8 @@ pub(crate) struct Recorder<'a> {
 struct Change {
     /// Modification revision of the previous version; 0 if there was none.
     before: u64,
+    /// The previous version's record.
+    record: KeyRecord,
     /// Creation revision and version number of the new row.
     after: Option<(u64, u64)>,
 }
@@ -39,6 +42,7 @@ impl<'a> Recorder<'a> {
     }
 
     /// Writes the events, and adds all records to the state hash. It must be called once, after the last change.
+    /// Returns the changed keys that had pages or a deadline, with their records from before the entry.
     ///
     /// # Errors
     /// If a replaced row could not be read.
@@ -46,7 +50,7 @@ impl<'a> Recorder<'a> {
     /// # Panics
     ///
     /// If the entry took more than one revision, or changed keys without taking one.
-    pub(crate) fn finish(self, state: &mut GroupState) -> Result<(), StoreError> {
+    pub(crate) fn finish(self, state: &mut GroupState) -> Result<Vec<(Vec<u8>, KeyRecord)>, StoreError> {
         let Recorder { rows, group, revision, changes, hash, failed } = self;
         if let Some(error) = failed {
             return Err(error);
@@ -58,15 +62,20 @@ impl<'a> Recorder<'a> {
         );
         state.state_hash = state.state_hash.wrapping_add(hash);
         let seen = changes.into_iter().filter(|(_, change)| change.before != 0 || change.after.is_some());
-        for (number, (key, Change { before, after })) in (0..).zip(seen) {
+        let mut records = Vec::new();
+        for (number, (key, Change { before, record, after })) in (0..).zip(seen) {
             let (create_revision, version) = after.unwrap_or((0, 0));
             let value = [&before.to_le_bytes()[..], &key].concat();
-            let row = Row { create_revision, mod_revision: revision, version, lease: None, value };
+            let lease = RecordTrace::of(record).to_field();
+            let row = Row { create_revision, mod_revision: revision, version, lease, value };
+            if record != KeyRecord::default() {
+                records.push((key, record));
+            }
             let key = event_key(revision, number);
             state.state_hash = state.state_hash.wrapping_add(row_hash(&key, &RowMeta::of(&row)));
             rows.put(group, &key, row);
         }
-        Ok(())
+        Ok(records)
     }
 
     /// Records the coming change of a client's key. Before its first change, the current version is copied to the
@@ -77,22 +86,22 @@ impl<'a> Recorder<'a> {
             return;
         }
         let moved = self.move_to_history(key);
-        let before = moved.unwrap_or_else(|error| {
+        let (before, record) = moved.unwrap_or_else(|error| {
             self.failed.get_or_insert(error);
-            0
+            (0, KeyRecord::default())
         });
-        self.changes.insert(key.to_vec(), Change { before, after });
+        self.changes.insert(key.to_vec(), Change { before, record, after });
     }
 
-    /// Returns the modification revision of the version that was moved; 0 if there was none.
-    fn move_to_history(&mut self, key: &[u8]) -> Result<u64, StoreError> {
-        let Some(old) = self.rows.meta(self.group, key)? else { return Ok(0) };
+    /// Returns the modification revision of the version that was moved, or 0 if there was none, and its record.
+    fn move_to_history(&mut self, key: &[u8]) -> Result<(u64, KeyRecord), StoreError> {
+        let Some(old) = self.rows.meta(self.group, key)? else { return Ok((0, KeyRecord::default())) };
         let before = old.mod_revision;
         let to = version_key(key, before);
         self.rows.move_row(self.group, key, &to, self.revision)?;
         let moved = RowMeta { mod_revision: self.revision, ..old };
         self.hash = self.hash.wrapping_add(row_hash(&to, &moved));
-        Ok(before)
+        Ok((before, program::record(self.rows, self.group, key)?))
     }
 }
 

@@ -4,10 +4,12 @@
 use types::LeaseId;
 
 use super::messages::{
-    EnterBody, GrantBody, GrantToKeysBody, HolderBody, LeaseAnswerBody, LeaseBody, ListAnswerBody, ListBody,
-    LockAnswerBody, LockBody, OutcomeBody, RecordBody, StopWaitingBody, WaitKind,
+    EnterBody, GrantBody, GrantToKeysBody, HolderBody, KeyRangeBody, LeaseAnswerBody, LeaseBody,
+    ListAnswerBody, ListBody, LockAnswerBody, LockBody, OutcomeBody, RecordBody, RevokeWithinBody,
+    StopWaitingBody, WaitKind,
 };
 use super::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockHolder, LockWait};
+use crate::KeyRange;
 use crate::codec::{ANSWER, COMMAND, DecodeError, OUTCOME, QUERY, encode, kind, lenient, strict};
 
 pub(crate) fn encode_command(command: &LeaseCommand) -> Vec<u8> {
@@ -22,6 +24,10 @@ pub(crate) fn encode_command(command: &LeaseCommand) -> Vec<u8> {
         }
         LeaseCommand::Revoke { id } => {
             encode(kind::LEASE_REVOKE, &LeaseBody { id: id.0, ..LeaseBody::default() })
+        }
+        LeaseCommand::RevokeWithin { id, ranges } => {
+            let ranges = ranges.iter().cloned().map(|KeyRange { start, end }| KeyRangeBody { start, end });
+            encode(kind::LEASE_REVOKE_WITHIN, &RevokeWithinBody { id: id.0, ranges: ranges.collect() })
         }
         LeaseCommand::Expire { id, granted, term } => {
             encode(kind::LEASE_EXPIRE, &LeaseBody { id: id.0, granted: *granted, term: *term })
@@ -50,6 +56,10 @@ pub(crate) fn decode_command(kind: u8, body: &[u8]) -> Option<Result<LeaseComman
         kind::LEASE_REVOKE => strict(COMMAND, body).and_then(|body: LeaseBody| match body {
             LeaseBody { id, granted: 0, term: 0 } => Ok(LeaseCommand::Revoke { id: LeaseId(id) }),
             _ => Err(DecodeError::NotCanonical { what: COMMAND }),
+        }),
+        kind::LEASE_REVOKE_WITHIN => strict(COMMAND, body).map(|RevokeWithinBody { id, ranges }| {
+            let ranges = ranges.into_iter().map(|KeyRangeBody { start, end }| KeyRange { start, end });
+            LeaseCommand::RevokeWithin { id: LeaseId(id), ranges: ranges.collect() }
         }),
         kind::LEASE_EXPIRE => strict(COMMAND, body)
             .map(|LeaseBody { id, granted, term }| LeaseCommand::Expire { id: LeaseId(id), granted, term }),
@@ -128,6 +138,9 @@ pub(crate) fn encode_outcome(outcome: &LeaseOutcome) -> Vec<u8> {
         LeaseOutcome::Exists { id, .. } => {
             encode(kind::OUTCOME_LEASE_EXISTS, &OutcomeBody { id: id.0, ..body })
         }
+        LeaseOutcome::Forbidden { id, .. } => {
+            encode(kind::OUTCOME_LEASE_FORBIDDEN, &OutcomeBody { id: id.0, ..body })
+        }
         LeaseOutcome::Full { id, .. } => {
             encode(kind::OUTCOME_LEASE_FULL, &OutcomeBody { id: id.map_or(0, |id| id.0), ..body })
         }
@@ -137,7 +150,7 @@ pub(crate) fn encode_outcome(outcome: &LeaseOutcome) -> Vec<u8> {
 /// The outcome of this kind; `None` if the kind belongs to another module.
 pub(crate) fn decode_outcome(kind: u8, body: &[u8]) -> Option<Result<LeaseOutcome, DecodeError>> {
     const KINDS: std::ops::RangeInclusive<u8> = kind::OUTCOME_LEASE_GRANTED..=kind::OUTCOME_LEASE_FULL;
-    if !KINDS.contains(&kind) {
+    if !KINDS.contains(&kind) && kind != kind::OUTCOME_LEASE_FORBIDDEN {
         return None;
     }
     Some(lenient(OUTCOME, body).map(|body: OutcomeBody| {
@@ -150,6 +163,7 @@ pub(crate) fn decode_outcome(kind: u8, body: &[u8]) -> Option<Result<LeaseOutcom
             kind::OUTCOME_LOCK_ENTERED => LeaseOutcome::Entered { revision, token, held },
             kind::OUTCOME_LEASE_NOT_FOUND => LeaseOutcome::NotFound { revision, id },
             kind::OUTCOME_LEASE_EXISTS => LeaseOutcome::Exists { revision, id },
+            kind::OUTCOME_LEASE_FORBIDDEN => LeaseOutcome::Forbidden { revision, id },
             _ => LeaseOutcome::Full { revision, id: given },
         }
     }))

@@ -31,6 +31,22 @@ pub struct GrantToKeysBody {
     pub until_ms: u64,
 }
 
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RevokeWithinBody {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub ranges: Vec<KeyRangeBody>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct KeyRangeBody {
+    #[prost(bytes = "vec", tag = "1")]
+    pub start: Vec<u8>,
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub end: Option<Vec<u8>>,
+}
+
 /// A lease, with additional fields that only some messages use.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct LeaseBody {

@@ -40,11 +40,13 @@ pub(crate) use codec::{
 pub(crate) use fence::refuse as refuse_fenced;
 pub(crate) use messages::FenceBody;
 pub(crate) use queue::place_again;
-pub(crate) use records::{Records, bind, changed, end_unused, refuse as refuse_leased};
+pub(crate) use records::{Records, bind, changed, end_unused, keys, refuse as refuse_leased};
 pub(crate) use refusal::{KEY_TTL_MS_MAX, same_shard, validate_leased};
 pub(crate) use run::{answer, run};
 
 use types::LeaseId;
+
+use crate::KeyRange;
 
 /// A change of leases or locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +76,13 @@ pub enum LeaseCommand {
     Revoke {
         /// The lease.
         id: LeaseId,
+    },
+    /// Like [`LeaseCommand::Revoke`], for a client that may write only some keys. Available from cluster version 8 on.
+    RevokeWithin {
+        /// The lease.
+        id: LeaseId,
+        /// The keys that may be removed, in order. A lease with any other key stays.
+        ranges: Vec<KeyRange>,
     },
     /// Ends a lease whose time to live has passed. Only a leader proposes it, never a client.
     Expire {
@@ -151,6 +160,13 @@ pub enum LeaseOutcome {
         /// The lease.
         id: LeaseId,
     },
+    /// The lease has a key outside the ranges of [`LeaseCommand::RevokeWithin`]; nothing changed.
+    Forbidden {
+        /// The keyspace's revision.
+        revision: u64,
+        /// The lease.
+        id: LeaseId,
+    },
     /// A limit is reached; nothing changed.
     Full {
         /// The keyspace's revision.
@@ -169,6 +185,7 @@ impl LeaseOutcome {
             | LeaseOutcome::Entered { revision, .. }
             | LeaseOutcome::NotFound { revision, .. }
             | LeaseOutcome::Exists { revision, .. }
+            | LeaseOutcome::Forbidden { revision, .. }
             | LeaseOutcome::Full { revision, .. } => *revision,
         }
     }

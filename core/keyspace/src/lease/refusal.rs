@@ -37,6 +37,11 @@ pub fn refusal(outcome: &Outcome) -> Option<Problem> {
             format!("lease {id} already exists"),
             "use another ID; if you gave none, retry",
         ),
+        Outcome::Lease(LeaseOutcome::Forbidden { id, .. }) => (
+            ErrorCode::PermissionDenied,
+            format!("the lease {id} has keys outside the caller's grants"),
+            "let the lease expire, or have a user who may write all its keys revoke it",
+        ),
         Outcome::Lease(LeaseOutcome::Full { id: None, .. }) => {
             let message = format!("the keyspace has {LEASES_MAX} leases (in this shard), which is the limit");
             (ErrorCode::Overloaded, message, "revoke unneeded leases, or wait until some expire")
@@ -99,7 +104,7 @@ impl LeaseCommand {
                 }
                 Ok(())
             }
-            LeaseCommand::Revoke { .. } => Ok(()),
+            LeaseCommand::Revoke { .. } | LeaseCommand::RevokeWithin { .. } => Ok(()),
             LeaseCommand::Expire { .. } => {
                 Err(invalid("only the leader can expire a lease".to_owned(), "revoke the lease"))
             }
@@ -124,6 +129,7 @@ impl LeaseCommand {
             LeaseCommand::Grant { id: Some(id), .. }
             | LeaseCommand::GrantToKeys { id, .. }
             | LeaseCommand::Revoke { id }
+            | LeaseCommand::RevokeWithin { id, .. }
             | LeaseCommand::Expire { id, .. } => Ok(id.shard(shards)),
             LeaseCommand::Grant { id: None, beside, .. } => Ok(shard_of(beside, shards)),
             LeaseCommand::Enter { name, lease, .. } | LeaseCommand::StopWaiting { name, lease, .. } => {

@@ -6,7 +6,7 @@ use types::{GroupId, LeaseId, limits::RANGE_ITEMS_MAX, shard_of};
 use super::records::{Records, changed, keys, leases, record, refuse};
 use super::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockWait, lock_key, queue};
 use crate::apply::{Bounds, add, subtract};
-use crate::command::Outcome;
+use crate::command::{KeyRange, Outcome};
 
 /// Applies a command of the log.
 pub(crate) fn run(
@@ -32,7 +32,12 @@ pub(crate) fn run(
         LeaseCommand::GrantToKeys { id, ttl_ms, until_ms } => {
             grant(rows, group, state, id, begun(ttl_ms, Some(until_ms)))?
         }
-        LeaseCommand::Revoke { id } => end(rows, group, state, id, |_| true)?,
+        LeaseCommand::RevokeWithin { id, ranges } if !are_within(&keys(rows, group, id)?, &ranges) => {
+            LeaseOutcome::Forbidden { revision: state.revision, id }
+        }
+        LeaseCommand::Revoke { id } | LeaseCommand::RevokeWithin { id, .. } => {
+            end(rows, group, state, id, |_| true)?
+        }
         LeaseCommand::Expire { id, granted, term } => {
             let means_it = |record: LeaseRecord| record.granted == granted && term == bounds.position.term;
             end(rows, group, state, id, means_it)?
@@ -45,6 +50,15 @@ pub(crate) fn run(
         }
     };
     Ok(Outcome::Lease(outcome))
+}
+
+/// Whether each key is in one of the ranges. Both lists are in order.
+fn are_within(keys: &[Vec<u8>], ranges: &[KeyRange]) -> bool {
+    let mut ranges = ranges.iter().peekable();
+    keys.iter().all(|key| {
+        while ranges.next_if(|range| range.end.as_ref().is_some_and(|end| end <= key)).is_some() {}
+        ranges.peek().is_some_and(|range| range.start <= *key)
+    })
 }
 
 fn grant(

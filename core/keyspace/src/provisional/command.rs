@@ -91,7 +91,8 @@ pub enum ProvisionalOutcome {
         /// Whether the range has more: one entry removes a limited number.
         more: bool,
     },
-    /// Nothing changed: the replaced value was not kept with the difference, and its revision is compacted.
+    /// Nothing changed: the replaced value was not kept with the difference, and its revision is compacted; or the key
+    /// had pages or a deadline.
     ValueCompacted,
     /// The amount is reserved.
     Reserved {

@@ -12,7 +12,7 @@ use super::{
     reconcile::refusal_of,
     records::{Shard, Table},
 };
-use crate::{Command, Expect, Outcome, Query, QueryAnswer, history};
+use crate::{Command, Expect, Outcome, Query, QueryAnswer, history, program};
 
 /// Longest found value that is stored with its difference, in bytes. Longer ones are read from the history.
 const FOUND_BYTES_MAX: usize = 64 * 1024;
@@ -48,6 +48,8 @@ pub struct PriorVersion {
     pub value: Option<Vec<u8>>,
     /// The lease that the key was bound to.
     pub lease: Option<LeaseId>,
+    /// Whether the key had pages or a deadline. They end with the version, so an undo cannot write it again.
+    pub has_record: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -71,6 +73,8 @@ struct FoundBody {
     found_at: u64,
     #[prost(uint64, optional, tag = "5")]
     lease: Option<u64>,
+    #[prost(bool, tag = "6")]
+    has_record: bool,
 }
 
 impl Records<'_> {
@@ -109,7 +113,7 @@ impl Records<'_> {
     }
 
     fn found(self, key: &[u8], body: FoundBody) -> Result<PriorVersion, StoreError> {
-        let FoundBody { revision, value_bytes, mut value, found_at, lease } = body;
+        let FoundBody { revision, value_bytes, mut value, found_at, lease, has_record } = body;
         if value.is_none() {
             let row = match history::at(self.rows, self.group, found_at, &Query::Get { key: key.to_vec() })? {
                 QueryAnswer::Get { row, .. } => row,
@@ -117,7 +121,7 @@ impl Records<'_> {
             };
             value = row.filter(|row| row.mod_revision == revision).map(|row| row.value);
         }
-        Ok(PriorVersion { revision, value_bytes, value, lease: lease.map(LeaseId) })
+        Ok(PriorVersion { revision, value_bytes, value, lease: lease.map(LeaseId), has_record })
     }
 
     pub(super) fn row(self, key: &[u8]) -> Result<Option<Row>, StoreError> {
@@ -149,12 +153,16 @@ impl Shard<'_> {
         found_at: u64,
     ) -> Result<(), StoreError> {
         let has_room = self.totals.difference_bytes < LISTED_BYTES_MAX;
+        // A replaced record is dropped only at the end of the entry.
+        let Records { rows, group } = self.records();
+        let has_record = program::record(rows, group, write.key())? != program::KeyRecord::default();
         let found = found.map(|row| FoundBody {
             revision: row.mod_revision,
             value_bytes: row.value.len() as u64,
             value: Some(row.value).filter(|value| has_room && value.len() <= FOUND_BYTES_MAX),
             found_at,
             lease: row.lease.map(|lease| lease.0),
+            has_record,
         });
         self.store_difference(decision, write, found)
     }
@@ -166,12 +174,13 @@ impl Shard<'_> {
         write: &Write,
         found: Option<PriorVersion>,
     ) -> Result<(), StoreError> {
-        let found = found.map(|PriorVersion { revision, value_bytes, value, lease }| FoundBody {
+        let found = found.map(|PriorVersion { revision, value_bytes, value, lease, has_record }| FoundBody {
             revision,
             value_bytes,
             value,
             found_at: self.revision(),
             lease: lease.map(|lease| lease.0),
+            has_record,
         });
         self.store_difference(decision, write, found)
     }
@@ -246,7 +255,7 @@ impl Shard<'_> {
         let outcome = match found {
             _ if !decision.verdict.has_effect() => self.run_write(&write, write.command.clone())?,
             None => self.run(Command::Delete { key, expect }, self.bounds)?,
-            Some(PriorVersion { value: Some(value), lease, .. }) => {
+            Some(PriorVersion { value: Some(value), lease, has_record: false, .. }) => {
                 self.run(Command::Put { key, value, expect, lease }, self.bounds)?
             }
             Some(_) => self.outcome(ProvisionalOutcome::ValueCompacted),

@@ -97,6 +97,8 @@ struct FoundBody {
     value: Option<Vec<u8>>,
     #[prost(uint64, optional, tag = "5")]
     lease: Option<u64>,
+    #[prost(bool, tag = "6")]
+    has_record: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -176,17 +178,15 @@ impl SavedDecision {
     /// The bytes in a backup and in a log entry.
     pub fn encode(&self) -> Vec<u8> {
         let found = self.difference.as_ref().and_then(|(_, found)| found.clone());
-        let body = DecisionBody {
-            decision: self.decision.encode(),
-            is_recent: self.is_recent,
-            write: self.difference.as_ref().map(|(write, _)| write.encode()),
-            found: found.map(|PriorVersion { revision, value_bytes, value, lease }| FoundBody {
-                revision,
-                value_bytes,
-                value,
-                lease: lease.map(|lease| lease.0),
-            }),
-        };
+        let body =
+            DecisionBody {
+                decision: self.decision.encode(),
+                is_recent: self.is_recent,
+                write: self.difference.as_ref().map(|(write, _)| write.encode()),
+                found: found.map(|PriorVersion { revision, value_bytes, value, lease, has_record }| {
+                    FoundBody { revision, value_bytes, value, lease: lease.map(|lease| lease.0), has_record }
+                }),
+            };
         body.encode_to_vec()
     }
 
@@ -197,11 +197,12 @@ impl SavedDecision {
     pub fn decode(bytes: &[u8]) -> Result<SavedDecision, DecodeError> {
         let DecisionBody { decision, is_recent, write, found } = strict("saved decision", bytes)?;
         let decision = Decision::decode(&decision).ok_or_else(|| malformed("its decision is invalid"))?;
-        let found = found.map(|FoundBody { revision, value_bytes, value, lease }| PriorVersion {
+        let found = found.map(|FoundBody { revision, value_bytes, value, lease, has_record }| PriorVersion {
             revision,
             value_bytes,
             value,
             lease: lease.map(LeaseId),
+            has_record,
         });
         let difference = match write {
             Some(write) => Some((Write::decode(&write)?, found)),

@@ -5,9 +5,13 @@ use prost::Message;
 use storage::Row;
 use types::LeaseId;
 
-use super::{LeaseTime, RECORDS_MAX, Restore, RestoredLease, RestoredOnce, RestoredRow};
+use super::{
+    LeaseTime, RECORDS_MAX, Restore, RestoredExpiry, RestoredKey, RestoredLease, RestoredOnce, RestoredPage,
+    RestoredRow,
+};
 use crate::codec::DecodeError;
 use crate::messages::{lease_from_wire, lease_to_wire};
+use crate::program::PageId;
 
 const BEGIN: u32 = 0;
 const LEASES: u32 = 1;
@@ -16,6 +20,8 @@ const ONCE: u32 = 3;
 const TIMES: u32 = 4;
 const END: u32 = 5;
 const SUPERSEDED: u32 = 6;
+const PAGES: u32 = 7;
+const KEYS: u32 = 8;
 
 #[derive(Clone, PartialEq, Message)]
 struct Head {
@@ -79,6 +85,49 @@ struct OnceBody {
     age_ms: u64,
 }
 
+#[derive(Clone, PartialEq, Message)]
+struct PageBody {
+    #[prost(uint64, tag = "1")]
+    collection: u64,
+    #[prost(uint64, tag = "2")]
+    number: u64,
+    #[prost(bytes = "vec", tag = "3")]
+    bytes: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct KeyBody {
+    #[prost(message, required, tag = "1")]
+    row: RestoredBody,
+    #[prost(uint64, optional, tag = "2")]
+    collection: Option<u64>,
+    #[prost(message, optional, tag = "3")]
+    expiry: Option<RestoredExpiry>,
+}
+
+impl From<RestoredRow> for RestoredBody {
+    fn from(RestoredRow { key, row, queued }: RestoredRow) -> RestoredBody {
+        let Row { create_revision, mod_revision, version, lease, value } = row;
+        RestoredBody {
+            key,
+            value,
+            create_revision,
+            mod_revision,
+            version,
+            lease: lease_to_wire(lease),
+            queued,
+        }
+    }
+}
+
+impl From<RestoredBody> for RestoredRow {
+    fn from(body: RestoredBody) -> RestoredRow {
+        let RestoredBody { key, value, create_revision, mod_revision, version, lease, queued } = body;
+        let lease = lease_from_wire(lease);
+        RestoredRow { key, row: Row { create_revision, mod_revision, version, lease, value }, queued }
+    }
+}
+
 /// Appends a step.
 pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
     let (step, revision) = match restore {
@@ -89,6 +138,8 @@ pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
         Restore::Times(_) => (TIMES, 0),
         Restore::End => (END, 0),
         Restore::Superseded(_) => (SUPERSEDED, 0),
+        Restore::Pages(_) => (PAGES, 0),
+        Restore::Keys(_) => (KEYS, 0),
     };
     append(data, &Head { shard, step, revision, records: restore.records() as u32 });
     match restore {
@@ -102,18 +153,15 @@ pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
         Restore::Times(times) => {
             times.iter().for_each(|time| append(data, &TimeBody { id: time.id.0, ms: time.remaining_ms }));
         }
-        Restore::Rows(rows) => {
-            for RestoredRow { key, row, queued } in rows {
-                let body = RestoredBody {
-                    key: key.clone(),
-                    value: row.value.clone(),
-                    create_revision: row.create_revision,
-                    mod_revision: row.mod_revision,
-                    version: row.version,
-                    lease: lease_to_wire(row.lease),
-                    queued: *queued,
-                };
-                append(data, &body);
+        Restore::Rows(rows) => rows.iter().for_each(|row| append(data, &RestoredBody::from(row.clone()))),
+        Restore::Pages(pages) => {
+            for RestoredPage { page: PageId { collection, number }, bytes } in pages.iter().cloned() {
+                append(data, &PageBody { collection, number, bytes });
+            }
+        }
+        Restore::Keys(keys) => {
+            for RestoredKey { row, collection, expiry } in keys.iter().cloned() {
+                append(data, &KeyBody { row: row.into(), collection, expiry });
             }
         }
         Restore::Once(records) => {
@@ -133,38 +181,40 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
     if records as usize > RECORDS_MAX {
         return Err(malformed("it claims too many records"));
     }
-    let has_records = matches!(step, LEASES | ROWS | ONCE | TIMES | SUPERSEDED);
+    let has_records = matches!(step, LEASES | ROWS | ONCE | TIMES | SUPERSEDED | PAGES | KEYS);
     if (step != BEGIN && revision != 0) || (!has_records && records != 0) {
         return Err(DecodeError::NotCanonical { what });
     }
     let body = &mut body;
-    let restore = match step {
-        BEGIN => Restore::Begin { revision },
-        END => Restore::End,
-        SUPERSEDED => Restore::Superseded(all(what, body, records, |write: Vec<u8>| write)?),
-        LEASES => Restore::Leases(all(what, body, records, |LeaseBody { id, ms: ttl_ms, until_ms }| {
-            RestoredLease { id: LeaseId(id), ttl_ms, until_ms }
-        })?),
-        TIMES => Restore::Times(all(what, body, records, |TimeBody { id, ms: remaining_ms }| LeaseTime {
-            id: LeaseId(id),
-            remaining_ms,
-        })?),
-        ROWS => Restore::Rows(all(what, body, records, |body: RestoredBody| {
-            let RestoredBody { key, value, create_revision, mod_revision, version, lease, queued } = body;
-            let lease = lease_from_wire(lease);
-            RestoredRow { key, row: Row { create_revision, mod_revision, version, lease, value }, queued }
-        })?),
-        ONCE => Restore::Once(all(what, body, records, |body: OnceBody| {
-            let OnceBody { key, fingerprint_high, fingerprint_low, outcome, age_ms } = body;
-            let fingerprint = u128::from(fingerprint_high) << 64 | u128::from(fingerprint_low);
-            RestoredOnce { key, fingerprint, outcome, age_ms }
-        })?),
-        _ => return Err(malformed("it is no step that this build knows")),
-    };
+    let restore =
+        match step {
+            BEGIN => Restore::Begin { revision },
+            END => Restore::End,
+            SUPERSEDED => Restore::Superseded(all(what, body, records, |write: Vec<u8>| write)?),
+            LEASES => Restore::Leases(all(what, body, records, |LeaseBody { id, ms: ttl_ms, until_ms }| {
+                RestoredLease { id: LeaseId(id), ttl_ms, until_ms }
+            })?),
+            TIMES => Restore::Times(all(what, body, records, |TimeBody { id, ms: remaining_ms }| {
+                LeaseTime { id: LeaseId(id), remaining_ms }
+            })?),
+            ROWS => Restore::Rows(all(what, body, records, |body: RestoredBody| body.into())?),
+            PAGES => Restore::Pages(all(what, body, records, |PageBody { collection, number, bytes }| {
+                RestoredPage { page: PageId { collection, number }, bytes }
+            })?),
+            KEYS => Restore::Keys(all(what, body, records, |KeyBody { row, collection, expiry }| {
+                RestoredKey { row: row.into(), collection, expiry }
+            })?),
+            ONCE => Restore::Once(all(what, body, records, |body: OnceBody| {
+                let OnceBody { key, fingerprint_high, fingerprint_low, outcome, age_ms } = body;
+                let fingerprint = u128::from(fingerprint_high) << 64 | u128::from(fingerprint_low);
+                RestoredOnce { key, fingerprint, outcome, age_ms }
+            })?),
+            _ => return Err(malformed("it is no step that this build knows")),
+        };
     if body.is_empty() { Ok((shard, restore)) } else { Err(DecodeError::NotCanonical { what }) }
 }
 
-fn append(data: &mut Vec<u8>, message: &impl Message) {
+pub(crate) fn append(data: &mut Vec<u8>, message: &impl Message) {
     message.encode_length_delimited(data).expect("a Vec takes all");
 }
 
@@ -178,7 +228,7 @@ fn all<M: Message + Default, T>(
 }
 
 /// The next message, if it is in canonical form. Every other form is longer.
-fn next<M: Message + Default>(what: &'static str, body: &mut &[u8]) -> Result<M, DecodeError> {
+pub(crate) fn next<M: Message + Default>(what: &'static str, body: &mut &[u8]) -> Result<M, DecodeError> {
     let before = body.len();
     let message = M::decode_length_delimited(&mut *body)
         .map_err(|error| DecodeError::Malformed { what, reason: error.to_string() })?;

@@ -21,16 +21,17 @@ use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::{
     GroupId, LeaseId, Problem,
     limits::{
-        IDEMPOTENCY_KEY_BYTES_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, OUTCOME_BYTES_MAX,
+        IDEMPOTENCY_KEY_BYTES_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, OUTCOME_BYTES_MAX, PAGE_BYTES_MAX,
         RESERVED_KEY_PREFIX, VALUE_BYTES_MAX,
     },
 };
 
-use crate::apply::{ApplyError, add};
+use crate::apply::{ApplyError, Bounds, add};
 use crate::codec::decode_outcome;
 use crate::command::Outcome;
 use crate::history;
 use crate::lease::{self, LeaseOutcome, LeaseRecord, Records};
+use crate::program::{self, PageId};
 use crate::provisional;
 use crate::records::{self, record_key};
 use crate::remembered::{self, IdempotencyTable};
@@ -45,7 +46,7 @@ pub const RECORDS_MAX: usize = 4_096;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Restore {
     /// Begins a restore: the group's revisions continue above this one. It is rejected as a conflict while the
-    /// group has history, or another restore is running.
+    /// group has history or pages, or another restore is running.
     Begin {
         /// A revision far above that of the backup.
         revision: u64,
@@ -58,10 +59,46 @@ pub enum Restore {
     Once(Vec<RestoredOnce>),
     /// Starts the time of leases, which the leader measures. It changes no row.
     Times(Vec<LeaseTime>),
-    /// Ends the restore.
+    /// Ends the restore. A conflict with a `current` above 0 means that the step has to be sent again: it drops a
+    /// limited number of the collections that an interrupted restore has left without keys.
     End,
     /// Encoded items of a leaderless shard's list of superseded writes. A Raft shard ignores them.
     Superseded(Vec<Vec<u8>>),
+    /// Pages of Redis collections. They are ignored after the first [`Restore::Keys`].
+    Pages(Vec<RestoredPage>),
+    /// Keys that have pages or a deadline. The entry needs a stamp of the shard's clock.
+    Keys(Vec<RestoredKey>),
+}
+
+/// A page of a Redis collection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoredPage {
+    /// The page's name. Its collection is below the revision at which the restore began.
+    pub page: PageId,
+    /// The page's bytes.
+    pub bytes: Vec<u8>,
+}
+
+/// A key with its row and its record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoredKey {
+    /// The key and its row.
+    pub row: RestoredRow,
+    /// The key's collection, whose pages were restored before.
+    pub collection: Option<u64>,
+    /// The key's expiry.
+    pub expiry: Option<RestoredExpiry>,
+}
+
+/// The expiry of a key, independent of a shard's clock.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct RestoredExpiry {
+    /// Remaining time in milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub remaining_ms: u64,
+    /// See [`program::Deadline::wall_ms`].
+    #[prost(uint64, tag = "2")]
+    pub wall_ms: u64,
 }
 
 /// A lease in a backup.
@@ -117,6 +154,8 @@ impl Restore {
             Restore::Once(records) => records.len(),
             Restore::Times(times) => times.len(),
             Restore::Superseded(writes) => writes.len(),
+            Restore::Pages(pages) => pages.len(),
+            Restore::Keys(keys) => keys.len(),
         }
     }
 
@@ -132,6 +171,10 @@ impl Restore {
             }
             Restore::Leases(leases) => leases.iter().try_for_each(RestoredLease::validate),
             Restore::Rows(rows) => rows.iter().try_for_each(RestoredRow::validate),
+            Restore::Keys(keys) => keys.iter().try_for_each(|key| key.row.validate()),
+            Restore::Pages(pages) => pages
+                .iter()
+                .try_for_each(|page| check("the length of a page", page.bytes.len(), 0..=PAGE_BYTES_MAX)),
             Restore::Once(records) => records.iter().try_for_each(RestoredOnce::validate),
         }
     }
@@ -190,20 +233,26 @@ pub(crate) fn rejected(message: String) -> Problem {
     invalid(message, "the backup is inconsistent; restore another backup with --replace")
 }
 
-/// Applies a step of the entry at this index.
+/// Applies a step.
 pub(crate) fn run(
     rows: &mut dyn WriteRows,
     group: GroupId,
     state: &mut GroupState,
     restore: Restore,
-    index: u64,
+    bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
+    let index = bounds.position.index;
     let begun = rows.get(group, &begun_key())?.map(|row| row.value);
     let proceed = match &restore {
         Restore::Begin { revision } => match &begun {
             Some(begun) => *begun == revision.to_le_bytes(),
-            None => history::is_empty(rows, group)?,
+            None => history::is_empty(rows, group)? && !program::totals(rows, group)?.has_pages(),
         },
+        // Collections of clients get numbers above the shard's revision.
+        Restore::Pages(pages) => begun.as_ref().and_then(|begun| begun.first_chunk()).is_some_and(|begun| {
+            pages.iter().all(|restored| restored.page.collection < u64::from_le_bytes(*begun))
+        }),
+        Restore::Keys(_) => begun.is_some() && bounds.clock_ms.is_some(),
         _ => begun.is_some(),
     };
     if !proceed {
@@ -219,6 +268,9 @@ pub(crate) fn run(
         }
         Restore::Begin { .. } | Restore::Times(_) | Restore::Superseded(_) => {}
         Restore::End => {
+            if !program::restore::end(rows, group, state)? {
+                return Ok(Outcome::Conflict { revision: state.revision, current: state.revision });
+            }
             provisional::end_restore(rows, group, state)?;
             records::delete(rows, group, state, &begun_key())?;
         }
@@ -237,6 +289,13 @@ pub(crate) fn run(
             for row in restored {
                 put(rows, group, state, row)?;
             }
+            let revision = state.revision;
+            history::compact(rows, group, state, revision)?;
+        }
+        Restore::Pages(pages) => program::restore::pages(rows, group, state, pages)?,
+        Restore::Keys(keys) => {
+            state.revision += 1;
+            program::restore::keys(rows, group, state, keys, bounds.clock_ms.unwrap_or_default())?;
             let revision = state.revision;
             history::compact(rows, group, state, revision)?;
         }
@@ -263,26 +322,27 @@ fn begun_key() -> Vec<u8> {
     record_key(BEGUN, &[])
 }
 
-fn put(
+/// Restores a row, unless a client has written the key or its lease has ended. Returns whether it did.
+pub(crate) fn put(
     rows: &mut dyn WriteRows,
     group: GroupId,
     state: &mut GroupState,
     RestoredRow { key, row, queued }: RestoredRow,
-) -> Result<(), StoreError> {
+) -> Result<bool, StoreError> {
     let was_there = history::version_key(&key, row.mod_revision);
     if rows.meta(group, &key)?.is_some() || rows.meta(group, &was_there)?.is_some() {
-        return Ok(());
+        return Ok(false);
     }
     if let Some(lease) = row.lease
         && lease::record(rows, group, lease)?.is_none()
     {
-        return Ok(());
+        return Ok(false);
     }
     let new = RowMeta::of(&row);
     add(state, &key, new);
     rows.restore(group, &key, row);
     lease::changed(rows, group, state, &key, None, Some(new))?;
-    lease::place_again(&mut Records { rows, group, state }, &key, new.create_revision, queued)
+    lease::place_again(&mut Records { rows, group, state }, &key, new.create_revision, queued).map(|()| true)
 }
 
 /// The remaining times of leases that an entry sets; none for any other entry.

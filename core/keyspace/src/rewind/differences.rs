@@ -77,8 +77,9 @@ fn page(
         if next.as_ref().is_some_and(|next| key >= *next) {
             break;
         }
-        let metas = versions.each_ref().map(|found| found.as_ref().map(|found| found.meta));
-        let Some(Reversal { is_lease_ended, is_reserved, .. }) = Reversal::between(rows, group, &key, metas)?
+        let found = versions.each_ref().map(Option::as_ref);
+        let Some(Reversal { is_lease_ended, is_reserved, is_paged, .. }) =
+            Reversal::between(rows, group, &key, found)?
         else {
             continue;
         };
@@ -89,7 +90,7 @@ fn page(
         }
         let [earlier, later] = versions;
         let (earlier, later) = (summary(earlier)?, summary(later)?);
-        items.push(KeyDifference { key, earlier, later, is_lease_ended, is_reserved });
+        items.push(KeyDifference { key, earlier, later, is_lease_ended, is_reserved, is_paged });
     }
     Ok(DifferencePage { from: revisions[1], items, next })
 }

@@ -13,11 +13,12 @@ pub(crate) use run::run;
 
 use prost::Message;
 use storage::{ReadRows, RowMeta, StoreError};
-use types::{GroupId, LeaseId, Problem, shard_of};
+use types::{GroupId, Problem, shard_of};
 
 use crate::command::KeyRange;
-use crate::history::RevisionAtTime;
+use crate::history::{FoundRow, RecordTrace, RevisionAtTime};
 use crate::placement::checked_shard;
+use crate::txn::PutLease;
 use crate::validate::{invalid, validate_key, validate_range};
 use crate::{lease, provisional};
 
@@ -107,12 +108,15 @@ pub struct KeyDifference {
     /// The value at the later revision, if the key existed.
     #[prost(message, optional, tag = "3")]
     pub later: Option<ValueSummary>,
-    /// Whether the earlier version was bound to a lease that has ended.
+    /// Whether the earlier version was bound to a lease that has ended, or had a deadline that the later version lacks.
     #[prost(bool, tag = "4")]
     pub is_lease_ended: bool,
     /// Whether nodes hold reservations of the key, so that a rewind skips it.
     #[prost(bool, tag = "5")]
     pub is_reserved: bool,
+    /// Whether either version has pages, so that a rewind skips the key.
+    #[prost(bool, tag = "6")]
+    pub is_paged: bool,
 }
 
 /// The length of a value, with its bytes if it is short.
@@ -191,12 +195,14 @@ fn validate_order(to: u64, from: u64) -> Result<(), Problem> {
 
 /// The write that gives a key its earlier version.
 struct Reversal {
-    /// The earlier version's lease, unless it has ended.
-    lease: Option<LeaseId>,
+    /// The earlier version's lease or deadline, unless it has ended. A deadline ends when the key loses it.
+    lease: PutLease,
     is_lease_ended: bool,
     /// A reserved amount was subtracted from its counter, and is added again when it is released. A rewind of the
     /// counter in between could count the amount twice.
     is_reserved: bool,
+    /// Pages have no history, so a rewind could neither bring them back nor be undone.
+    is_paged: bool,
 }
 
 impl Reversal {
@@ -206,21 +212,39 @@ impl Reversal {
         rows: &dyn ReadRows,
         group: GroupId,
         key: &[u8],
-        [earlier, later]: [Option<RowMeta>; 2],
+        versions: [Option<&FoundRow>; 2],
     ) -> Result<Option<Reversal>, StoreError> {
+        let [earlier, later] = versions.map(|found| found.map(|found| found.meta));
+        if earlier == later {
+            return Ok(None);
+        }
+        let trace = |found: Option<&FoundRow>| {
+            found.map_or(Ok(RecordTrace::default()), |found| RecordTrace::of_version(rows, group, key, found))
+        };
+        let (earlier_trace, later_trace) = (trace(versions[0])?, trace(versions[1])?);
+        let is_paged = earlier_trace.has_pages() || later_trace.has_pages();
         let value = |version: Option<RowMeta>| version.map(|meta| (meta.value_bytes, meta.value_hash));
-        let (is_same_value, bound) = (value(earlier) == value(later), earlier.and_then(|meta| meta.lease));
-        if is_same_value && bound == later.and_then(|meta| meta.lease) {
+        // Equal heads do not mean equal members.
+        let is_same_value = value(earlier) == value(later) && !is_paged;
+        let bound = earlier.and_then(|meta| meta.lease);
+        let is_same_expiry = bound == later.and_then(|meta| meta.lease) && earlier_trace == later_trace;
+        if is_same_value && is_same_expiry {
             return Ok(None);
         }
         let is_lease_ended = match bound {
+            _ if earlier_trace.has_deadline() => !is_same_expiry,
             Some(id) => lease::record(rows, group, id)?.is_none(),
             None => false,
         };
         if is_same_value && is_lease_ended {
             return Ok(None);
         }
+        let lease = if is_same_expiry && earlier_trace.has_deadline() {
+            PutLease::Keep
+        } else {
+            PutLease::Given(bound.filter(|_| !is_lease_ended))
+        };
         let is_reserved = !provisional::Records::of(rows, group).reservations(key)?.is_empty();
-        Ok(Some(Reversal { lease: bound.filter(|_| !is_lease_ended), is_lease_ended, is_reserved }))
+        Ok(Some(Reversal { lease, is_lease_ended, is_reserved, is_paged }))
     }
 }

@@ -7,7 +7,7 @@ use super::{Reversal, Rewind};
 use crate::apply::Bounds;
 use crate::command::Outcome;
 use crate::history::{self, FoundRow};
-use crate::txn::{self, Keys, PutLease, PutValue, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult};
+use crate::txn::{self, Keys, PutValue, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult};
 
 /// Bytes of written and replaced values after which an entry takes no further key. It is part of the entry's effect.
 const VALUE_BYTES_MAX: u64 = 2 * 1024 * 1024;
@@ -48,9 +48,10 @@ fn plan(
         }
         let (earlier, current) = (history::find(rows, group, rewind.to, key)?, rows.meta(group, key)?);
         let versions = [earlier.as_ref().map(|found| found.meta), current];
-        let succeeded = match Reversal::between(rows, group, key, versions)? {
+        let newest = current.map(|meta| FoundRow { meta, record: key.clone(), written: meta.mod_revision });
+        let succeeded = match Reversal::between(rows, group, key, [earlier.as_ref(), newest.as_ref()])? {
             None => true,
-            Some(Reversal { is_reserved: true, .. }) => false,
+            Some(Reversal { is_reserved: true, .. } | Reversal { is_paged: true, .. }) => false,
             Some(Reversal { is_lease_ended: true, .. }) if !rewind.drops_leases => false,
             Some(_) if has_changed(rows, group, key, current, rewind.from)? => false,
             Some(Reversal { lease, .. }) => {
@@ -59,7 +60,7 @@ fn plan(
                     Some(FoundRow { meta, record, written }) => {
                         let value =
                             PutValue::Given(history::load(rows, group, meta, (&record, written))?.value);
-                        TxnOp::Put { key: key.clone(), value, lease: PutLease::Given(lease), prev: false }
+                        TxnOp::Put { key: key.clone(), value, lease, prev: false }
                     }
                     None => TxnOp::delete(Keys::One(key.clone())),
                 });

@@ -15,6 +15,7 @@ use crate::apply::{Bounds, add, subtract};
 use crate::codec::encode_outcome;
 use crate::command::{Item, KeyRange, Outcome};
 use crate::lease::{self, LeaseOutcome};
+use crate::program::{self, KeptParts};
 
 /// Applies a transaction of the log. `state` gets a new revision if anything changed. A transaction that would
 /// exceed `bounds` has no effect.
@@ -75,6 +76,9 @@ pub(crate) fn apply(
                 rows.put(group, &key, row);
             }
             _ => rows.delete(group, &key),
+        }
+        if change.kept != KeptParts::default() {
+            program::keep_record(rows, group, state, &key, change.kept)?;
         }
         lease::bind(rows, group, state, &key, change.old, new)?;
         bound.extend(change.old.and_then(|old| old.lease));
@@ -244,7 +248,9 @@ impl Run<'_, '_> {
             TxnOp::Increment { key, by } => {
                 let value = self.sum(key, *by)?;
                 let lease = self.staged.meta(key)?.and_then(|old| old.lease);
-                let (create_revision, version) = self.set(key, value.to_string().into_bytes(), lease)?;
+                let kept = KeptParts { collection: false, deadline: true };
+                let (create_revision, version) =
+                    self.set(key, value.to_string().into_bytes(), lease, kept)?;
                 Ok(TxnResult::Increment { value, create_revision, version })
             }
             TxnOp::Get { key } => Ok(TxnResult::Get { row: self.staged.get(key)? }),
@@ -273,9 +279,9 @@ impl Run<'_, '_> {
         prev: bool,
     ) -> Result<TxnResult, TxnAbort> {
         let old = self.staged.meta(key)?;
-        let keeps = *value == PutValue::Keep || lease == PutLease::Keep;
+        let kept = KeptParts { collection: *value == PutValue::Keep, deadline: lease == PutLease::Keep };
         // The key existed before the first operation, and validation makes sure that no operation removes it.
-        if keeps && old.is_none() {
+        if kept != KeptParts::default() && old.is_none() {
             return Err(TxnAbort::Refused(TxnRefusal::KeyNotFound { key: key.to_vec() }));
         }
         let reads = prev || *value == PutValue::Keep;
@@ -288,16 +294,22 @@ impl Run<'_, '_> {
             PutLease::Given(lease) => lease,
             PutLease::Keep => old.and_then(|old| old.lease),
         };
-        let (create_revision, version) = self.set(key, value, lease)?;
+        let (create_revision, version) = self.set(key, value, lease, kept)?;
         Ok(TxnResult::Put { create_revision, version, prev: before.filter(|_| prev) })
     }
 
-    fn set(&mut self, key: &[u8], value: Vec<u8>, lease: Option<LeaseId>) -> Result<(u64, u64), TxnAbort> {
+    fn set(
+        &mut self,
+        key: &[u8],
+        value: Vec<u8>,
+        lease: Option<LeaseId>,
+        kept: KeptParts,
+    ) -> Result<(u64, u64), TxnAbort> {
         let old = self.staged.meta(key)?;
         let create_revision = old.map_or(self.revision, |old| old.create_revision);
         let version = old.map_or(1, |old| old.version + 1);
         let row = Row { create_revision, mod_revision: self.revision, version, lease, value };
-        self.staged.set(key, Some(row))?;
+        self.staged.set(key, Some(row), kept)?;
         Ok((create_revision, version))
     }
 

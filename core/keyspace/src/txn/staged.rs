@@ -14,6 +14,7 @@ use super::TxnRefusal;
 use crate::command::KeyRange;
 use crate::history;
 use crate::lease;
+use crate::program::KeptParts;
 use crate::query::visible_end;
 
 /// Overhead that is counted for each read row besides its key and value, for the numbers in the response.
@@ -42,6 +43,8 @@ pub(super) struct Change {
     pub old: Option<RowMeta>,
     /// The new row.
     pub new: Option<Row>,
+    /// The parts of the key's record that all its writes keep.
+    pub kept: KeptParts,
 }
 
 /// Rows with the transaction's changes over them.
@@ -183,12 +186,16 @@ impl<'a> StagedRows<'a> {
     }
 
     /// Stages the new row of a key; `None` removes it.
-    pub fn set(&mut self, key: &[u8], new: Option<Row>) -> Result<(), TxnAbort> {
+    pub fn set(&mut self, key: &[u8], new: Option<Row>, kept: KeptParts) -> Result<(), TxnAbort> {
         match self.changes.get_mut(key) {
-            Some(change) => change.new = new,
+            Some(change) => {
+                change.new = new;
+                change.kept.collection &= kept.collection;
+                change.kept.deadline &= kept.deadline;
+            }
             None => {
                 let old = self.rows.meta(self.group, key)?;
-                self.changes.insert(key.to_vec(), Change { old, new });
+                self.changes.insert(key.to_vec(), Change { old, new, kept });
             }
         }
         Ok(())
@@ -196,6 +203,7 @@ impl<'a> StagedRows<'a> {
 
     /// Stages the removal of an existing key.
     pub fn remove(&mut self, key: Vec<u8>, meta: RowMeta) {
-        self.changes.entry(key).or_insert(Change { old: Some(meta), new: None }).new = None;
+        let old = self.changes.get(&key).map_or(Some(meta), |change| change.old);
+        self.changes.insert(key, Change { old, new: None, kept: KeptParts::default() });
     }
 }

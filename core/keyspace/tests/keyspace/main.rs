@@ -7,6 +7,7 @@ mod lease_properties;
 mod members;
 mod memory;
 mod once;
+mod programs;
 mod properties;
 mod provisional;
 mod rewind;

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows, rows::row_hash};
-use types::{GroupId, limits::is_reserved_key};
+use types::{
+    GroupId,
+    limits::{is_page_key, is_reserved_key},
+};
 
 /// Rows of any number of groups, in ordered maps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +22,9 @@ impl MemoryRows {
         let mut counts = (0_u128, 0, 0);
         for ((_, key), row) in self.rows.iter().filter(|((g, _), _)| *g == group) {
             counts.0 = counts.0.wrapping_add(row_hash(key, &RowMeta::of(row)));
+            if is_page_key(key) {
+                counts.2 += row.value.len() as u64;
+            }
             if is_reserved_key(key) {
                 continue;
             }

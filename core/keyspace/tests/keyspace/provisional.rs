@@ -36,7 +36,7 @@ fn add(by: i64) -> Command {
     }
 }
 
-fn write(number: u64, command: Command) -> Write {
+pub fn write(number: u64, command: Command) -> Write {
     Write {
         id: id(number),
         time: Hlc(number),
@@ -53,7 +53,7 @@ fn write(number: u64, command: Command) -> Write {
     }
 }
 
-fn reconcile(write: Write, rule: Reconcile) -> ProvisionalCommand {
+pub fn reconcile(write: Write, rule: Reconcile) -> ProvisionalCommand {
     ProvisionalCommand::Reconcile { write: Box::new(write), rule }
 }
 

@@ -2,7 +2,9 @@
 
 use types::{
     GroupId,
-    limits::{KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX, is_history_key, is_reserved_key},
+    limits::{
+        KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX, is_history_key, is_page_key, is_reserved_key,
+    },
 };
 
 use super::{
@@ -163,7 +165,7 @@ impl WriteRows for Store {
         if is_reserved_key(key) && !is_history_key(key) {
             assert!(row.mod_revision >= revision, "a record's revision never goes back");
             assert!(
-                row.value.len() <= RECORD_BYTES_MAX || is_stream_key(key),
+                row.value.len() <= RECORD_BYTES_MAX || is_stream_key(key) || is_page_key(key),
                 "a record of {} bytes",
                 row.value.len()
             );

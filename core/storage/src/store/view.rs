@@ -7,14 +7,14 @@ use std::{
     collections::BTreeMap,
     fmt,
     ops::Bound,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable};
 use types::{
     GroupId,
-    limits::{is_history_key, is_reserved_key},
+    limits::{KEY_RECORD_KIND, RESERVED_KEY_PREFIX, is_history_key, is_page_key, is_reserved_key},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -38,6 +38,9 @@ pub(crate) struct View {
     /// `None` in format 1.
     packed: Option<Packed>,
     states: BTreeMap<GroupId, GroupState>,
+    /// Whether each group has records of keys, once a read has asked. Every write of an existing key looks for its
+    /// record, and most groups have none.
+    has_key_records: BTreeMap<GroupId, OnceLock<bool>>,
     /// Length of the file when the view was opened.
     file_bytes: u64,
     /// Keeps the file open.
@@ -73,7 +76,8 @@ impl View {
         let file_bytes = engine.file_bytes()?;
         let format = read_format(&read)?;
         let packed = (format >= Format::PackedHistory).then(|| Packed::open(&read)).transpose()?;
-        Ok(View { rows, values, format, packed, states, file_bytes, _engine: engine })
+        let has_key_records = states.keys().map(|group| (*group, OnceLock::new())).collect();
+        Ok(View { rows, values, format, packed, states, has_key_records, file_bytes, _engine: engine })
     }
 
     pub(super) fn file_bytes(&self) -> u64 {
@@ -110,9 +114,24 @@ impl View {
     /// Returns a key's row. A search in the history starts at `revision`.
     pub(super) fn get(&self, group: GroupId, key: &[u8], revision: u64) -> Result<Option<Row>, StoreError> {
         guarded(|| {
+            let is_key_record = matches!(key.strip_prefix(&RESERVED_KEY_PREFIX), Some([KEY_RECORD_KIND, ..]));
+            if is_key_record && !self.has_key_records(group)? {
+                return Ok(None);
+            }
             let row = self.look_up(group, key, &row_key(group, key), revision)?;
             row.map(|(head, inline)| self.load(group, key, &head, inline)).transpose()
         })
+    }
+
+    fn has_key_records(&self, group: GroupId) -> Result<bool, StoreError> {
+        let Some(known) = self.has_key_records.get(&group) else { return Ok(true) };
+        if let Some(has) = known.get() {
+            return Ok(*has);
+        }
+        let [start, end] = [KEY_RECORD_KIND, KEY_RECORD_KIND + 1]
+            .map(|kind| [row_key(group, &RESERVED_KEY_PREFIX), vec![kind]].concat());
+        let has = self.rows.range(start.as_slice()..end.as_slice()).map_err(engine_error)?.next().is_some();
+        Ok(*known.get_or_init(|| has))
     }
 
     /// Returns the head of a key's row and its inline value.
@@ -263,7 +282,7 @@ impl fmt::Debug for View {
     }
 }
 
-/// Totals of rows, to compare with the group's state. Internal records count in the hash only.
+/// Totals of rows, to compare with the group's state. Internal records other than pages count in the hash only.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct GroupSum {
     pub state_hash: u128,
@@ -274,6 +293,9 @@ pub(crate) struct GroupSum {
 impl GroupSum {
     pub fn add(&mut self, key: &[u8], meta: &RowMeta) {
         self.state_hash = self.state_hash.wrapping_add(row_hash(key, meta));
+        if is_page_key(key) {
+            self.bytes = self.bytes.saturating_add(meta.value_bytes);
+        }
         if is_reserved_key(key) {
             return;
         }

@@ -8,7 +8,7 @@ use std::fmt;
 
 use crate::{ErrorCode, Problem, limits::SHARDS_MAX};
 
-use super::{Ack, Contract, OnPartition, Read, Reconcile, Replication, Values};
+use super::{Ack, Collections, Contract, OnPartition, Read, Reconcile, Replication, Values};
 
 /// Longest bound of a bounded read, in milliseconds: an hour. Beyond that, `eventual` is the better choice.
 const BOUND_MS_MAX: u64 = 3_600_000;
@@ -166,11 +166,18 @@ impl Contract {
             Replication::Paxos if values != Values::Register => Some(format!(
                 "values = {values} is impossible with replication = paxos: it supports only register"
             )),
+            _ if self.collections == Collections::Paged && !self.can_have_pages() => Some(
+                "collections = paged requires values = register and replication = raft: only such keyspaces have pages".into(),
+            ),
             _ if self.at_least.is_some() && !self.has_ordered_counters() => Some(
                 "at_least requires values = counter and replication = raft: only one order of all writes keeps a minimum".into(),
             ),
             _ => None,
         }
+    }
+
+    fn can_have_pages(&self) -> bool {
+        (self.replication, self.values) == (Replication::Raft, Values::Register)
     }
 
     fn has_ordered_counters(&self) -> bool {
@@ -227,6 +234,7 @@ impl Contract {
                 _ => rule,
             }),
             at_least: self.at_least.filter(|_| self.has_ordered_counters()),
+            collections: if self.can_have_pages() { self.collections } else { Collections::Whole },
             lease_reads: self.lease_reads && self.replication == Replication::Raft,
             ..self
         }
@@ -243,6 +251,7 @@ impl Contract {
             (self.degrade_after_ms != other.degrade_after_ms, 1),
             (self.reconcile != other.reconcile, 1),
             (self.at_least != other.at_least, 1),
+            (self.collections != other.collections, 1),
         ];
         weighed.into_iter().map(|(differs, weight)| u32::from(differs) * weight).sum()
     }

@@ -128,6 +128,16 @@ words! {
     }
 }
 
+words! {
+    /// Storage of Redis' hashes, sets and sorted sets.
+    Collections {
+        /// A collection is one value, which the other APIs can read, until a script changes it or it outgrows a value.
+        Whole = "whole",
+        /// A collection gets pages as soon as it outgrows one page, so that the cost of a write follows the change.
+        Paged = "paged",
+    }
+}
+
 /// Consistency level of reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
@@ -202,6 +212,8 @@ pub struct Contract {
     /// Minimum of every counter: operations that lower a counter below it are rejected. Only with
     /// [`Values::Counter`] and [`Replication::Raft`].
     pub at_least: Option<u64>,
+    /// Storage of Redis' hashes, sets and sorted sets.
+    pub collections: Collections,
 }
 
 impl Default for Contract {
@@ -222,6 +234,7 @@ impl Default for Contract {
             degrade_after_ms: None,
             reconcile: None,
             at_least: None,
+            collections: Collections::Whole,
         }
     }
 }
@@ -255,6 +268,9 @@ impl Contract {
 
     /// The first cluster version whose releases can all keep the contract.
     pub fn cluster_version(&self) -> u32 {
+        if self.collections == Collections::Paged {
+            return versions::EIGHTH;
+        }
         let is_new = self.on_partition == OnPartition::Degrade || self.at_least.is_some();
         if is_new { versions::THIRD } else { versions::FIRST }
     }
@@ -265,7 +281,7 @@ impl Contract {
     }
 
     /// All fields with their values as text, in the order of the documentation. `None`: the field is not set.
-    pub fn fields(&self) -> [(&'static str, Option<String>); 15] {
+    pub fn fields(&self) -> [(&'static str, Option<String>); 16] {
         self.given().map(|(field, value)| (field, value.text()))
     }
 

@@ -8,7 +8,7 @@ use serde::{
     ser::SerializeMap,
 };
 
-use super::{Ack, Contract, Copies, OnPartition, Read, Reconcile, Replication, Values};
+use super::{Ack, Collections, Contract, Copies, OnPartition, Read, Reconcile, Replication, Values};
 
 /// Largest edit distance at which a known word is suggested.
 const GUESS_DISTANCE_MAX: usize = 3;
@@ -19,7 +19,10 @@ impl Serialize for Contract {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         for (field, value) in self.given().into_iter().filter(|(_, value)| *value != FieldValue::Nothing) {
-            map.serialize_entry(field, &value)?;
+            // Releases before cluster version 8 reject this field, even with its default.
+            if field != "collections" || self.collections != Collections::Whole {
+                map.serialize_entry(field, &value)?;
+            }
         }
         map.end()
     }
@@ -116,7 +119,7 @@ pub(super) enum UntypedValue {
 
 impl Contract {
     /// All fields with their values, in the order of the documentation.
-    pub(super) fn given(&self) -> [(&'static str, FieldValue); 15] {
+    pub(super) fn given(&self) -> [(&'static str, FieldValue); 16] {
         // Naming every field lets the compiler find a forgotten one.
         let Contract {
             replication,
@@ -134,6 +137,7 @@ impl Contract {
             degrade_after_ms,
             reconcile,
             at_least,
+            collections,
         } = *self;
         let word = |name: &str| FieldValue::Text(name.to_owned());
         let number = |number: Option<u64>| number.map_or(FieldValue::Nothing, FieldValue::Number);
@@ -153,6 +157,7 @@ impl Contract {
             ("degrade_after_ms", number(degrade_after_ms)),
             ("reconcile", reconcile.map_or(FieldValue::Nothing, |rule| word(rule.name()))),
             ("at_least", number(at_least)),
+            ("collections", word(collections.name())),
         ]
     }
 
@@ -176,6 +181,7 @@ impl Contract {
                 let rule = |value| word(field, value, Reconcile::ALL, Reconcile::name);
                 self.reconcile = optional(value, rule)?;
             }
+            "collections" => self.collections = word(field, value, Collections::ALL, Collections::name)?,
             "at_least" => self.at_least = optional(value, |value| number(field, value))?,
             _ => {
                 let known = Contract::default().fields().map(|(name, _)| name);

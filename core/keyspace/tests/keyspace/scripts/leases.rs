@@ -25,6 +25,10 @@ pub fn asked(words: &[&str]) -> ScriptRequest {
             until_ms: 1_000_000,
         }),
         ["lease", "revoke", id] => command(LeaseCommand::Revoke { id: id.parse().unwrap() }),
+        ["lease", "revoke-within", id, ref prefixes @ ..] => command(LeaseCommand::RevokeWithin {
+            id: id.parse().unwrap(),
+            ranges: prefixes.iter().map(|prefix| keyspace::prefix_range(&bytes(prefix))).collect(),
+        }),
         ["lease", "expire", id, granted, term] => command(LeaseCommand::Expire {
             id: id.parse().unwrap(),
             granted: number(granted),
@@ -72,6 +76,7 @@ pub fn show_outcome(outcome: &LeaseOutcome) -> String {
         }
         LeaseOutcome::NotFound { revision, id } => format!("no such lease: revision={revision} lease={id}"),
         LeaseOutcome::Exists { revision, id } => format!("lease exists: revision={revision} lease={id}"),
+        LeaseOutcome::Forbidden { revision, id } => format!("forbidden: revision={revision} lease={id}"),
         LeaseOutcome::Full { revision, id } => {
             format!("full: revision={revision} lease={}", id.map_or("-".to_owned(), |id| id.to_string()))
         }

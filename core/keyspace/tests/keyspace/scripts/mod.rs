@@ -163,6 +163,10 @@ impl Machine {
             }
             ["delete", key, ref options @ ..] => Command::Delete { key: bytes(key), expect: expect(options) },
             ["operate", ref words @ ..] => typed::operate(words),
+            ["lease", ..] => match leases::asked(words) {
+                leases::ScriptRequest::Command(command) => command,
+                leases::ScriptRequest::Query(query) => panic!("not a command: {query:?}"),
+            },
             _ => panic!("no such command: {words:?}"),
         };
         let fence = self.fence.clone();

@@ -1,0 +1,69 @@
+//! The trace that a key's record leaves in the history.
+//!
+//! Records and pages have no versions. A rewind must still know whether a version had pages or a deadline, so the event
+//! that replaced the version notes both. An event has no lease, and the trace takes that field of its row.
+
+use std::cmp::Ordering;
+
+use storage::{ReadRows, StoreError};
+use types::{GroupId, LeaseId};
+
+use super::{FoundRow, corrupt, event_key, split_event};
+use crate::messages::{lease_from_wire, lease_to_wire};
+use crate::program::{self, KeyRecord};
+
+/// The lowest bit says whether a version had pages. The other bits are its deadline on the shard's clock plus 1, or 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RecordTrace(u64);
+
+impl RecordTrace {
+    pub fn of(record: KeyRecord) -> RecordTrace {
+        let deadline = record.deadline.map_or(0, |deadline| deadline.clock_ms.min(u64::MAX / 2 - 1) + 1);
+        RecordTrace(deadline << 1 | u64::from(record.collection.is_some()))
+    }
+
+    /// The trace of a readable version of a key.
+    pub fn of_version(
+        rows: &dyn ReadRows,
+        group: GroupId,
+        key: &[u8],
+        version: &FoundRow,
+    ) -> Result<RecordTrace, StoreError> {
+        if version.record == key {
+            return program::record(rows, group, key).map(RecordTrace::of);
+        }
+        if !program::has_had_records(rows, group)? {
+            return Ok(RecordTrace::default());
+        }
+        // The events of a revision are in the order of their keys. Their number is unknown, and usually small.
+        let (mut low, mut high) = (0_u32, u32::MAX);
+        while low < high {
+            let number = low.midpoint(high).min(low.saturating_mul(2));
+            let event = rows.get_written(group, &event_key(version.written, number), version.written)?;
+            let order = event
+                .as_ref()
+                .and_then(|event| split_event(&event.value))
+                .map(|(_, changed)| changed.cmp(key));
+            match order {
+                Some(Ordering::Equal) => {
+                    return Ok(RecordTrace(lease_to_wire(event.and_then(|event| event.lease))));
+                }
+                Some(Ordering::Less) => low = number + 1,
+                Some(Ordering::Greater) | None => high = number,
+            }
+        }
+        Err(corrupt(group, "a replaced version has no event"))
+    }
+
+    pub fn has_pages(self) -> bool {
+        self.0 & 1 == 1
+    }
+
+    pub fn has_deadline(self) -> bool {
+        self.0 > 1
+    }
+
+    pub(super) fn to_field(self) -> Option<LeaseId> {
+        lease_from_wire(self.0)
+    }
+}

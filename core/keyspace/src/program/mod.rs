@@ -1,0 +1,129 @@
+//! The effects of Redis programs: changes of keys, of their deadlines, and of the pages of their collections.
+//!
+//! A leader runs a program once, and logs the rows that it changed. Applying such an entry needs no knowledge of Redis'
+//! types. Every page belongs to the collection of exactly one key, or to a dropped collection whose pages the leader
+//! removes in steps. `docs/internals/state-format.md` has the rows.
+
+pub(crate) mod codec;
+pub(crate) mod restore;
+mod rows;
+mod run;
+mod writer;
+
+pub use codec::{is_program_entry, origin_in};
+pub(crate) use rows::has_had_records;
+pub use rows::{
+    DueKey, Totals, dropped, due_keys, first_deadline, next_collection, page, record, totals, visit_pages,
+    visit_records,
+};
+pub(crate) use run::run;
+pub(crate) use writer::{KeptParts, drop_records, keep_record, reclaim};
+
+use bytes::Bytes;
+use types::{LeaseId, NodeId};
+
+/// Most pages that a leader removes with one [`crate::Command::ReclaimPages`].
+pub const RECLAIM_PAGES_MAX: u32 = 1_024;
+
+/// The time at which a key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deadline {
+    /// The time on the [shard's clock](crate::clock), which decides. The key is due from this reading on.
+    pub clock_ms: u64,
+    /// The requested time in milliseconds since the Unix epoch, for `EXPIRETIME`.
+    pub wall_ms: u64,
+}
+
+/// The data of a key besides its row. The default record is not stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyRecord {
+    /// The collection whose pages hold the key's members.
+    pub collection: Option<u64>,
+    /// The key's expiry.
+    pub deadline: Option<Deadline>,
+}
+
+/// The name of a page within its shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PageId {
+    /// The collection. A shard never uses its number again.
+    pub collection: u64,
+    /// The page within the collection.
+    pub number: u64,
+}
+
+/// A replacement of some bytes of a page.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Splice {
+    /// Offset in the page as it was before the entry.
+    #[prost(uint32, tag = "1")]
+    pub at: u32,
+    /// Number of bytes that are removed from there on.
+    #[prost(uint32, tag = "2")]
+    pub removed: u32,
+    /// The bytes that take their place.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub inserted: Bytes,
+}
+
+/// A change of one key or page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Writes a new version of a key.
+    Put {
+        /// The key.
+        key: Bytes,
+        /// The value; `None` keeps the value of an existing key.
+        value: Option<Bytes>,
+        /// The lease that the key is bound to from now on.
+        lease: Option<LeaseId>,
+        /// The key's record from now on. Its collection is new, or belonged to a key that the entry changes.
+        record: KeyRecord,
+    },
+    /// Removes a key with its record, if it exists.
+    Delete {
+        /// The key.
+        key: Bytes,
+    },
+    /// Writes a page of at most [`types::limits::PAGE_BYTES_MAX`] bytes. A missing page counts as empty.
+    SplicePage {
+        /// The page.
+        page: PageId,
+        /// The replacements, in ascending order and without overlap.
+        splices: Vec<Splice>,
+    },
+    /// Removes a page, if it exists.
+    DeletePage {
+        /// The page.
+        page: PageId,
+    },
+}
+
+/// The forwarded request that an entry answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The node that forwarded the request.
+    pub node: NodeId,
+    /// That node's boot number.
+    pub boot: u64,
+    /// The number of the forward.
+    pub number: u64,
+    /// The encoded result of the program.
+    pub result: Bytes,
+}
+
+/// The changes of one program. They take one revision if they change a key. Written from cluster version 8 on.
+///
+/// The outcome is that of a transaction without results. Any other outcome means that nothing changed:
+/// [`crate::Outcome::Conflict`] at another index or for changes that do not fit the rows,
+/// [`crate::Outcome::OverQuota`], or [`crate::Outcome::Lease`] for a lease that cannot have the key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProgramEntry {
+    /// The log index that the changes were computed for.
+    pub index: u64,
+    /// At most one change for each key and page, in any order. A collection is dropped if it is new or belonged to a
+    /// changed key, and no [`Change::Put`] names it.
+    pub changes: Vec<Change>,
+    /// The request, if another node waits for the entry.
+    pub origin: Option<Origin>,
+}

@@ -1,0 +1,225 @@
+//! The reserved rows of records, pages, deadlines and dropped collections, and their reads.
+//!
+//! Each read fails if the store cannot be read, or if a row is invalid.
+
+use bytes::Bytes;
+use storage::{ReadRows, StoreError};
+use types::{
+    GroupId,
+    limits::{KEY_RECORD_KIND, PAGE_KIND, RESERVED_KEY_PREFIX},
+};
+
+use super::{Deadline, KeyRecord, PageId};
+use crate::records::record_key;
+
+const EXPIRY: u8 = b'e';
+const TOTALS: u8 = b'j';
+const DROPPED: u8 = b'y';
+/// Length of the reserved prefix with a letter.
+const PREFIX_BYTES: usize = RESERVED_KEY_PREFIX.len() + 1;
+
+/// The counts of a shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Number of keys with a deadline.
+    pub deadlines: u64,
+    /// Number of keys with pages.
+    pub collections: u64,
+    /// Size of all pages in bytes, with those of dropped collections.
+    pub page_bytes: u64,
+    /// Number of dropped collections whose pages are not all removed.
+    pub dropped: u64,
+    /// Position of the oldest of these in the queue of dropped collections.
+    pub(super) first_dropped: u64,
+    /// A number above that of every collection so far.
+    pub(super) collections_end: u64,
+}
+
+impl Totals {
+    pub(crate) fn has_pages(self) -> bool {
+        self.page_bytes + self.collections + self.dropped > 0
+    }
+
+    pub(super) fn encode(self) -> Vec<u8> {
+        let Totals { deadlines, collections, page_bytes, dropped, first_dropped, collections_end } = self;
+        [deadlines, collections, page_bytes, dropped, first_dropped, collections_end]
+            .map(u64::to_le_bytes)
+            .concat()
+    }
+}
+
+/// A key in the expiry index, which has the order of this type.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DueKey {
+    /// The key's deadline on the shard's clock.
+    pub clock_ms: u64,
+    /// The key.
+    pub key: Bytes,
+}
+
+impl KeyRecord {
+    pub(super) fn encode(self) -> Vec<u8> {
+        let times = self.deadline.into_iter().flat_map(|deadline| [deadline.clock_ms, deadline.wall_ms]);
+        self.collection.into_iter().chain(times).flat_map(u64::to_le_bytes).collect()
+    }
+
+    fn decode(group: GroupId, bytes: &[u8]) -> Result<KeyRecord, StoreError> {
+        let (collection, times) = match bytes.as_chunks::<8>() {
+            (&[collection], []) => (Some(collection), None),
+            (&[clock, wall], []) => (None, Some([clock, wall])),
+            (&[collection, clock, wall], []) => (Some(collection), Some([clock, wall])),
+            _ => return Err(corrupt(group, "the record of a key")),
+        };
+        let times = times.map(|times| times.map(u64::from_le_bytes));
+        let deadline = times.map(|[clock_ms, wall_ms]| Deadline { clock_ms, wall_ms });
+        Ok(KeyRecord { collection: collection.map(u64::from_le_bytes), deadline })
+    }
+}
+
+pub(super) fn key_of_record(key: &[u8]) -> Vec<u8> {
+    record_key(KEY_RECORD_KIND, &[key])
+}
+
+pub(super) fn page_key(page: PageId) -> Vec<u8> {
+    record_key(PAGE_KIND, &[&page.collection.to_be_bytes(), &page.number.to_be_bytes()])
+}
+
+pub(super) fn page_of_key(group: GroupId, key: &[u8]) -> Result<PageId, StoreError> {
+    let [collection, number] =
+        words(group, &key[PREFIX_BYTES..], "the key of a page")?.map(u64::from_be_bytes);
+    Ok(PageId { collection, number })
+}
+
+pub(super) fn expiry_key(clock_ms: u64, key: &[u8]) -> Vec<u8> {
+    record_key(EXPIRY, &[&clock_ms.to_be_bytes(), key])
+}
+
+pub(super) fn totals_key() -> Vec<u8> {
+    record_key(TOTALS, &[])
+}
+
+pub(super) fn dropped_key(position: u64) -> Vec<u8> {
+    record_key(DROPPED, &[&position.to_be_bytes()])
+}
+
+/// The record of a key.
+pub fn record(rows: &dyn ReadRows, group: GroupId, key: &[u8]) -> Result<KeyRecord, StoreError> {
+    let row = rows.get(group, &key_of_record(key))?;
+    row.map_or(Ok(KeyRecord::default()), |row| KeyRecord::decode(group, &row.value))
+}
+
+/// The bytes of a page.
+pub fn page(rows: &dyn ReadRows, group: GroupId, page: PageId) -> Result<Option<Bytes>, StoreError> {
+    Ok(rows.get(group, &page_key(page))?.map(|row| row.value.into()))
+}
+
+/// The counts of a shard, from one row.
+pub fn totals(rows: &dyn ReadRows, group: GroupId) -> Result<Totals, StoreError> {
+    let Some(row) = rows.get(group, &totals_key())? else { return Ok(Totals::default()) };
+    let [deadlines, collections, page_bytes, dropped, first_dropped, collections_end] =
+        words(group, &row.value, "the row of totals")?.map(u64::from_le_bytes);
+    Ok(Totals { deadlines, collections, page_bytes, dropped, first_dropped, collections_end })
+}
+
+/// Whether any key of a shard has ever had pages or a deadline.
+pub(crate) fn has_had_records(rows: &dyn ReadRows, group: GroupId) -> Result<bool, StoreError> {
+    Ok(rows.meta(group, &totals_key())?.is_some())
+}
+
+/// The number for the next new collection. All higher numbers are unused too. It is above the shard's revision, so
+/// that it differs from the numbers in a backup that is being restored.
+pub fn next_collection(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreError> {
+    Ok(totals(rows, group)?.collections_end.max(rows.state(group).revision + 1))
+}
+
+/// The collections that may have pages and have no key: those of a running restore, and those that were dropped.
+pub fn dropped(rows: &dyn ReadRows, group: GroupId) -> Result<Vec<u64>, StoreError> {
+    let Totals { first_dropped, dropped, .. } = totals(rows, group)?;
+    let queued =
+        (first_dropped..first_dropped + dropped).map(|at| Ok(dropped_at(rows, group, at)?.collection));
+    super::restore::incoming(rows, group, usize::MAX)?.into_iter().map(Ok).chain(queued).collect()
+}
+
+/// The page at which the removal of the collection at this position of the queue continues.
+pub(super) fn dropped_at(rows: &dyn ReadRows, group: GroupId, position: u64) -> Result<PageId, StoreError> {
+    let value = rows.get(group, &dropped_key(position))?.map(|row| row.value).unwrap_or_default();
+    let [collection, number] = words(group, &value, "a dropped collection")?.map(u64::from_le_bytes);
+    Ok(PageId { collection, number })
+}
+
+/// The first `keys_max` keys whose deadlines are not after `clock_ms`. A scan passes each row that was deleted since
+/// the last checkpoint, so a caller continues `after` the last key that it deleted.
+pub fn due_keys(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    after: Option<&DueKey>,
+    clock_ms: u64,
+    keys_max: usize,
+) -> Result<Vec<DueKey>, StoreError> {
+    let start = after
+        .map_or_else(|| expiry_key(0, &[]), |last| [expiry_key(last.clock_ms, &last.key), vec![0]].concat());
+    let end = expiry_key(clock_ms, &RESERVED_KEY_PREFIX);
+    let mut found = Vec::new();
+    if start < end && keys_max > 0 {
+        rows.scan_meta(group, &start, Some(&end), &mut |key, _| {
+            found.push(key[PREFIX_BYTES..].split_first_chunk().map(|(time, key)| DueKey {
+                clock_ms: u64::from_be_bytes(*time),
+                key: Bytes::copy_from_slice(key),
+            }));
+            found.len() < keys_max
+        })?;
+    }
+    found.into_iter().map(|due| due.ok_or_else(|| corrupt(group, "a row of the expiry index"))).collect()
+}
+
+/// The earliest deadline on the shard's clock. `after` is as for [`due_keys`].
+pub fn first_deadline(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    after: Option<&DueKey>,
+) -> Result<Option<u64>, StoreError> {
+    Ok(due_keys(rows, group, after, u64::MAX, 1)?.first().map(|due| due.clock_ms))
+}
+
+/// Visits the keys that have records, in order from the key `from` on, until `visit` returns false.
+pub fn visit_records(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    from: &[u8],
+    visit: &mut dyn FnMut(&[u8], KeyRecord) -> bool,
+) -> Result<(), StoreError> {
+    let mut result = Ok(true);
+    rows.scan(group, &key_of_record(from), Some(&record_key(KEY_RECORD_KIND + 1, &[])), &mut |key, row| {
+        result = KeyRecord::decode(group, &row.value).map(|record| visit(&key[PREFIX_BYTES..], record));
+        result == Ok(true)
+    })?;
+    result.map(drop)
+}
+
+/// Visits the pages in order from the page `from` on, until `visit` returns false.
+pub fn visit_pages(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    from: PageId,
+    visit: &mut dyn FnMut(PageId, Vec<u8>) -> bool,
+) -> Result<(), StoreError> {
+    let mut result = Ok(true);
+    rows.scan(group, &page_key(from), Some(&record_key(PAGE_KIND + 1, &[])), &mut |key, row| {
+        result = page_of_key(group, key).map(|page| visit(page, row.value));
+        result == Ok(true)
+    })?;
+    result.map(drop)
+}
+
+/// The bytes of exactly `N` numbers.
+fn words<const N: usize>(group: GroupId, bytes: &[u8], what: &str) -> Result<[[u8; 8]; N], StoreError> {
+    let (words, rest) = bytes.as_chunks::<8>();
+    words.try_into().ok().filter(|_| rest.is_empty()).ok_or_else(|| corrupt(group, what))
+}
+
+fn corrupt(group: GroupId, what: &str) -> StoreError {
+    StoreError::Corrupt {
+        file: format!("the state of group {group}"),
+        reason: format!("{what} is not as this version writes it"),
+    }
+}

@@ -1,0 +1,183 @@
+//! Applies a [`ProgramEntry`]. All changes are checked against the rows before the first is written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
+use types::{
+    GroupId,
+    limits::{PAGE_BYTES_MAX, VALUE_BYTES_MAX},
+};
+
+use super::{Change, KeyRecord, PageId, ProgramEntry, Splice, record, rows::page_key, writer::Writer};
+use crate::apply::{Bounds, add, conflict, subtract};
+use crate::{command::Outcome, lease, txn::TxnOutcome, validate::validate_key};
+
+/// The rows that an entry replaces and writes.
+#[derive(Default)]
+struct Plan {
+    keys: BTreeMap<Bytes, KeyChange>,
+    pages: BTreeMap<PageId, PageChange>,
+}
+
+struct KeyChange {
+    old: Option<RowMeta>,
+    old_record: KeyRecord,
+    new: Option<Row>,
+    new_record: KeyRecord,
+}
+
+struct PageChange {
+    old: Option<RowMeta>,
+    new: Option<Vec<u8>>,
+}
+
+pub(crate) fn run(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    entry: ProgramEntry,
+    bounds: Bounds<'_>,
+) -> Result<Outcome, StoreError> {
+    if entry.index != bounds.position.index {
+        return Ok(conflict(state, None));
+    }
+    let mut plan = Plan::default();
+    for change in entry.changes {
+        if !plan.add(rows, group, state.revision + 1, change)? {
+            return Ok(conflict(state, None));
+        }
+    }
+    plan.keys.retain(|_, change| change.old.is_some() || change.new.is_some());
+    let leased = plan.keys.iter().filter_map(|(key, change)| Some((&key[..], change.new.as_ref()?.lease?)));
+    if let Some(refused) = lease::refuse_leased(rows, group, state, leased)? {
+        return Ok(Outcome::Lease(refused));
+    }
+    if let Some(refused) = bounds.refuse(state, plan.bytes_after(state.bytes)) {
+        return Ok(refused);
+    }
+    let mut writer = Writer::new(rows, group, state)?;
+    let Some(dropped) = plan.dropped(writer.totals.collections_end) else { return Ok(conflict(state, None)) };
+    plan.write(&mut writer)?;
+    dropped.into_iter().try_for_each(|collection| writer.drop_collection(collection))?;
+    writer.finish()?;
+    Ok(Outcome::Txn(TxnOutcome::Done { revision: state.revision, succeeded: true, results: Vec::new() }))
+}
+
+impl Plan {
+    /// Adds a change, and returns whether it fits the rows and the other changes.
+    fn add(
+        &mut self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+        revision: u64,
+        change: Change,
+    ) -> Result<bool, StoreError> {
+        let (key, put, new_record) = match change {
+            Change::Put { key, value, lease, record } => (key, Some((value, lease)), record),
+            Change::Delete { key } => (key, None, KeyRecord::default()),
+            Change::SplicePage { page, splices } => {
+                let row = rows.get(group, &page_key(page))?;
+                let new = spliced(row.as_ref().map_or(&[], |row| &row.value), &splices);
+                let old = row.as_ref().map(RowMeta::of);
+                return Ok(new.is_some() && self.pages.insert(page, PageChange { old, new }).is_none());
+            }
+            Change::DeletePage { page } => {
+                let old = rows.meta(group, &page_key(page))?;
+                return Ok(self.pages.insert(page, PageChange { old, new: None }).is_none());
+            }
+        };
+        if validate_key(&key).is_err() {
+            return Ok(false);
+        }
+        let old = rows.meta(group, &key)?;
+        let old_record = if old.is_some() { record(rows, group, &key)? } else { KeyRecord::default() };
+        let mut new = None;
+        if let Some((value, lease)) = put {
+            let value = match value {
+                Some(value) => Some(Vec::from(value)),
+                None => rows.get(group, &key)?.map(|row| row.value),
+            };
+            let Some(value) = value.filter(|value| value.len() <= VALUE_BYTES_MAX) else { return Ok(false) };
+            let (create_revision, version) =
+                old.map_or((revision, 1), |old| (old.create_revision, old.version + 1));
+            new = Some(Row { create_revision, mod_revision: revision, version, lease, value });
+        }
+        Ok(self.keys.insert(key, KeyChange { old, old_record, new, new_record }).is_none())
+    }
+
+    /// The size of the group after the changes. Pages of dropped collections count until they are removed.
+    fn bytes_after(&self, mut bytes: u64) -> u64 {
+        for (key, KeyChange { old, new, .. }) in &self.keys {
+            bytes += new.as_ref().map_or(0, |new| (key.len() + new.value.len()) as u64);
+            bytes -= old.map_or(0, |old| key.len() as u64 + old.value_bytes);
+        }
+        for PageChange { old, new } in self.pages.values() {
+            bytes += new.as_ref().map_or(0, |new| new.len() as u64);
+            bytes -= old.map_or(0, |old| old.value_bytes);
+        }
+        bytes
+    }
+
+    /// The collections that are left without a key. `None` if a key would get a collection that another key has, or
+    /// that was dropped. Collections from `first_new` on are new.
+    fn dropped(&self, first_new: u64) -> Option<BTreeSet<u64>> {
+        let released = self.keys.values().filter_map(|change| change.old_record.collection);
+        let new = self.collections().filter(|collection| *collection >= first_new);
+        let mut free: BTreeSet<u64> = released.chain(new).collect();
+        self.named().all(|collection| free.remove(&collection)).then_some(free)
+    }
+
+    /// The collections that changed keys have afterwards.
+    fn named(&self) -> impl Iterator<Item = u64> {
+        self.keys.values().filter_map(|change| change.new_record.collection)
+    }
+
+    fn collections(&self) -> impl Iterator<Item = u64> {
+        self.named().chain(self.pages.keys().map(|page| page.collection))
+    }
+
+    fn write(self, writer: &mut Writer<'_>) -> Result<(), StoreError> {
+        let group = writer.group;
+        let end = self.collections().max().map_or(0, |last| last.saturating_add(1));
+        writer.totals.collections_end = writer.totals.collections_end.max(end);
+        writer.state.revision += u64::from(!self.keys.is_empty());
+        let mut leases = BTreeSet::new();
+        for (key, KeyChange { old, old_record, new, new_record }) in self.keys {
+            let meta = new.as_ref().map(RowMeta::of);
+            subtract(writer.state, &key, old);
+            match new.zip(meta) {
+                Some((row, meta)) => {
+                    add(writer.state, &key, meta);
+                    writer.rows.put(group, &key, row);
+                }
+                None => writer.rows.delete(group, &key),
+            }
+            lease::bind(writer.rows, group, writer.state, &key, old, meta)?;
+            leases.extend(old.and_then(|old| old.lease));
+            // The history notes the old record when the key is written, so the record changes afterwards.
+            if old_record != new_record {
+                writer.set_record(&key, old_record, new_record)?;
+            }
+        }
+        for (page, PageChange { old, new }) in self.pages {
+            writer.set_page(&page_key(page), old, new);
+        }
+        lease::end_unused(writer.rows, group, writer.state, leases)
+    }
+}
+
+/// A page after these splices. `None` if they are out of order or beyond the page, or if the result is too long.
+fn spliced(old: &[u8], splices: &[Splice]) -> Option<Vec<u8>> {
+    let inserted: usize = splices.iter().map(|splice| splice.inserted.len()).sum();
+    let removed: usize = splices.iter().map(|splice| splice.removed as usize).sum();
+    let length = (old.len() + inserted).checked_sub(removed).filter(|length| *length <= PAGE_BYTES_MAX)?;
+    let (mut new, mut from) = (Vec::with_capacity(length), 0);
+    for Splice { at, removed, inserted } in splices {
+        new.extend_from_slice(old.get(from..*at as usize)?);
+        new.extend_from_slice(inserted);
+        from = *at as usize + *removed as usize;
+    }
+    new.extend_from_slice(old.get(from..)?);
+    Some(new)
+}

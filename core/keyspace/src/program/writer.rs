@@ -1,0 +1,191 @@
+//! Writes records and pages, and keeps the expiry index, the dropped collections and the totals in step with them.
+
+use storage::{GroupState, RowMeta, StoreError, WriteRows};
+use types::GroupId;
+
+use super::rows::{dropped_at, dropped_key, expiry_key, key_of_record, page_key, page_of_key, totals_key};
+use super::{KeyRecord, PageId, Totals, record, totals};
+use crate::{command::Outcome, records};
+
+/// Bytes of pages after which an entry removes no further page. It is part of the entry's effect.
+const RECLAIM_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// The rows of a group while an entry changes records and pages. [`Writer::finish`] stores the totals.
+pub(super) struct Writer<'a> {
+    pub rows: &'a mut dyn WriteRows,
+    pub group: GroupId,
+    pub state: &'a mut GroupState,
+    pub totals: Totals,
+    stored: Totals,
+}
+
+impl<'a> Writer<'a> {
+    pub fn new(
+        rows: &'a mut dyn WriteRows,
+        group: GroupId,
+        state: &'a mut GroupState,
+    ) -> Result<Writer<'a>, StoreError> {
+        let totals = totals(rows, group)?;
+        Ok(Writer { rows, group, state, totals, stored: totals })
+    }
+
+    pub fn finish(mut self) -> Result<(), StoreError> {
+        if self.totals == self.stored { Ok(()) } else { self.put(&totals_key(), self.totals.encode()) }
+    }
+
+    pub fn put(&mut self, key: &[u8], value: Vec<u8>) -> Result<(), StoreError> {
+        records::put(self.rows, self.group, self.state, key, value)
+    }
+
+    pub fn delete(&mut self, key: &[u8]) -> Result<bool, StoreError> {
+        records::delete(self.rows, self.group, self.state, key)
+    }
+
+    /// Replaces the record of a key. The caller drops a collection that no key has any more.
+    pub fn set_record(&mut self, key: &[u8], old: KeyRecord, new: KeyRecord) -> Result<(), StoreError> {
+        let [old_ms, new_ms] = [old, new].map(|record| record.deadline.map(|deadline| deadline.clock_ms));
+        if old_ms != new_ms {
+            if let Some(clock_ms) = old_ms {
+                self.delete(&expiry_key(clock_ms, key))?;
+                self.totals.deadlines -= 1;
+            }
+            if let Some(clock_ms) = new_ms {
+                records::replace(
+                    self.rows,
+                    self.group,
+                    self.state,
+                    &expiry_key(clock_ms, key),
+                    None,
+                    Some(Vec::new()),
+                );
+                self.totals.deadlines += 1;
+            }
+        }
+        self.totals.collections += u64::from(new.collection.is_some());
+        self.totals.collections -= u64::from(old.collection.is_some());
+        let key = key_of_record(key);
+        let stored = if old == KeyRecord::default() { None } else { self.rows.meta(self.group, &key)? };
+        let value = (new != KeyRecord::default()).then(|| new.encode());
+        records::replace(self.rows, self.group, self.state, &key, stored, value);
+        Ok(())
+    }
+
+    /// Replaces or removes a page, whose row is `old`.
+    pub fn set_page(&mut self, key: &[u8], old: Option<RowMeta>, new: Option<Vec<u8>>) {
+        self.totals.page_bytes += new.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        self.totals.page_bytes -= old.map_or(0, |old| old.value_bytes);
+        records::replace(self.rows, self.group, self.state, key, old, new);
+    }
+
+    /// Queues a collection for the removal of its pages.
+    pub fn drop_collection(&mut self, collection: u64) -> Result<(), StoreError> {
+        let position = self.totals.first_dropped + self.totals.dropped;
+        self.totals.dropped += 1;
+        self.put_dropped(position, PageId { collection, number: 0 })
+    }
+
+    fn put_dropped(&mut self, position: u64, next: PageId) -> Result<(), StoreError> {
+        self.put(&dropped_key(position), [next.collection, next.number].map(u64::to_le_bytes).concat())
+    }
+
+    /// Reduces the record of a key to some of its parts.
+    fn keep(&mut self, key: &[u8], old: KeyRecord, kept: KeptParts) -> Result<(), StoreError> {
+        let collection = old.collection.filter(|_| kept.collection);
+        self.set_record(
+            key,
+            old,
+            KeyRecord { collection, deadline: old.deadline.filter(|_| kept.deadline) },
+        )?;
+        if kept.collection || types::has_bug!(storage::planted::StreamBug::PutKeepsPages.is_planted()) {
+            return Ok(());
+        }
+        old.collection.map_or(Ok(()), |collection| self.drop_collection(collection))
+    }
+}
+
+/// The parts of a key's record that outlive a write of another command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeptParts {
+    /// The write keeps the value, and so the pages.
+    pub collection: bool,
+    /// The write keeps the lease, and so the deadline.
+    pub deadline: bool,
+}
+
+/// Writes the kept parts of a key's record again, after the entry has written the key.
+pub(crate) fn keep_record(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    key: &[u8],
+    kept: KeptParts,
+) -> Result<(), StoreError> {
+    let old = record(rows, group, key)?;
+    if old == KeyRecord::default() {
+        return Ok(());
+    }
+    let mut writer = Writer::new(rows, group, state)?;
+    writer.keep(key, old, kept)?;
+    writer.finish()
+}
+
+/// Drops the records that changed keys had before the entry, except for those that [`keep_record`] has handled.
+pub(crate) fn drop_records(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    keys: &[(Vec<u8>, KeyRecord)],
+) -> Result<(), StoreError> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let mut writer = Writer::new(rows, group, state)?;
+    for (key, old) in keys {
+        let row = writer.rows.meta(group, &key_of_record(key))?;
+        if row.is_some_and(|row| row.mod_revision < writer.state.revision) {
+            writer.keep(key, *old, KeptParts::default())?;
+        }
+    }
+    writer.finish()
+}
+
+/// Removes pages of the oldest dropped collections. A collection without pages counts as one page.
+pub(crate) fn reclaim(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    pages_max: u32,
+) -> Result<Outcome, StoreError> {
+    let mut writer = Writer::new(rows, group, state)?;
+    let (mut removed, mut bytes) = (0, 0);
+    let has_room = |pages: usize, bytes: u64| pages < pages_max as usize && bytes < RECLAIM_BYTES_MAX;
+    while writer.totals.dropped > 0 && has_room(removed, bytes) {
+        let position = writer.totals.first_dropped;
+        let from = dropped_at(writer.rows, group, position)?;
+        let end = [page_key(PageId { number: u64::MAX, ..from }), vec![0]].concat();
+        let (mut pages, mut next) = (Vec::new(), None);
+        writer.rows.scan_meta(group, &page_key(from), Some(&end), &mut |key, meta| {
+            if has_room(removed + pages.len(), bytes) {
+                bytes += meta.value_bytes;
+                pages.push((key.to_vec(), meta));
+            } else {
+                next = Some(page_of_key(group, key));
+            }
+            next.is_none()
+        })?;
+        removed += pages.len().max(1);
+        for (key, meta) in pages {
+            writer.set_page(&key, Some(meta), None);
+        }
+        if let Some(next) = next {
+            writer.put_dropped(position, next?)?;
+        } else {
+            writer.delete(&dropped_key(position))?;
+            writer.totals.first_dropped += 1;
+            writer.totals.dropped -= 1;
+        }
+    }
+    let done = writer.totals.dropped == 0;
+    writer.finish()?;
+    Ok(Outcome::Reclaimed { revision: state.revision, events: removed as u64, done })
+}
