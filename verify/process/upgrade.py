@@ -6,7 +6,8 @@ usage: upgrade.py BINARY --old BINARY [--seed N]
 
 `--old` is the binary of an earlier release. Clients write to a keyspace of each kind of replication all the time, and
 every acknowledged write must exist at the end. If the old release has streams, records are appended between restarts.
-Otherwise streams must be refused until the upgrade is finalized.
+Otherwise streams must be refused until the upgrade is finalized. A Redis hash and keys with expiries change after each
+restart.
 
 If the new release has a newer cluster version, the upgrade cannot be finalized while a node runs the old release.
 Afterwards the old release must refuse to start and give the reason. With equal versions there is nothing to finalize.
@@ -27,6 +28,7 @@ import time
 
 import harness
 from servers import Client, Servers, key_path, wait_until
+from upgrade_redis import PROGRAMS_VERSION, RedisKeys, RedisServers
 
 NODES = 3
 KEYSPACE = "/v1/keyspaces/default"
@@ -231,9 +233,10 @@ def check_data(servers: Servers, writer: Writer, records: list[bytes]) -> None:
 
 def upgrade(options, scratch: str, dice: random.Random) -> str:
     old, new = os.path.abspath(options.old), options.binary
-    with Servers(old, scratch).start().wait_ready() as servers:
+    with RedisServers(old, scratch).start().wait_ready() as servers:
         before = max(cluster_versions(servers))
         create_keyspaces(servers)
+        redis = RedisKeys(servers)
         records: list[bytes] = []
         if before >= STREAMS_VERSION:
             create_stream(servers, 0)
@@ -244,6 +247,7 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
         def switch(node: int, binary: str) -> None:
             restart(servers, node, binary)
             writer.wait_for_writes()
+            redis.step(node)
             if before >= STREAMS_VERSION:
                 append(servers, node, records)
 
@@ -254,6 +258,8 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
                 refuses_streams(servers, node)
             if before < TOPOLOGY_VERSION:
                 refuses_changes_of_nodes(servers, node)
+            if before < PROGRAMS_VERSION:
+                redis.refuses_pages(node)
             renews_concurrent_leases(servers, node)
         newest = upgrade_of(servers, 0)["members"][0]["newest_version"]
         wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
@@ -268,12 +274,14 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
         for node in order:
             switch(node, new)
         wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
+        redis.before_finalization(order[0])
         if newest > before:
             finalize_excludes(servers, order[0], old, newest)
         # Not earlier: the old release may apply the entry of a stream before the version, and stop with another error.
         if before < STREAMS_VERSION:
             create_stream(servers, order[0])
         append(servers, order[0], records)
+        redis.after_finalization(order[0])
 
         writer.stopping = True
         writer.join(20)

@@ -10,6 +10,7 @@ use types::{
 use crate::{
     Abort, Damage, IdempotencyRecord, Kind, Lease, LeaseTime, LocalCopy, LocatedSection, Row, Section,
     SectionError, Shard, ShardEnd, Start, Users,
+    redis_records::{Page, RedisCounts, RedisKey},
     state_records::{ClusterCounts, StateCounts},
     stream_records::{StreamCheck, StreamCounts},
 };
@@ -42,6 +43,18 @@ struct OpenShard {
     streams: StreamCheck,
 }
 
+impl OpenShard {
+    fn add_row(&mut self, row: &Row) -> Result<(), String> {
+        if !(1..=KEY_BYTES_MAX).contains(&row.key.len()) || is_reserved_key(&row.key) {
+            return Err("a key that no keyspace has".to_owned());
+        }
+        row.check_numbers()?;
+        self.restored_revision.map_or(Ok(()), |reached| row.check_reached(reached))?;
+        self.sum.count(row);
+        Ok(())
+    }
+}
+
 /// The place of a kind among the sections of a shard. A restore relies on this order, for example to find the lease of
 /// a key.
 fn phase(kind: Kind) -> u8 {
@@ -49,10 +62,12 @@ fn phase(kind: Kind) -> u8 {
         Kind::Users => 0,
         Kind::Leases => 1,
         Kind::Rows => 2,
-        Kind::Once => 3,
-        kind if kind.is_stream() => 4,
-        kind if kind.is_shard_state() => 5,
-        _ => 6,
+        Kind::Pages => 3,
+        Kind::RedisKeys => 4,
+        Kind::Once => 5,
+        kind if kind.is_stream() => 6,
+        kind if kind.is_shard_state() => 7,
+        _ => 8,
     }
 }
 
@@ -86,6 +101,8 @@ pub struct ShardContent {
     pub leases: u64,
     /// Number of idempotency keys.
     pub once: u64,
+    /// Its keys with pages or deadlines.
+    pub redis: RedisCounts,
     /// Its streams.
     pub streams: StreamCounts,
     /// Its other state.
@@ -184,7 +201,6 @@ impl Contents {
             return Err(format!("a section of kind {} is out of order", kind as u32));
         }
         open.phase = phase(kind);
-        let sum = &mut open.sum;
         match kind {
             Kind::Users => {
                 let Users { .. } = section.record().map_err(said)?;
@@ -202,13 +218,24 @@ impl Contents {
             }
             Kind::Rows => {
                 for row in section.records::<Row>() {
-                    let row = row.map_err(said)?;
-                    if !(1..=KEY_BYTES_MAX).contains(&row.key.len()) || is_reserved_key(&row.key) {
-                        return Err("a key that no keyspace has".to_owned());
-                    }
-                    row.check_numbers()?;
-                    open.restored_revision.map_or(Ok(()), |reached| row.check_reached(reached))?;
-                    sum.count(&row);
+                    open.add_row(&row.map_err(said)?)?;
+                }
+            }
+            Kind::Pages | Kind::RedisKeys if open.restored_revision.is_none() => {
+                return Err("pages or deadlines in a keyspace without replication = raft".to_owned());
+            }
+            Kind::Pages => {
+                for page in section.records::<Page>() {
+                    let page = page.map_err(said)?;
+                    shard.redis.add_page(&page, open.restored_revision.unwrap_or_default())?;
+                    open.sum.bytes += page.bytes.len() as u64;
+                }
+            }
+            Kind::RedisKeys => {
+                for key in section.records::<RedisKey>() {
+                    let key = key.map_err(said)?;
+                    open.add_row(&key.row)?;
+                    shard.redis.add_key(&key);
                 }
             }
             Kind::Once => {
@@ -222,7 +249,8 @@ impl Contents {
             }
             Kind::ShardEnd => {
                 let end: ShardEnd = section.record().map_err(said)?;
-                if end != *sum {
+                let sum = open.sum;
+                if end != sum {
                     return Err(format!(
                         "the shard has {} keys with {} bytes, and its end records {} with {}: rows are missing",
                         sum.keys, sum.bytes, end.keys, end.bytes
@@ -232,6 +260,7 @@ impl Contents {
                 if shard.state.is_open() {
                     return Err("the shard's provisional writes have no end".to_owned());
                 }
+                shard.redis.finish()?;
                 shard.streams = open.streams.finish()?;
                 self.open = None;
             }

@@ -61,6 +61,7 @@ const fn kind(
 }
 
 const OWN_LOG: Treatment = OfOldCluster("it names positions in the old cluster's logs");
+const OWN_CACHE: Treatment = OfOldCluster("it is a cache, which clients fill again after NOSCRIPT");
 const OWN_NODES: Treatment = OfOldCluster("the new cluster has its own nodes and disks");
 
 /// All kinds, besides the clients' keys in Raft and Paxos groups, which are backed up.
@@ -68,6 +69,9 @@ pub const STORED: &[Stored] = &[
     kind("idempotency keys", Raft, &["c", "k", "o", "p"], BackedUp),
     kind("leases and locks", Raft, &["l", "m", "n"], BackedUp),
     kind("streams", Raft, &["z"], BackedUp),
+    kind("pages and deadlines of Redis keys", Raft, &["d", "f"], BackedUp),
+    kind("the expiry index and the totals of Redis keys", Raft, &["e", "j"], Rebuilt),
+    kind("dropped collections", Raft, &["y"], OfOldCluster("the backup lacks their pages")),
     kind("outcomes and differences", Raft, &["xb", "xd", "xe", "xi", "xw"], BackedUp),
     kind("reservations", Raft, &["xg"], BackedUp),
     kind("indexes of outcomes", Raft, &["xf", "xt"], Rebuilt),
@@ -77,7 +81,7 @@ pub const STORED: &[Stored] = &[
         &["xr"],
         OfOldCluster("only merges of the old cluster's writes need them"),
     ),
-    kind("the progress of restores", Raft, &["r", "xs", "xv"], OWN_LOG),
+    kind("the progress of restores", Raft, &["i", "r", "xs", "xv"], OWN_LOG),
     kind("terms and frontiers", Raft, &["s", "t", "u"], OWN_LOG),
     kind("the members of groups", Raft, &["g"], OWN_NODES),
     kind("the shard's clock", Raft, &["b"], OfOldCluster("the backup has the remaining times instead")),
@@ -106,6 +110,8 @@ pub const STORED: &[Stored] = &[
     kind("the topology", Meta, &["topology"], OWN_NODES),
     kind("the cluster version", Meta, &["keyspaces/(cluster version)"], OWN_NODES),
     kind("the audit log", Meta, &["keyspaces/quorate.system"], LeftOut("`quorate audit --json` saves it")),
+    kind("loaded Redis scripts", Meta, &["scripts/"], OWN_CACHE),
+    kind("the last flush of Redis scripts", Fact, &["redis-scripts-flushed"], OWN_CACHE),
     kind("users, roles and protections", Fact, &["access", "etcd/", "kafka/users"], BackedUp),
     kind("the hold of an upgrade", Fact, &["upgrade/"], OWN_NODES),
     kind("the first deletion of a keyspace", Fact, &["keyspaces/deleted"], Rebuilt),

@@ -12,6 +12,7 @@ pub mod inventory;
 mod numbers;
 mod packing;
 mod records;
+pub mod redis_records;
 mod section;
 mod sections;
 pub mod state_records;

@@ -190,7 +190,7 @@ pub struct ShardEnd {
     /// Number of keys.
     #[prost(uint64, tag = "1")]
     pub keys: u64,
-    /// Size of keys and values in bytes.
+    /// Size of keys, values and pages in bytes.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
     /// Highest revision of a key.

@@ -99,6 +99,10 @@ kinds! {
     Access = 29,
     /// One [`crate::Abort`]. It ends a node's response, and is in no file.
     Abort = 30,
+    /// [`crate::redis_records::Page`]s, in order.
+    Pages = 31,
+    /// [`crate::redis_records::RedisKey`]s, after all pages.
+    RedisKeys = 32,
 }
 
 impl Kind {
@@ -175,6 +179,15 @@ impl Section {
     /// The section's records, decoded one by one, so that a few bytes cannot claim many.
     pub fn records<M: Message + Default>(&self) -> Records<'_, M> {
         Records { rest: &self.content, read: 0, of: PhantomData }
+    }
+
+    /// Number of the keys in the section.
+    pub fn keys(&self) -> u64 {
+        if matches!(self.kind, Kind::Rows | Kind::RedisKeys) {
+            self.records::<()>().count() as u64
+        } else {
+            0
+        }
     }
 
     /// The section's only record.

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use crate::{
     Abort, Contents, Damage, End, Kind, Lease, REVISIONS_SKIPPED, Row, Section, SectionError, Sections,
     Shard, ShardEnd, Start, preamble, preamble_of,
+    redis_records::{Page, RedisKey},
 };
 
 /// A file of the first release that has backups. It is never regenerated, since later releases must read it.
@@ -120,6 +121,33 @@ fn numbers_that_a_restore_rejects_are_found_in_the_file() {
         (vec![head("raft", 5), lease], "a lease has the ID"),
         (vec![head("paxos", 0), rows(u64::MAX / 2, 1)], ""),
         (vec![head("paxos", 0), rows(u64::MAX / 2 + 1, 1)], "revision or version"),
+    ]);
+}
+
+#[test]
+fn each_collection_has_its_pages_and_then_one_key() {
+    let head = |replication: &str| {
+        let contract = format!(r#"{{"replication": "{replication}"}}"#);
+        Section::of(Kind::Shard, &Shard { keyspace: "a".to_owned(), contract, format: 2, ..Shard::default() })
+    };
+    let page = |collection, number| Section::of(Kind::Pages, &Page { collection, number, bytes: vec![0] });
+    let key = |collection| {
+        Section::of(
+            Kind::RedisKeys,
+            &RedisKey { row: rows(1, 1).record().unwrap(), collection, remaining_ms: Some(5) },
+        )
+    };
+    let end = |bytes| Section::of(Kind::ShardEnd, &ShardEnd { keys: 1, bytes, revision: 1 });
+    assert_eq!([page(1, 0).keys(), key(None).keys()], [0, 1]);
+    assert_damage([
+        (vec![head("raft"), page(1, 0), page(1, 1), key(Some(1)), end(8)], ""),
+        (vec![head("raft"), page(1, 0), key(Some(1)), end(8)], "rows are missing"),
+        (vec![head("raft"), page(1, 0), key(Some(2)), end(7)], "do not match"),
+        (vec![head("raft"), page(1, 0), key(None), end(7)], "do not match"),
+        (vec![head("raft"), page(1, 0), page(1, 0)], "out of order"),
+        (vec![head("raft"), key(Some(1)), page(1, 0)], "out of order"),
+        (vec![head("raft"), page(REVISIONS_SKIPPED, 0)], "beyond a limit"),
+        (vec![head("paxos"), key(None)], "without replication = raft"),
     ]);
 }
 

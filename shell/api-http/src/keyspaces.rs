@@ -15,7 +15,7 @@ use quorate_api::keyspaces::{
 use tokio::time::Instant;
 use types::{
     Contract, ErrorCode, Receipt,
-    contract::{Changes, Explanation},
+    contract::{Changes, Collections, Explanation},
 };
 
 use super::{HttpProblem, RequestState, body, conditions, idempotency, options, params, path, receipt};
@@ -262,6 +262,8 @@ pub(crate) fn settings(contract: Contract) -> api::Contract {
         degrade_after_ms: contract.degrade_after_ms.map(Some),
         reconcile: contract.reconcile.map(|rule| rule.to_string()),
         at_least: contract.at_least.map(Some),
+        // Programs of earlier releases reject the field, so its default is left out.
+        collections: (contract.collections != Collections::Whole).then(|| contract.collections.to_string()),
         unknown: Default::default(),
     }
 }
@@ -295,6 +297,7 @@ mod tests {
             quota_bytes: Some(1),
             requests_per_s: Some(2),
             at_least: Some(4),
+            collections: Collections::Paged,
             ..Contract::default()
         };
         for contract in [Contract::default(), full.resolved(3)] {

@@ -157,6 +157,7 @@ pub(super) fn group(status: GroupStatus) -> api::GroupStatus {
         outgoing_voters,
         learners,
         is_new: _,
+        redis: _,
     } = status;
     api::GroupStatus {
         group: group.0,

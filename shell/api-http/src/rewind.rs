@@ -113,6 +113,7 @@ async fn differences(state: RequestState, uri: Uri, headers: HeaderMap) -> Resul
         later: item.later.map(summary),
         lease_ended: item.is_lease_ended,
         reserved: item.is_reserved,
+        paged: item.is_paged,
     });
     let (from, items, next) = (page.from, items.collect(), page.next.map(|key| list::hex(&key)));
     Ok(receipt::ok(&receipt, |receipt| KeyDifferences { from, items, next, receipt }))

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{limits::EXACT_MAX, receipt::Receipt, strict::given};
+use crate::{receipt::Receipt, strict::given};
 
 // Responses have this type too, so it accepts unknown fields and words. The server checks a request's contract with the
 // parser that also reads contracts in TOML, and adds that parser's words to the OpenAPI document.
@@ -46,7 +46,7 @@ pub struct Contract {
     pub shards: Option<u32>,
     /// Maximum total size of keys and values, in bytes; null if there is no limit.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = EXACT_MAX), extend("nullable" = true))]
+    #[schemars(range(max = u64::MAX), extend("nullable" = true))]
     pub quota_bytes: Option<Option<u64>>,
     /// Maximum requests per second that each node accepts for the keyspace; null if there is no limit.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
@@ -54,16 +54,16 @@ pub struct Contract {
     pub requests_per_s: Option<Option<u32>>,
     /// Retention time of idempotency keys, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = EXACT_MAX))]
+    #[schemars(range(max = u64::MAX))]
     pub idempotency_ttl_s: Option<u64>,
     /// Time for which old revisions can be watched and read, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = EXACT_MAX))]
+    #[schemars(range(max = u64::MAX))]
     pub history_ttl_s: Option<u64>,
     /// Time for which a node must be cut off from a majority before it degrades, in milliseconds. A degraded node
     /// serves stale reads and accepts provisional writes. This setting applies only with `on_partition = degrade`.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = EXACT_MAX), extend("nullable" = true))]
+    #[schemars(range(max = u64::MAX), extend("nullable" = true))]
     pub degrade_after_ms: Option<Option<u64>>,
     /// Rule that resolves conflicts between provisional writes and the committed data. A provisional write is a write
     /// that a node accepted without a majority.
@@ -73,8 +73,12 @@ pub struct Contract {
     /// Minimum value of every counter in the keyspace. An operation that would take a counter below this minimum is
     /// rejected. Null means no minimum.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = EXACT_MAX), extend("nullable" = true))]
+    #[schemars(range(max = u64::MAX), extend("nullable" = true))]
     pub at_least: Option<Option<u64>>,
+    /// Storage of Redis' hashes, sets and sorted sets. With `whole`, a collection is one value until a script changes
+    /// it or it outgrows a value. With `paged`, every large collection gets pages. A response omits `whole`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collections: Option<String>,
     /// Settings of a later release. They are kept, so that a program which writes the contract back does not reset them.
     #[serde(flatten)]
     #[schemars(skip)]

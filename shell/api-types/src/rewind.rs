@@ -55,10 +55,12 @@ pub struct KeyDifference {
     pub earlier: Option<ValueSummary>,
     /// The value at the later revision; null if the key did not exist.
     pub later: Option<ValueSummary>,
-    /// Whether the earlier version was bound to a lease that has ended.
+    /// Whether the earlier version was bound to a lease that has ended, or had a Redis expiry that the key has lost.
     pub lease_ended: bool,
     /// Whether nodes hold reservations of the counter, so that a rewind skips it.
     pub reserved: bool,
+    /// Whether either version is a Redis collection with pages, so that a rewind skips the key.
+    pub paged: bool,
 }
 
 /// The length of a stored value, with its bytes if it is short.

@@ -167,7 +167,7 @@ fn as_json(recorded: &AnyHistory, checker: Checker, result: &CheckResult) -> Val
 
 fn unit(recorded: &AnyHistory) -> &'static str {
     match recorded {
-        AnyHistory::Operations(_) => "operations",
+        AnyHistory::Operations(_) | AnyHistory::Queues(_) => "operations",
         AnyHistory::Transactions(_) => "transactions",
         AnyHistory::Locks(_) | AnyHistory::Effects(_) | AnyHistory::Delivery(_) => "operations and notes",
     }

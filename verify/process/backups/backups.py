@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A backup holds everything, a bad backup changes nothing, and a rewind undoes a mistake.
 
-The test needs the Python client, confluent-kafka, etcdctl and rclone.
+The test needs the Python client, confluent-kafka, etcd, etcdctl and rclone.
 """
 
 import argparse
@@ -13,6 +13,7 @@ import backup_cluster  # noqa: F401 (extends the search path for the other modul
 import cluster_state
 import consumers
 import harness
+import redis_keys
 import repositories
 import rewinds
 
@@ -22,5 +23,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    parts = consumers.PARTS | repositories.PARTS | cluster_state.PARTS | rewinds.PARTS
+    parts = consumers.PARTS | repositories.PARTS | cluster_state.PARTS | rewinds.PARTS | redis_keys.PARTS
     harness.main_of_parts("backups", __doc__, parts, add_arguments)

@@ -2,6 +2,7 @@
 
 pub(super) mod alarms;
 mod hash;
+mod redis_keys;
 mod snapshot;
 mod walk;
 

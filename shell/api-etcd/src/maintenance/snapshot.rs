@@ -16,7 +16,7 @@ use etcd::{
 use keyspace::{LeaseAnswer, LeaseQuery, Query, QueryAnswer, lease::LeaseRecord};
 use node::{Op, ReplyBody};
 use ring::digest;
-use storage::{DiskError, File};
+use storage::{DiskError, File, StoreError};
 use tokio::{
     sync::{Mutex, Semaphore, mpsc},
     task::spawn_blocking,
@@ -29,6 +29,7 @@ use super::{
         call::Call,
         door::{Door, refused, status},
     },
+    redis_keys::RedisKeys,
     walk::Walk,
 };
 
@@ -111,6 +112,8 @@ struct SnapshotFile {
     file: Arc<Scratch>,
     length: u64,
     revision: u64,
+    /// Number of the keys with pages, which the file lacks.
+    left_out: u64,
 }
 
 async fn make(door: &Door, call: &Call) -> Result<SnapshotFile, Status> {
@@ -136,18 +139,27 @@ async fn attempt(door: &Door, call: &Call) -> Result<Option<SnapshotFile>, Statu
     let data_dir = door.gateway().data_dir();
     let (scratch, file) = (Scratch::create(data_dir)?, Scratch::create(data_dir)?);
     let before = leases(door, call).await?;
-    let mut walk = Walk::newest(door, call).await?;
+    let (mut walk, view) = Walk::newest(door, call).await?;
+    let unread = |error: StoreError| DiskError::Io(error.to_string());
+    let mut redis = blocking(move || RedisKeys::of(view).map_err(unread)).await?;
     let revision = walk.revision();
     let mut builder = Builder::new(scratch);
     while let Some(page) = walk.page().await? {
         let added = blocking(move || {
-            page.into_iter().try_for_each(|item| builder.add(item))?;
-            Ok(builder)
+            for item in page {
+                redis.convert(item).map_err(unread)?.map_or(Ok(()), |item| builder.add(item))?;
+            }
+            Ok((builder, redis))
         });
-        builder = added.await?;
+        (builder, redis) = added.await?;
     }
     // A lease that a key names is either in the earlier listing or in this one.
     let mut all = leases(door, call).await?;
+    let left_out = redis.left_out;
+    if left_out > 0 {
+        tracing::warn!(keys = left_out, "a snapshot for etcd leaves out Redis keys with pages");
+    }
+    all.extend(redis.into_leases());
     for id in builder.leases() {
         if !all.contains_key(id) {
             let Some(lease) = before.get(id) else { return Ok(None) };
@@ -157,7 +169,7 @@ async fn attempt(door: &Door, call: &Call) -> Result<Option<SnapshotFile>, Statu
     let all: Vec<Lease> = all.into_values().collect();
     let written = file.clone();
     let length = blocking(move || builder.finish(&*written, revision, &all)).await?;
-    Ok(Some(SnapshotFile { file, length, revision }))
+    Ok(Some(SnapshotFile { file, length, revision, left_out }))
 }
 
 /// All current leases.
@@ -193,6 +205,8 @@ async fn stream(door: &Door, made: SnapshotFile, to: &Sender) -> Result<(), Stat
     let (file, length) = (made.file, made.length);
     let mut header =
         Some(pb::ResponseHeader { revision: revision::shown(made.revision), ..door.plain_header() });
+    // A header on the checksum tells `quorate export` to look for the keys that are left out.
+    let last_header = header.filter(|_| made.left_out > 0);
     let mut sent = 0;
     while sent < length {
         let file = file.clone();
@@ -216,7 +230,8 @@ async fn stream(door: &Door, made: SnapshotFile, to: &Sender) -> Result<(), Stat
         }
     }
     let blob = sum.finish().as_ref().to_vec().into();
-    let last = pb::SnapshotResponse { header: None, remaining_bytes: 0, blob, version: VERSION.to_owned() };
+    let last =
+        pb::SnapshotResponse { header: last_header, remaining_bytes: 0, blob, version: VERSION.to_owned() };
     let _ = to.send_timeout(Ok(last), CLIENT_TIMEOUT).await;
     Ok(())
 }

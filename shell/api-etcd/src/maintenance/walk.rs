@@ -1,9 +1,13 @@
 //! Reads all keys at one revision, in key order and page by page. So memory is bounded by a page, and no page
 //! occupies the node's thread for long.
 
+use std::time::Duration;
+
 use etcd::{error, revision};
 use keyspace::{Item, KeyRange, Query, QueryAnswer, Txn, history::NotReadable};
-use node::{Op, ReplyBody};
+use node::{Op, ReplyBody, backup::ShardView};
+use storage::ReadRows;
+use tokio::time::Instant;
 use tonic::Status;
 use types::{contract::Read, limits::RANGE_ITEMS_MAX};
 
@@ -11,6 +15,9 @@ use super::super::{
     call::Call,
     door::{Door, refused},
 };
+
+/// Time in which this member has to catch up and write a checkpoint.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Iteration over all keys at one revision.
 #[derive(Debug)]
@@ -22,16 +29,18 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    /// A walk at the newest committed revision. This member's replica may serve the pages once it has that
-    /// revision.
-    pub async fn newest(door: &Door, call: &Call) -> Result<Walk, Status> {
+    /// A walk at the newest committed revision, and this member's checkpoint of that revision.
+    pub async fn newest(door: &Door, call: &Call) -> Result<(Walk, Box<ShardView>), Status> {
         let mut call = call.clone();
         call.options.read = Some(Read::Strong);
         let reply = door.ask(&call, Op::Query(Query::Txn(Txn::default()))).await?;
         call.options.read = Some(Read::Causal);
         call.options.session = reply.receipt.session.clone();
-        let revision = reply.receipt.revision.unwrap_or_default();
-        Ok(Walk { door: door.clone(), call, revision, next: Some(Vec::new()) })
+        let (node, deadline) = (door.handle(&call)?, Instant::now() + CHECKPOINT_TIMEOUT);
+        let view = node.checkpointed(door.keyspace(), 0, reply.receipt.session.clone(), deadline).await;
+        let view = view.map_err(|problem| call.status(&problem))?;
+        let revision = view.rows.state(view.group).revision;
+        Ok((Walk { door: door.clone(), call, revision, next: Some(Vec::new()) }, view))
     }
 
     /// A walk over this member's data at the given revision.

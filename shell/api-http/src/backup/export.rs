@@ -9,13 +9,16 @@ use backup::{
     IdempotencyRecord, Kind, Lease, LeaseTime, LocalCopy, Row, Section, SectionBuilder, Shard, ShardEnd,
     Users,
 };
-use keyspace::{clock, lease, restore};
+use keyspace::{clock, lease, program, restore};
 use node::backup::ShardView;
 use prost::Message;
 use storage::{ReadRows, StoreError};
 use types::{ErrorCode, LeaseId, Problem, contract::Replication};
 
-use super::majority::{AT_ONCE, Majority};
+use super::{
+    majority::{AT_ONCE, Majority},
+    redis,
+};
 
 /// The receiver of an export's sections.
 pub type Emit<'a> = &'a mut dyn FnMut(Section) -> Result<(), ExportError>;
@@ -76,19 +79,19 @@ pub(super) struct ShardExport<'a> {
 }
 
 /// Records of one kind on their way to the receiver.
-struct Records<'a> {
+pub(super) struct Records<'a> {
     filling: SectionBuilder,
     emit: Emit<'a>,
     sent: Result<(), ExportError>,
 }
 
 impl<'a> Records<'a> {
-    fn new(kind: Kind, emit: Emit<'a>) -> Records<'a> {
+    pub fn new(kind: Kind, emit: Emit<'a>) -> Records<'a> {
         Records { filling: SectionBuilder::new(kind), emit, sent: Ok(()) }
     }
 
     /// Adds a record. Returns whether the receiver takes more.
-    fn push(&mut self, record: &impl Message) -> bool {
+    pub fn push(&mut self, record: &impl Message) -> bool {
         if self.sent.is_ok()
             && let Some(section) = self.filling.push(record)
         {
@@ -97,7 +100,7 @@ impl<'a> Records<'a> {
         self.sent.is_ok()
     }
 
-    fn finish(self) -> Result<(), ExportError> {
+    pub fn finish(self) -> Result<(), ExportError> {
         let Records { mut filling, emit, sent } = self;
         sent?;
         filling.finish().map_or(Ok(()), emit)
@@ -116,7 +119,10 @@ impl ShardExport<'_> {
         if is_raft {
             self.leases(Records::new(Kind::Leases, &mut *emit))?;
         }
-        let sum = self.rows(Records::new(Kind::Rows, &mut *emit))?;
+        let mut sum = self.rows(Records::new(Kind::Rows, &mut *emit))?;
+        if is_raft && self.format > 1 {
+            redis::export(self.view, &mut sum, &mut *emit)?;
+        }
         if is_raft {
             self.idempotency_keys(Records::new(Kind::Once, &mut *emit))?;
         }
@@ -164,7 +170,13 @@ impl ShardExport<'_> {
         lease::leases(&self.view.rows, self.view.group, None, &mut |id, record| {
             records.push(&Lease { id: id.0, ttl_ms: record.ttl_ms, until_ms: record.until_ms })
         })?;
+        self.leased_deadlines(&mut |_, lease| records.push(&lease))?;
         records.finish()
+    }
+
+    /// Visits the keys with deadlines, if the format needs leases for them.
+    fn leased_deadlines(&self, visit: &mut dyn FnMut(Row, Lease) -> bool) -> Result<(), ExportError> {
+        if self.format == 1 { redis::visit_leased(self.view, self.shard, visit) } else { Ok(()) }
     }
 
     fn rows(&self, mut records: Records<'_>) -> Result<ShardEnd, ExportError> {
@@ -175,12 +187,22 @@ impl ShardExport<'_> {
         };
         match view.contract.replication {
             Replication::Raft => {
+                let mut result = Ok(true);
                 restore::rows(
                     &view.rows,
                     view.group,
                     &[],
-                    &mut |restore::RestoredRow { key, row, queued }| push(Row { queued, ..row_of(key, row) }),
+                    &mut |restore::RestoredRow { key, row, queued }| {
+                        let record = program::record(&view.rows, view.group, &key);
+                        result = record.map(|record| {
+                            record != program::KeyRecord::default()
+                                || push(Row { queued, ..row_of(key, row) })
+                        });
+                        result == Ok(true)
+                    },
                 )?;
+                result?;
+                self.leased_deadlines(&mut |row, _| push(row))?;
             }
             Replication::Leaderless => {
                 view.values(None, &mut |key, value| {
@@ -229,6 +251,9 @@ impl ShardExport<'_> {
     /// as from a new leader.
     fn lease_times(&self, mut records: Records<'_>) -> Result<(), ExportError> {
         let (rows, group) = (&self.view.rows, self.view.group);
+        self.leased_deadlines(&mut |_, lease| {
+            records.push(&LeaseTime { id: lease.id, remaining_ms: lease.ttl_ms })
+        })?;
         let (stamp, mut after) = (clock::stamp(rows, group)?, None);
         loop {
             let (mut ids, mut times) = (Vec::<LeaseId>::new(), Vec::new());
@@ -254,7 +279,7 @@ impl ShardExport<'_> {
     }
 }
 
-fn row_of(key: Vec<u8>, row: storage::Row) -> Row {
+pub(super) fn row_of(key: Vec<u8>, row: storage::Row) -> Row {
     let storage::Row { create_revision, mod_revision, version, lease, value } = row;
     let lease = lease.map_or(0, |lease| lease.0);
     Row { key, value, create_revision, mod_revision, version, lease, queued: false }

@@ -7,6 +7,7 @@ mod export;
 mod last;
 mod majority;
 mod rebuilt;
+mod redis;
 mod routes;
 mod source;
 mod state;

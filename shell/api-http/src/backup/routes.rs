@@ -47,7 +47,8 @@ const REPLACE: Parameter = Parameter::query(
 const FORMAT_WANTED: Parameter = Parameter::query(
     "format",
     || json!({"type": "integer", "minimum": 1, "maximum": FORMAT, "default": 1}),
-    "Format of the sections. Format 1 has keys, leases and idempotency keys. Format 2 adds streams and other state.",
+    "Format of the sections. Format 1 has keys, leases and idempotency keys. Format 2 adds streams, pages and other \
+     state.",
 );
 
 pub(super) const READ: Parameter = Parameter::query(

@@ -9,11 +9,10 @@ use access::Need;
 use backup::{Abort, Kind, Section};
 use bytes::Bytes;
 use gateway::NodeHandle;
-use node::backup::{ShardView, ViewOutcome, no_checkpoint};
 use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, mpsc},
-    time::{Instant, sleep},
+    time::Instant,
 };
 use types::{ErrorCode, Problem, SessionToken, contract::Replication};
 
@@ -26,8 +25,6 @@ use super::{
 const SECTIONS_WAITING_MAX: usize = 2;
 /// Time in which a client has to receive a section. The state file grows meanwhile.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval for checking whether a checkpoint has been written.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Data for a client: sections, or an error if the backup ends early.
 pub(crate) type Stream = mpsc::Receiver<io::Result<Bytes>>;
@@ -66,7 +63,13 @@ pub(super) async fn stream(
     } else {
         SessionToken::default()
     };
-    let view = checkpointed(&node, &keyspace, shard, session, deadline).await?;
+    let view = node.checkpointed(&keyspace, shard, session, deadline).await?;
+    if format == 1
+        && view.contract.replication == Replication::Raft
+        && let Err(ExportError::Failed(problem)) = super::redis::check_first_format(&view)
+    {
+        return Err(problem);
+    }
     if !is_eventual
         && view.contract.replication == Replication::Leaderless
         && view.lacks_causes().unwrap_or(false)
@@ -103,23 +106,4 @@ pub(super) async fn stream(
         }
     });
     Ok(stream)
-}
-
-/// Waits for a checkpoint with all that the session has seen, and all that this node has applied.
-pub(super) async fn checkpointed(
-    node: &NodeHandle,
-    keyspace: &str,
-    shard: u32,
-    session: SessionToken,
-    deadline: Instant,
-) -> Result<Box<ShardView>, Problem> {
-    let mut index = None;
-    loop {
-        match node.view_shard(keyspace.to_owned(), shard, session.clone(), index).await? {
-            ViewOutcome::Now(view) => return Ok(view),
-            ViewOutcome::Later(_) if Instant::now() >= deadline => return Err(no_checkpoint()),
-            ViewOutcome::Later(entry) => index = Some(entry),
-        }
-        sleep(LOOK_EVERY).await;
-    }
 }

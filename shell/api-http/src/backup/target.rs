@@ -10,10 +10,13 @@ use access::Need;
 use backup::{
     IdempotencyRecord, Kind, Lease, LeaseTime, REVISIONS_SKIPPED, Row, Section, SectionError, Shard,
     ShardEnd, Users,
+    redis_records::{Page, RedisKey},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use gateway::NodeHandle;
-use keyspace::{Command, Expect, LeaseOutcome, Outcome, Query, QueryAnswer, Restore, restore};
+use keyspace::{
+    Command, Expect, LeaseOutcome, Outcome, Query, QueryAnswer, Restore, program::PageId, restore,
+};
 use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, ReplyBody, Request};
 use tokio::time::{Instant, sleep};
 use types::{
@@ -90,16 +93,11 @@ pub(crate) async fn take(
         }
         Kind::Rows => {
             let rows: Vec<Row> = all(section)?;
-            if let Some(row) =
-                rows.iter().find(|row| shard_of(&row.key, info.contract.shards) != target.shard)
-            {
-                return Err(invalid(format!("the key {} is in another shard", row.key.escape_ascii())));
-            }
-            rows.iter().try_for_each(Row::check_numbers).map_err(inconsistent)?;
+            rows.iter().try_for_each(|row| target.check_row(&info, row))?;
             let count = rows.len() as u64;
             match replication {
                 Replication::Raft => {
-                    target.check_revisions(&rows).await?;
+                    target.check_revisions(rows.iter().max_by_key(|row| row.mod_revision)).await?;
                     let rows = rows.into_iter().map(restored).collect();
                     target.restore(Restore::Rows(rows)).await?;
                 }
@@ -131,6 +129,31 @@ pub(crate) async fn take(
                 until_ms: lease.until_ms,
             };
             (leases.len(), Restore::Leases(leases.iter().map(lease).collect()))
+        }
+        Kind::Pages => {
+            let page = |Page { collection, number, bytes }| restore::RestoredPage {
+                page: PageId { collection, number },
+                bytes,
+            };
+            let pages: Vec<_> = all(section)?.into_iter().map(page).collect();
+            (pages.len(), Restore::Pages(pages))
+        }
+        Kind::RedisKeys => {
+            let keys: Vec<RedisKey> = all(section)?;
+            keys.iter().try_for_each(|key| target.check_row(&info, &key.row))?;
+            let newest = keys.iter().map(|key| &key.row).max_by_key(|row| row.mod_revision);
+            target.check_revisions(newest).await?;
+            let now_ms = target.node.wall_ms();
+            let expiry = |remaining_ms| restore::RestoredExpiry {
+                remaining_ms,
+                wall_ms: now_ms.saturating_add(remaining_ms),
+            };
+            let key = |key: RedisKey| restore::RestoredKey {
+                row: restored(key.row),
+                collection: key.collection,
+                expiry: key.remaining_ms.map(expiry),
+            };
+            (keys.len(), Restore::Keys(keys.into_iter().map(key).collect()))
         }
         Kind::Times => {
             let times: Vec<LeaseTime> = all(section)?;
@@ -276,11 +299,17 @@ impl Target<'_> {
         Err(self.not_begun())
     }
 
-    /// Rejects rows with a revision that the shard has not reached.
-    async fn check_revisions(&self, rows: &[Row]) -> Result<(), Problem> {
+    fn check_row(&self, info: &KeyspaceInfo, row: &Row) -> Result<(), Problem> {
+        if shard_of(&row.key, info.contract.shards) != self.shard {
+            return Err(invalid(format!("the key {} is in another shard", row.key.escape_ascii())));
+        }
+        row.check_numbers().map_err(inconsistent)
+    }
+
+    /// Rejects a section whose newest row has a revision that the shard has not reached.
+    async fn check_revisions(&self, newest: Option<&Row>) -> Result<(), Problem> {
         // Every restore begins at `REVISIONS_SKIPPED` or above.
-        let high = rows.iter().filter(|row| row.mod_revision > REVISIONS_SKIPPED);
-        let Some(newest) = high.max_by_key(|row| row.mod_revision) else { return Ok(()) };
+        let Some(newest) = newest.filter(|row| row.mod_revision > REVISIONS_SKIPPED) else { return Ok(()) };
         let reached = self.restore_step(Restore::Times(Vec::new())).await?;
         newest.check_reached(reached).map_err(inconsistent)
     }
@@ -330,7 +359,8 @@ impl Target<'_> {
         }
         if info.contract.replication == Replication::Raft {
             for shard in 0..info.contract.shards {
-                self.command(Command::Restore { shard, restore: Restore::End }).await?;
+                let end = || self.command(Command::Restore { shard, restore: Restore::End });
+                while matches!(end().await?, Outcome::Conflict { current: 1.., .. }) {}
             }
             streams::finish(self).await?;
         }

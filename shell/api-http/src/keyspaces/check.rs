@@ -14,7 +14,7 @@ use quorate_api::keyspaces::{self as api, ContractChecked, ContractRefusal};
 use tokio::time::Instant;
 use types::{
     Contract,
-    contract::{Ack, OnPartition, Read, Reconcile, Replication, Values, check_name},
+    contract::{Ack, Collections, OnPartition, Read, Reconcile, Replication, Values, check_name},
 };
 
 use super::{CONTRACT_BYTES_MAX, catalog_answer, explained, parse_changes, settings};
@@ -138,5 +138,6 @@ fn choices() -> BTreeMap<String, Vec<String>> {
         words("ack", Ack::ALL),
         words("values", Values::ALL),
         words("reconcile", Reconcile::ALL),
+        words("collections", Collections::ALL),
     ])
 }

@@ -6,7 +6,7 @@ use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, transform::tra
 use serde_json::{Map, Value, json};
 use types::{
     ErrorCode,
-    contract::{Ack, OnPartition, Reconcile, Replication, Values},
+    contract::{Ack, Collections, OnPartition, Reconcile, Replication, Values},
     limits,
 };
 
@@ -35,6 +35,7 @@ fn word_fields() -> Vec<(&'static str, &'static str, Value)> {
         ("Contract", "ack", words(Ack::ALL, Ack::name)),
         ("Contract", "values", words(Values::ALL, Values::name)),
         ("Contract", "reconcile", words(Reconcile::ALL, Reconcile::name)),
+        ("Contract", "collections", words(Collections::ALL, Collections::name)),
         ("Grant", "action", words(&Action::ALL, Action::name)),
         ("CertificateName", "api", words(&Api::ALL, Api::name)),
         ("AccessRole", "audit", words(&AuditLevel::ALL, AuditLevel::name)),

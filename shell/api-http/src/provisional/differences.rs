@@ -237,7 +237,10 @@ async fn undo(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
         (Outcome::Provisional { outcome: ProvisionalOutcome::ValueCompacted, .. }, _) => {
             let problem = Problem::not_applied(
                 ErrorCode::Compacted,
-                format!("the value that {id} replaced was too long to keep, and its revision is compacted"),
+                format!(
+                    "the value that {id} replaced was too long to keep, and its revision is compacted; or it was a \
+                     Redis key with pages or an expiry"
+                ),
                 "write the value from a backup, then acknowledge the difference",
             );
             Err(HttpProblem::from(problem).with_receipt(receipt))
@@ -259,6 +262,7 @@ async fn changed(call: &Call, difference: &Difference, receipt: Receipt) -> Resu
         value_bytes: row.value.len() as u64,
         value: Some(row.value),
         lease: row.lease,
+        has_record: false,
     });
     let (listed, current) =
         (answer::difference(difference, kind), current.map(|current| answer::version(&current, kind)));

@@ -226,6 +226,9 @@ pub struct Fields {
     /// With counters: minimum below which no write lowers a counter
     #[arg(long, value_name = "N")]
     pub at_least: Option<u64>,
+    /// Storage of Redis' large hashes, sets and sorted sets: whole (one value each) or paged (cheap changes)
+    #[arg(long, value_name = "WORD")]
+    pub collections: Option<String>,
 }
 
 /// Spells a consistency level as contracts do. The check of the contract reports an invalid level.

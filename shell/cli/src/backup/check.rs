@@ -59,6 +59,7 @@ impl VerifiedBackup {
                 details.groups.extend(section.records::<GroupRecord>().flatten().map(|group| group.name));
             }
             Kind::Pending => details.draws.add(section),
+            Kind::ProvisionalEnd => details.draws.add_disks(section),
             _ => {}
         }
     }
@@ -151,6 +152,7 @@ fn shard_json(shard: &ShardContent) -> Value {
         "producers": streams.producers, "open_transactions": streams.open_transactions,
         "reservations": state.reservations, "pending_writes": state.pending_writes, "held_writes": state.held_writes,
         "differences": state.differences, "superseded_writes": state.superseded_writes,
+        "paged_keys": shard.redis.collections, "deadlines": shard.redis.deadlines,
     })
 }
 

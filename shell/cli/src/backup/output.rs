@@ -7,7 +7,7 @@ use std::{
 
 use ::repository::{Committed, Recipients, Repository, Summary, Writer};
 use backup::{
-    Contents, Damage, Kind, LocatedSection, Row, Section, Start, preamble_of,
+    Contents, Damage, Kind, LocatedSection, Section, Start, preamble_of,
     stream_records::{DIGEST_BYTES, Segment},
 };
 
@@ -161,9 +161,7 @@ impl<'a> Output<'a> {
     /// If the section is invalid here, or cannot be written.
     pub async fn add_encoded(&mut self, found: &LocatedSection) -> Result<(), SectionFailure> {
         self.contents.take(found).map_err(SectionFailure::Invalid)?;
-        if found.section.kind() == Kind::Rows {
-            self.progress.add_paths(found.section.records::<Row>().count() as u64);
-        }
+        self.progress.add_paths(found.section.keys());
         self.progress.add_bytes(found.bytes.len() as u64);
         let written = match &mut self.sink {
             Sink::File(file) => file.section(&found.bytes),

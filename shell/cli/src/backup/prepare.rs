@@ -253,7 +253,15 @@ async fn check_version(
     has_cluster_state: bool,
 ) -> Result<(), Failure> {
     let needs = wanted.iter().map(|KeyspaceRestore { content, details, name }| {
-        let of_sections = if details.format > 1 { versions::SEVENTH } else { versions::FIRST };
+        let has_records =
+            content.shards.iter().any(|shard| shard.redis.collections + shard.redis.deadlines > 0);
+        let of_sections = if has_records {
+            versions::EIGHTH
+        } else if details.format > 1 {
+            versions::SEVENTH
+        } else {
+            versions::FIRST
+        };
         let of_contract = content.contract.cluster_version().max(content.contract.restore_version());
         (of_contract.max(of_sections), format!("keyspace {name}"))
     });
@@ -279,10 +287,11 @@ async fn check_version(
     Err(failure.next("finalize the upgrade with `quorate upgrade finalize`, then restore again"))
 }
 
-/// The cluster's version. Only a cluster with users denies the status of upgrades, and users need the seventh version.
+/// The cluster's version. Only a cluster with users denies the status of upgrades, and every release with users has
+/// the eighth version.
 async fn cluster_version(client: &Client) -> Result<u32, Failure> {
     match upgrade::ask(client, Client::upgrade).await {
-        Err(failure) if failure.code.as_deref() == Some("PERMISSION_DENIED") => Ok(versions::SEVENTH),
+        Err(failure) if failure.code.as_deref() == Some("PERMISSION_DENIED") => Ok(versions::EIGHTH),
         status => Ok(status?.cluster_version),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use backup::{Kind, LocatedSection, Omission, Row, Shard};
+use backup::{Kind, LocatedSection, Shard};
 use bytes::Bytes;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ use super::{
     interruption::Interruption,
     prepare::{KeyspaceRestore, prepare},
     target::Target,
-    withheld::{WithheldAmount, has_spends},
+    withheld::{WithheldAmount, has_reconciled_spends},
 };
 use crate::{
     args::Restore,
@@ -28,8 +28,10 @@ use crate::{
 /// Sections that may be under way together. Any other section is sent alone, after all earlier sections.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Window {
-    /// Rows, whose order is irrelevant.
+    /// Rows and pages, whose order is irrelevant.
     Rows,
+    /// Keys with pages or deadlines, which need all pages.
+    RedisKeys,
     /// Segments and their batches. They start in the backup's order, and the nodes keep that order.
     Batches,
 }
@@ -37,7 +39,8 @@ enum Window {
 impl Window {
     fn of(kind: Kind) -> Option<Window> {
         match kind {
-            Kind::Rows => Some(Window::Rows),
+            Kind::Rows | Kind::Pages => Some(Window::Rows),
+            Kind::RedisKeys => Some(Window::RedisKeys),
             Kind::Segment | Kind::Batches => Some(Window::Batches),
             _ => None,
         }
@@ -45,7 +48,7 @@ impl Window {
 
     fn sections_max(self) -> usize {
         match self {
-            Window::Rows => 8,
+            Window::Rows | Window::RedisKeys => 8,
             Window::Batches => 4,
         }
     }
@@ -65,7 +68,6 @@ struct Transfer<'a> {
     target: &'a Target,
     chosen: &'a [KeyspaceRestore<'a>],
     args: &'a Restore,
-    omissions: &'a [Omission],
     under_way: JoinSet<Result<SectionResult, Failure>>,
     /// Number of restored keys of each chosen keyspace.
     keys: Vec<u64>,
@@ -109,7 +111,6 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         target: &target,
         chosen: &chosen,
         args: &args,
-        omissions: verified.contents.start.as_ref().map(|start| &start.omissions[..]).unwrap_or_default(),
         under_way: JoinSet::new(),
         keys: vec![0; chosen.len()],
         skipped: Vec::new(),
@@ -234,15 +235,15 @@ impl Transfer<'_> {
     async fn send_section(&mut self, place: usize, shard: u32, found: LocatedSection) -> Result<(), Failure> {
         let (name, kind) = (self.chosen[place].name, found.section.kind());
         if Window::of(kind).is_some() {
-            let keys = if kind == Kind::Rows { found.section.records::<Row>().count() as u64 } else { 0 };
+            let keys = found.section.keys();
             let (target, name, bytes) = (self.target.clone(), name.to_owned(), found.bytes);
             self.under_way.spawn(async move {
                 Ok(SectionResult { place, keys, skipped: target.section(&name, shard, bytes).await? })
             });
         } else if kind == Kind::Reservations {
-            let (KeyspaceRestore { content, details, .. }, omissions) = (self.chosen[place], self.omissions);
+            let KeyspaceRestore { content, details, .. } = self.chosen[place];
             let (sections, withheld) =
-                details.draws.split(&found.section, name, |node| has_spends(omissions, content, shard, node));
+                details.draws.split(&found.section, name, |node| has_reconciled_spends(content, shard, node));
             self.withheld.extend(withheld);
             for section in sections {
                 self.target.section(name, shard, section.encode().into()).await?;

@@ -10,7 +10,7 @@
 
 mod copy;
 mod follow;
-mod pages;
+pub mod pages;
 mod report;
 mod target;
 

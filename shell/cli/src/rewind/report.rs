@@ -33,12 +33,14 @@ pub enum Action {
 pub enum SkipReason {
     LeaseEnded,
     Reserved,
+    Paged,
     Changed,
 }
 
 impl Action {
     pub fn of(item: &KeyDifference, drop_leases: bool) -> Action {
         match (&item.earlier, &item.later) {
+            _ if item.paged => Action::Skip(SkipReason::Paged),
             _ if item.reserved => Action::Skip(SkipReason::Reserved),
             _ if item.lease_ended && !drop_leases => Action::Skip(SkipReason::LeaseEnded),
             (None, _) => Action::Delete,
@@ -54,6 +56,7 @@ impl SkipReason {
         match self {
             SkipReason::LeaseEnded => ("lease_ended", "its lease has ended"),
             SkipReason::Reserved => ("reserved", "nodes hold reservations of the counter"),
+            SkipReason::Paged => ("paged", "the members of a paged Redis collection have no history"),
             SkipReason::Changed => ("changed", "it changed after the differences were shown"),
         }
     }

@@ -119,6 +119,9 @@ impl Assembler {
         if current.failed {
             return Ok(());
         }
+        if redis::is_head(value) {
+            return self.fail(ExportError::Path(super::export::PAGED.to_owned()));
+        }
         match current.take(piece, value, &mut self.place, &mut self.written) {
             Ok(()) => Ok(()),
             Err(trouble) => self.fail(trouble),

@@ -10,13 +10,19 @@ use etcd::pb::etcdserverpb::SnapshotRequest;
 use ring::digest;
 use serde_json::json;
 
+use super::{
+    export::PAGED,
+    import::{refusal, refused_json},
+    walk::RefusedPath,
+};
 use crate::{
     args::EtcdConnection,
     client::{
-        etcd::failed,
+        etcd::{Etcd, failed},
         identity::{self, ExpectedData},
     },
     failure::Failure,
+    migrate::pages::{Keys, Pages},
     output::say,
 };
 
@@ -56,8 +62,11 @@ pub async fn run(
     // The last 32 bytes of the stream are the checksum of the bytes before.
     let (mut sum, mut bytes, mut held, mut revision) =
         (digest::Context::new(&digest::SHA256), 0, Vec::new(), 0);
+    // The last message has a header if the snapshot lacks keys.
+    let mut lacks_keys = false;
     while let Some(message) = stream.message().await.map_err(|refused| failed(WHAT, &refused))? {
         revision = message.header.map_or(revision, |header| header.revision);
+        lacks_keys = message.header.is_some();
         held.extend_from_slice(&message.blob);
         let before = held.len().saturating_sub(SUM_BYTES);
         sum.update(&held[..before]);
@@ -68,12 +77,16 @@ pub async fn run(
     if sum.finish().as_ref() != held {
         return Err(Failure::error("the received data has a wrong checksum").next("run it again"));
     }
+    let refused = if lacks_keys { paged_keys(&etcd, revision).await? } else { Vec::new() };
     written.write_all(&held).map_err(unwritable)?;
     written.as_file().sync_all().map_err(unwritable)?;
     written.persist(file).map_err(|error| unwritable(error.error))?;
     let (seconds, name) = (started.elapsed().as_secs_f64(), file.display());
     if json {
-        let event = json!({ "event": "exported", "revision": revision, "bytes": bytes + SUM_BYTES, "seconds": seconds });
+        let event = json!({
+            "event": "exported", "revision": revision, "bytes": bytes + SUM_BYTES, "seconds": seconds,
+            "refused": refused.iter().map(refused_json).collect::<Vec<_>>(),
+        });
         say!("{event}");
     } else {
         let size = indicatif::HumanBytes((bytes + SUM_BYTES) as u64);
@@ -81,5 +94,17 @@ pub async fn run(
             "exported revision {revision} ({size}) to {name} in {seconds:.1} s; restore it with: etcdutl snapshot restore {name}"
         );
     }
-    Ok(())
+    refusal("exported", &refused, json)
+}
+
+/// The keys of a revision that have pages.
+async fn paged_keys(etcd: &Etcd, revision: i64) -> Result<Vec<RefusedPath>, Failure> {
+    let (mut keys, mut paged) = (Pages::of(etcd, &Keys::of_prefix(&[]), revision), Vec::new());
+    while let Some(found) = keys.peek().await.map_err(|refused| failed(WHAT, &refused))? {
+        if redis::is_head(&found.value) {
+            paged.push(RefusedPath { path: found.key.to_vec(), reason: PAGED.to_owned() });
+        }
+        keys.take();
+    }
+    Ok(paged)
 }

@@ -26,6 +26,9 @@ use crate::{
     streams::OmittedStreams,
 };
 
+/// The reason why a key with pages is not exported.
+pub(super) const PAGED: &str = "it is a Redis collection with pages, which only `quorate backup` saves";
+
 /// Runs `quorate export`.
 ///
 /// # Errors

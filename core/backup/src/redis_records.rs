@@ -1,0 +1,77 @@
+//! The records of Redis' paged collections and expiries.
+
+use prost::Message;
+use types::limits::PAGE_BYTES_MAX;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::Row;
+
+/// A page of a collection.
+#[derive(Clone, PartialEq, Message)]
+pub struct Page {
+    /// The collection's number within its shard.
+    #[prost(uint64, tag = "1")]
+    pub collection: u64,
+    /// The page's number within its collection.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The page as it is stored.
+    #[prost(bytes = "vec", tag = "3")]
+    pub bytes: Vec<u8>,
+}
+
+/// A key that has pages or a deadline.
+#[derive(Clone, PartialEq, Message)]
+pub struct RedisKey {
+    /// The key with its value.
+    #[prost(message, required, tag = "1")]
+    pub row: Row,
+    /// The collection with the key's members.
+    #[prost(uint64, optional, tag = "2")]
+    pub collection: Option<u64>,
+    /// Time until the key's deadline, in milliseconds.
+    #[prost(uint64, optional, tag = "3")]
+    pub remaining_ms: Option<u64>,
+}
+
+/// Totals of a shard's pages and of its keys with pages or deadlines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RedisCounts {
+    /// Number of keys with pages.
+    pub collections: u64,
+    /// Number of keys with a deadline.
+    pub deadlines: u64,
+    last_page: Option<(u64, u64)>,
+    /// The hashes of the pages' collections minus the hashes of the keys' collections. It needs no list of either.
+    unmatched: u64,
+}
+
+impl RedisCounts {
+    /// Adds the next page of a shard that continues from the revision `reached`.
+    pub(crate) fn add_page(&mut self, page: &Page, reached: u64) -> Result<(), String> {
+        let Page { collection, number, .. } = *page;
+        let last = self.last_page.replace((collection, number));
+        if last >= self.last_page || collection >= reached || page.bytes.len() > PAGE_BYTES_MAX {
+            return Err(format!(
+                "page {number} of collection {collection} is out of order, or beyond a limit"
+            ));
+        }
+        if last.is_none_or(|(last, _)| last != collection) {
+            self.unmatched = self.unmatched.wrapping_add(xxh3_64(&collection.to_le_bytes()));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_key(&mut self, key: &RedisKey) {
+        self.deadlines += u64::from(key.remaining_ms.is_some());
+        if let Some(collection) = key.collection {
+            self.collections += 1;
+            self.unmatched = self.unmatched.wrapping_sub(xxh3_64(&collection.to_le_bytes()));
+        }
+    }
+
+    /// Checks that each collection has pages and exactly one key.
+    pub(crate) fn finish(&self) -> Result<(), String> {
+        if self.unmatched == 0 { Ok(()) } else { Err("the shard's pages do not match its keys".to_owned()) }
+    }
+}

@@ -1,0 +1,111 @@
+//! Exports the keys that have pages or a deadline.
+//!
+//! Format 1 knows neither. It gets each deadline as a lease that ends with its key, as release 0.2.0 stores an expiry.
+//! A shard with pages has no backup in that format.
+
+use std::collections::BTreeSet;
+
+use backup::{
+    Kind, Lease, Row, ShardEnd,
+    redis_records::{Page, RedisKey},
+};
+use keyspace::{
+    lease,
+    program::{self, KeyRecord, PageId},
+};
+use node::backup::ShardView;
+use storage::{ReadRows, StoreError};
+use types::{
+    ErrorCode, LeaseId, Problem,
+    limits::{LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, LEASES_MAX},
+};
+
+use super::export::{Emit, ExportError, Records, row_of};
+
+/// The lowest ID that release 0.2.0 gives to the lease of an expiry.
+const EXPIRY_LEASES_FROM: u64 = 0x3ed16 << 44;
+
+/// Emits the pages that belong to keys, and then the keys with records.
+pub(super) fn export(view: &ShardView, sum: &mut ShardEnd, emit: Emit<'_>) -> Result<(), ExportError> {
+    let dropped = BTreeSet::from_iter(program::dropped(&view.rows, view.group)?);
+    let mut pages = Records::new(Kind::Pages, &mut *emit);
+    let first = PageId { collection: 0, number: 0 };
+    program::visit_pages(&view.rows, view.group, first, &mut |PageId { collection, number }, bytes| {
+        if dropped.contains(&collection) {
+            return true;
+        }
+        sum.bytes += bytes.len() as u64;
+        pages.push(&Page { collection, number, bytes })
+    })?;
+    pages.finish()?;
+    let (mut keys, clock_ms) = (Records::new(Kind::RedisKeys, emit), view.clock_ms()?);
+    visit_keys(view, &mut |row, KeyRecord { collection, deadline }| {
+        sum.count(&row);
+        let remaining_ms = deadline.map(|deadline| deadline.clock_ms.saturating_sub(clock_ms));
+        Ok(keys.push(&RedisKey { row, collection, remaining_ms }))
+    })?;
+    keys.finish()
+}
+
+/// Rejects a backup in format 1 that could not be restored completely.
+pub(super) fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
+    let totals = program::totals(&view.rows, view.group)?;
+    if totals.collections > 0 {
+        return Err(beyond_first_format("Redis lists, streams or paged collections"));
+    }
+    if totals.deadlines + lease::count(&view.rows, view.group)? > LEASES_MAX {
+        return Err(beyond_first_format(&format!("more than {LEASES_MAX} expiries and leases")));
+    }
+    Ok(())
+}
+
+/// Visits the keys with deadlines for format 1, each with its lease, until `visit` returns false. The lease's time to
+/// live is the key's remaining time. Every call gives a key the same lease.
+pub(super) fn visit_leased(
+    view: &ShardView,
+    shard: u32,
+    visit: &mut dyn FnMut(Row, Lease) -> bool,
+) -> Result<(), ExportError> {
+    let (shards, clock_ms) = (u64::from(view.contract.shards), view.clock_ms()?);
+    let mut id = EXPIRY_LEASES_FROM.next_multiple_of(shards) + u64::from(shard);
+    visit_keys(view, &mut |row, record| {
+        let Some(deadline) =
+            record.deadline.filter(|_| row.lease == 0 && row.key.len() <= LEASED_KEY_BYTES_MAX)
+        else {
+            return Err(beyond_first_format("an expiry of a key that cannot be bound to a further lease"));
+        };
+        id += shards;
+        while lease::record(&view.rows, view.group, LeaseId(id))?.is_some() {
+            id += shards;
+        }
+        let ttl_ms = deadline.clock_ms.saturating_sub(clock_ms).clamp(LEASE_TTL_MS_MIN, i64::MAX as u64);
+        Ok(visit(Row { lease: id, ..row }, Lease { id, ttl_ms, until_ms: Some(deadline.wall_ms) }))
+    })
+}
+
+fn visit_keys(
+    view: &ShardView,
+    visit: &mut dyn FnMut(Row, KeyRecord) -> Result<bool, ExportError>,
+) -> Result<(), ExportError> {
+    let mut result = Ok(true);
+    program::visit_records(&view.rows, view.group, &[], &mut |key, record| {
+        result = load(view, key).map_err(ExportError::from).and_then(|row| visit(row, record));
+        matches!(result, Ok(true))
+    })?;
+    result.map(drop)
+}
+
+fn load(view: &ShardView, key: &[u8]) -> Result<Row, StoreError> {
+    let row = view.rows.get(view.group, key)?;
+    let row = row.ok_or_else(|| view.corrupt(format!("the record of {} has no key", key.escape_ascii())))?;
+    let queued = lease::has_place(&view.rows, view.group, key, row.create_revision)?;
+    Ok(Row { queued, ..row_of(key.to_vec(), row) })
+}
+
+fn beyond_first_format(data: &str) -> ExportError {
+    ExportError::Failed(Problem::not_applied(
+        ErrorCode::InvalidArgument,
+        format!("the shard has {data}, which a backup of format 1 cannot hold"),
+        "use `quorate backup` of release 0.3.0 or later, or request format=2",
+    ))
+}
