@@ -3,9 +3,8 @@
 use bytes::Bytes;
 
 use super::{
-    Answer, Failure, glob,
-    number::whole,
-    reply::Reply,
+    Failure,
+    number::{fraction, whole},
     view::{Expiry, View},
 };
 
@@ -36,7 +35,7 @@ impl Time {
     }
 
     /// Milliseconds from now until a time; 0 or less if it has passed.
-    pub(super) fn left_ms(self, view: &View, text: &[u8], command: &str) -> Result<i64, Failure> {
+    pub(super) fn left_ms(self, view: &View<'_>, text: &[u8], command: &str) -> Result<i64, Failure> {
         let given = whole(text)?;
         let invalid = || Failure::new(format!("ERR invalid expire time in '{command}' command"));
         let seconds = matches!(self, Time::Seconds | Time::UnixSeconds);
@@ -50,7 +49,7 @@ impl Time {
     }
 
     /// Like [`Time::left_ms`], but a relative time of 0 or less is an error.
-    pub(super) fn expiry(self, view: &View, text: &[u8], command: &str) -> Result<Expiry, Failure> {
+    pub(super) fn expiry(self, view: &View<'_>, text: &[u8], command: &str) -> Result<Expiry, Failure> {
         let left_ms = self.left_ms(view, text, command)?;
         if whole(text)? <= 0 {
             return Err(Failure::new(format!("ERR invalid expire time in '{command}' command")));
@@ -90,25 +89,6 @@ pub(super) fn pairs<'a>(
     Ok(arguments.chunks_exact(2).map(|pair| (&pair[0], &pair[1])))
 }
 
-/// Draws `count` random elements without repetition. A negative number draws that many with repetition.
-pub(super) fn picked<T: Clone>(view: &mut View, all: &[T], count: i64) -> Result<Vec<T>, Failure> {
-    if all.is_empty() {
-        return Ok(Vec::new());
-    }
-    let many = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-    if count < 0 {
-        if many > PICKED_MAX {
-            return Err(Failure::known("ERR value is out of range"));
-        }
-        return Ok((0..many).map(|_| all[view.chance(all.len())].clone()).collect());
-    }
-    let mut left: Vec<&T> = all.iter().collect();
-    Ok((0..many.min(all.len())).map(|_| left.swap_remove(view.chance(left.len())).clone()).collect())
-}
-
-/// Most members that are drawn with repetition, since the response is in memory.
-const PICKED_MAX: usize = 65_536;
-
 /// Keys that follow their number, and the remaining arguments. Errors have the messages of commands on sorted sets.
 pub(super) fn counted_keys<'a>(
     arguments: &'a [Bytes],
@@ -124,26 +104,52 @@ pub(super) fn counted_keys<'a>(
     Ok(arguments[1..].split_at(count))
 }
 
-/// Response to a scan within a key: all matches at once, and the final cursor.
-pub(super) fn scanned<T>(
-    arguments: &[Bytes],
-    members: impl IntoIterator<Item = (Bytes, T)>,
-    value: impl Fn(T) -> Option<Reply>,
-) -> Answer {
-    let cursor = std::str::from_utf8(&arguments[2]).ok().and_then(|text| text.parse::<u64>().ok());
-    cursor.ok_or(Failure::known("ERR invalid cursor"))?;
-    if arguments.len().is_multiple_of(2) {
+/// Parses an integer above 0.
+pub(super) fn positive(text: &[u8]) -> Option<usize> {
+    whole(text).ok().and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0)
+}
+
+/// Parses `count key ... END [COUNT count]`: the keys, whether the end is the second of `ends`, and the count.
+pub(super) fn multi_pop<'a>(
+    arguments: &'a [Bytes],
+    ends: [&str; 2],
+) -> Result<(&'a [Bytes], bool, u64), Failure> {
+    let keys = positive(&arguments[0]).ok_or(Failure::known("ERR numkeys should be greater than 0"))?;
+    let Some((keys, [end, options @ ..])) = arguments[1..].split_at_checked(keys) else {
         return Err(Failure::SYNTAX);
-    }
-    let mut pattern: &[u8] = b"*";
-    for option in arguments[3..].chunks_exact(2) {
-        if is(&option[0], "match") {
-            pattern = &option[1];
-        } else if !is(&option[0], "count") || whole(&option[1])? < 1 {
-            return Err(Failure::SYNTAX);
+    };
+    let end = ends.iter().position(|word| is(end, word)).ok_or(Failure::SYNTAX)?;
+    let (count, rest) = match options {
+        [option, count, rest @ ..] if is(option, "count") => {
+            (positive(count).ok_or(Failure::known("ERR count should be greater than 0"))?, rest)
         }
+        _ => (1, options),
+    };
+    if rest.is_empty() { Ok((keys, end == 1, count as u64)) } else { Err(Failure::SYNTAX) }
+}
+
+/// Parses `[LIMIT limit]` of the commands that count an intersection. The limit 0 means no limit.
+pub(super) fn count_limit(options: &[Bytes]) -> Result<u64, Failure> {
+    match options {
+        [] => Ok(u64::MAX),
+        [option, limit] if is(option, "limit") => match whole(limit) {
+            Ok(0) => Ok(u64::MAX),
+            Ok(limit @ 1..) => Ok(limit as u64),
+            _ => Err(Failure::known("ERR LIMIT can't be negative")),
+        },
+        _ => Err(Failure::SYNTAX),
     }
-    let matching = members.into_iter().filter(|(member, _)| glob::matches(pattern, member));
-    let found = matching.flat_map(|(member, rest)| [Some(Reply::Bulk(member)), value(rest)]).flatten();
-    Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(found.collect())]))
+}
+
+/// Parses the timeout of a blocking command, in seconds; `None` waits forever.
+pub(super) fn timeout_ms(view: &View<'_>, text: &[u8]) -> Result<Option<u64>, Failure> {
+    let seconds = fraction(text).ok_or(Failure::known("ERR timeout is not a float or out of range"))?;
+    let timeout_ms = (seconds * 1_000.0).ceil();
+    if timeout_ms < 0.0 {
+        return Err(Failure::known("ERR timeout is negative"));
+    }
+    if timeout_ms + view.now_ms() as f64 >= i64::MAX as f64 {
+        return Err(Failure::known("ERR timeout is out of range"));
+    }
+    Ok((timeout_ms > 0.0).then_some(timeout_ms as u64))
 }

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 
+use crate::value::{CollectionKind, RAW, Value, WHOLE_HEADER_BYTES};
+
 /// Beginning of the values of hashes, sets and sorted sets. No text begins so, since it is not valid UTF-8.
 pub const MARK: &[u8; 8] = b"\xffqredis\x01";
 
-/// Letters after the mark, one for each type.
-const RAW: u8 = b'r';
-const HASH: u8 = b'h';
-const SET: u8 = b's';
-const SORTED_SET: u8 = b'z';
+const HASH: u8 = CollectionKind::Hash.letter();
+const SET: u8 = CollectionKind::Set.letter();
+const SORTED_SET: u8 = CollectionKind::SortedSet.letter();
 
 /// Content of a key.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,6 +85,18 @@ impl Content {
     }
 }
 
+impl From<Content> for Value {
+    fn from(content: Content) -> Value {
+        let kind = match content {
+            Content::String(bytes) => return Value::String(bytes),
+            Content::Hash(_) => CollectionKind::Hash,
+            Content::Set(_) => CollectionKind::Set,
+            Content::SortedSet(_) => CollectionKind::SortedSet,
+        };
+        Value::Whole(kind, content.into_value())
+    }
+}
+
 fn put(value: &mut Vec<u8>, bytes: &[u8]) {
     value.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     value.extend_from_slice(bytes);
@@ -92,7 +104,7 @@ fn put(value: &mut Vec<u8>, bytes: &[u8]) {
 
 fn marked(value: &Bytes) -> Option<Content> {
     let letter = *value.strip_prefix(MARK)?.first()?;
-    let mut rest = value.slice(MARK.len() + 1..);
+    let mut rest = value.slice(WHOLE_HEADER_BYTES..);
     match letter {
         RAW => Some(Content::String(rest)),
         HASH => Some(Content::Hash(members(&mut rest, take)?)),
@@ -149,12 +161,14 @@ mod tests {
     proptest! {
         #[test]
         fn content_round_trips(content in content()) {
+            prop_assert_eq!(Value::of(content.clone().into_value()), Value::from(content.clone()));
             prop_assert_eq!(Content::of(content.clone().into_value()), content);
         }
 
         #[test]
         fn a_value_of_others_is_a_string_or_one_of_ours(letter in any::<u8>(), rest in bytes(), cut in 0_usize..9) {
             let value = Bytes::from([&MARK[..cut.min(8)], &[letter], &rest[..]].concat());
+            prop_assert_eq!(Value::of(value.clone()), Value::from(Content::of(value.clone())));
             match Content::of(value.clone()) {
                 Content::String(string) => prop_assert!(string == value || letter == RAW),
                 ours => prop_assert_eq!(ours.into_value(), value),

@@ -50,11 +50,16 @@ fn info(command: &Command) -> Reply {
         Kind::Data(_) => "readonly",
         Kind::Server(_) => "loading",
     };
+    let flags = [
+        Some(flag),
+        command.blocks.then_some("blocking"),
+        command.has_movable_keys().then_some("movablekeys"),
+    ];
     let number = |number: i32| Reply::Int(i64::from(number));
     Reply::Array(vec![
         Reply::text(command.name),
         number(command.arity),
-        Reply::Set(vec![Reply::Simple(flag)]),
+        Reply::Set(flags.into_iter().flatten().map(Reply::Simple).collect()),
         number(first),
         number(last),
         number(step),

@@ -3,31 +3,32 @@
 use bytes::Bytes;
 
 use super::{
-    Answer, Failure,
+    Answer, Failure, Value,
     arguments::{Time, is, lives_for},
-    content::Content,
+    collection,
     number::whole,
     reply::Reply,
     view::{Expiry, View},
 };
 
 /// `DEL key ...`, `UNLINK key ...`
-pub(super) fn del(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn del(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     Ok(Reply::count(arguments[1..].iter().filter(|key| view.remove(key)).count()))
 }
 
 /// `EXISTS key ...`, `TOUCH key ...`: a repeated key counts each time.
-pub(super) fn exists(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn exists(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     Ok(Reply::count(arguments[1..].iter().filter(|key| view.exists(key)).count()))
 }
 
 /// `TYPE key`
-pub(super) fn kind(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Ok(Reply::Simple(view.content(&arguments[1]).map_or("none", |content| content.kind())))
+pub(super) fn kind(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    Ok(Reply::Simple(view.value(&arguments[1])?.map_or("none", |value| value.type_name())))
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`: size of the key and of its stored value in bytes.
-pub(super) fn memory(view: &mut View, arguments: &[Bytes]) -> Answer {
+/// `MEMORY USAGE key [SAMPLES count]`: size of the key and of its stored value in bytes. The size of members in pages
+/// is estimated.
+pub(super) fn memory(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (key, options) = match &arguments[1..] {
         [what, key, options @ ..] if is(what, "usage") => (key, options),
         _ => {
@@ -37,12 +38,14 @@ pub(super) fn memory(view: &mut View, arguments: &[Bytes]) -> Answer {
     if !matches!(options, [] | [_, _]) || options.first().is_some_and(|option| !is(option, "samples")) {
         return Err(Failure::SYNTAX);
     }
-    let bytes = |content: Content| Reply::count(key.len() + content.into_value().len());
-    Ok(view.content(key).map_or(Reply::Null, bytes))
+    let Some(value) = view.value(key)? else { return Ok(Reply::Null) };
+    let member_bytes =
+        if let Value::Paged(head) = value { collection::estimate_bytes(view, head)? } else { 0 };
+    Ok(Reply::count(key.len() + value.stored_bytes() + member_bytes))
 }
 
 /// `OBJECT ENCODING key`, `OBJECT REFCOUNT key`: values have a single encoding and are not shared.
-pub(super) fn object(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn object(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let if_exists = match arguments[1].to_ascii_lowercase().as_slice() {
         b"encoding" => Reply::text("raw"),
         b"refcount" => Reply::Int(1),
@@ -52,26 +55,26 @@ pub(super) fn object(view: &mut View, arguments: &[Bytes]) -> Answer {
 }
 
 /// `EXPIRE key seconds [NX | XX | GT | LT]`
-pub(super) fn expire(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn expire(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     expire_in(view, arguments, Time::Seconds, "expire")
 }
 
 /// `PEXPIRE key milliseconds [NX | XX | GT | LT]`
-pub(super) fn pexpire(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn pexpire(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     expire_in(view, arguments, Time::Millis, "pexpire")
 }
 
 /// `EXPIREAT key unix-seconds [NX | XX | GT | LT]`
-pub(super) fn expireat(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn expireat(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     expire_in(view, arguments, Time::UnixSeconds, "expireat")
 }
 
 /// `PEXPIREAT key unix-milliseconds [NX | XX | GT | LT]`
-pub(super) fn pexpireat(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn pexpireat(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     expire_in(view, arguments, Time::UnixMillis, "pexpireat")
 }
 
-fn expire_in(view: &mut View, arguments: &[Bytes], time: Time, command: &str) -> Answer {
+fn expire_in(view: &mut View<'_>, arguments: &[Bytes], time: Time, command: &str) -> Answer {
     let key = &arguments[1];
     let [mut mortal, mut immortal, mut later, mut earlier] = [false; 4];
     for option in &arguments[3..] {
@@ -93,7 +96,7 @@ fn expire_in(view: &mut View, arguments: &[Bytes], time: Time, command: &str) ->
     }
     let left_ms = time.left_ms(view, &arguments[2], command)?;
     let Some(before) = view.expiry(key) else { return Ok(Reply::Int(0)) };
-    let before_ms = left(before);
+    let before_ms = view.left_ms(before, time.is_absolute())?;
     let refused = (immortal && before_ms.is_some())
         || (mortal && before_ms.is_none())
         // A key without expiry counts as living longer than any other.
@@ -105,44 +108,37 @@ fn expire_in(view: &mut View, arguments: &[Bytes], time: Time, command: &str) ->
     Ok(Reply::yes(!refused))
 }
 
-/// Remaining milliseconds; `None` for a key without expiry.
-fn left(expiry: Expiry) -> Option<i64> {
-    match expiry {
-        Expiry::Never => None,
-        Expiry::Bound(_, left_ms) => Some(left_ms.unwrap_or(0) as i64),
-        Expiry::In(left_ms) => Some(left_ms as i64),
-    }
-}
-
 /// `TTL key`: seconds, rounded; -1 without expiry, -2 if the key does not exist.
-pub(super) fn ttl(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Ok(time_left(view, arguments, |left_ms| (left_ms + 500) / 1_000))
+pub(super) fn ttl(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    time_left(view, &arguments[1], Time::Seconds)
 }
 
 /// `PTTL key`
-pub(super) fn pttl(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Ok(time_left(view, arguments, |left_ms| left_ms))
+pub(super) fn pttl(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    time_left(view, &arguments[1], Time::Millis)
 }
 
 /// `EXPIRETIME key`
-pub(super) fn expiretime(view: &mut View, arguments: &[Bytes]) -> Answer {
-    let now_ms = view.now_ms() as i64;
-    Ok(time_left(view, arguments, |left_ms| (now_ms + left_ms + 500) / 1_000))
+pub(super) fn expiretime(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    time_left(view, &arguments[1], Time::UnixSeconds)
 }
 
 /// `PEXPIRETIME key`
-pub(super) fn pexpiretime(view: &mut View, arguments: &[Bytes]) -> Answer {
-    let now_ms = view.now_ms() as i64;
-    Ok(time_left(view, arguments, |left_ms| now_ms + left_ms))
+pub(super) fn pexpiretime(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    time_left(view, &arguments[1], Time::UnixMillis)
 }
 
-fn time_left(view: &View, arguments: &[Bytes], shown: impl Fn(i64) -> i64) -> Reply {
-    let Some(expiry) = view.expiry(&arguments[1]) else { return Reply::Int(-2) };
-    Reply::Int(left(expiry).map_or(-1, shown))
+/// The expiry of a key in this form.
+fn time_left(view: &mut View<'_>, key: &Bytes, time: Time) -> Answer {
+    let Some(expiry) = view.expiry(key) else { return Ok(Reply::Int(-2)) };
+    let Some(left_ms) = view.left_ms(expiry, time.is_absolute())? else { return Ok(Reply::Int(-1)) };
+    let time_ms = left_ms.saturating_add(if time.is_absolute() { view.now_ms() as i64 } else { 0 });
+    let in_seconds = matches!(time, Time::Seconds | Time::UnixSeconds);
+    Ok(Reply::Int(if in_seconds { time_ms.saturating_add(500) / 1_000 } else { time_ms }))
 }
 
 /// `PERSIST key`
-pub(super) fn persist(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn persist(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let mortal = view.expiry(&arguments[1]).is_some_and(|expiry| expiry != Expiry::Never);
     if mortal {
         view.expire(&arguments[1], Expiry::Never);
@@ -151,13 +147,13 @@ pub(super) fn persist(view: &mut View, arguments: &[Bytes]) -> Answer {
 }
 
 /// `RENAME key new`
-pub(super) fn rename(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn rename(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     move_key(view, &arguments[1], &arguments[2])?;
     Ok(Reply::OK)
 }
 
 /// `RENAMENX key new`
-pub(super) fn renamenx(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn renamenx(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     if !view.exists(&arguments[1]) {
         return Err(Failure::NO_SUCH_KEY);
     }
@@ -168,17 +164,17 @@ pub(super) fn renamenx(view: &mut View, arguments: &[Bytes]) -> Answer {
     Ok(Reply::yes(free))
 }
 
-fn move_key(view: &mut View, from: &Bytes, to: &Bytes) -> Result<(), Failure> {
-    let (content, expiry) = view.content(from).zip(view.expiry(from)).ok_or(Failure::NO_SUCH_KEY)?;
+fn move_key(view: &mut View<'_>, from: &Bytes, to: &Bytes) -> Result<(), Failure> {
+    let (value, expiry) = view.value(from)?.zip(view.expiry(from)).ok_or(Failure::NO_SUCH_KEY)?;
     if from != to {
         view.remove(from);
-        view.set(to, content, expiry);
+        view.set(to, value, expiry);
     }
     Ok(())
 }
 
 /// `COPY key new [DB number] [REPLACE]`
-pub(super) fn copy(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn copy(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let replace = match &arguments[3..] {
         [] => false,
         [replace] if is(replace, "replace") => true,
@@ -194,11 +190,19 @@ pub(super) fn copy(view: &mut View, arguments: &[Bytes]) -> Answer {
     if from == to {
         return Err(Failure::known("ERR source and destination objects are the same"));
     }
-    let Some((content, expiry)) = view.content(from).zip(view.expiry(from)) else { return Ok(Reply::Int(0)) };
+    let Some((value, expiry)) = view.value(from)?.zip(view.expiry(from)) else { return Ok(Reply::Int(0)) };
     let free = replace || !view.exists(to);
     if free {
-        // The copy gets its own lease, so that the two keys expire independently.
-        view.set(to, content, left(expiry).map_or(Expiry::Never, lives_for));
+        let value = match value {
+            Value::Paged(head) => Value::Paged(collection::copy(view, head)?),
+            whole => whole,
+        };
+        let expiry = match expiry {
+            // The copy does not share a lease, so that the two keys expire independently.
+            Expiry::Bound(..) => view.left_ms(expiry, false)?.map_or(Expiry::Never, lives_for),
+            own => own,
+        };
+        view.set(to, value, expiry);
     }
     Ok(Reply::yes(free))
 }

@@ -2,7 +2,7 @@
 //!
 //! There a change is an operation on a key, not the key's new value, so that concurrent changes on two sides both
 //! count. A command that can be expressed as an operation becomes [`Plan::Change`]. A read-only command runs on a
-//! [`super::View`], as in other keyspaces. A command that depends on the value it finds is rejected, since another
+//! [`super::KeySnapshot`], as in other keyspaces. A command that depends on the value it finds is rejected, since another
 //! side may decide differently at the same time.
 
 use std::collections::BTreeMap;
@@ -61,6 +61,13 @@ pub struct Moment {
 /// # Errors
 /// If the command cannot be expressed as changes that merge, or its arguments are invalid.
 pub fn plan(kind: Kind, command: &Command, arguments: &[Bytes], moment: Moment) -> Result<Plan, Failure> {
+    if command.needs_program {
+        return Err(Failure::new(format!(
+            "ERR quorate: {} is not supported here: lists, streams, scripts and blocking commands need a leader; \
+             use a keyspace with replication = raft",
+            command.name.to_uppercase()
+        )));
+    }
     if !command.writes {
         return Ok(if command.asks_times { Plan::Time } else { Plan::Read });
     }
@@ -400,18 +407,18 @@ mod tests {
             let command = find(&arguments[0]).expect("it is a command");
             let kind = self.value.kind();
             let crate::Kind::Data(run) = command.kind else { panic!("{line} names a key") };
-            let mut view = View::new(NOW_MS, 0);
+            let mut view = crate::KeySnapshot::new(NOW_MS, 0);
             match plan(kind, command, &arguments, Moment { now_ms: NOW_MS, is_new: true })? {
                 Plan::Time => {
                     let ends_ms = self.value.expires().map(|(at_ms, _)| at_ms);
                     view.note_time(arguments[1].clone(), (!self.value.is_empty()).then_some(ends_ms));
-                    run(&mut view, &arguments)
+                    view.run(run, &arguments)
                 }
                 Plan::Read => {
                     let value =
                         (!self.value.is_empty()).then(|| content(kind, encode_value(&self.value).into()));
                     view.note(arguments[1].clone(), value.transpose()?);
-                    run(&mut view, &arguments)
+                    view.run(run, &arguments)
                 }
                 Plan::Change(changes, answers) => {
                     let outcomes: Vec<Outcome> =
@@ -516,6 +523,8 @@ mod tests {
             (Kind::Register, "incrbyfloat k 0.5", "at the same time"),
             (Kind::Counter, "incrbyfloat k 0.5", "at the same time"),
             (Kind::Map, "hincrbyfloat k f 0.5", "at the same time"),
+            (Kind::Register, "llen k", "need a leader"),
+            (Kind::Register, "eval s 0", "need a leader"),
             (Kind::Set, "spop k", "at the same time"),
             (Kind::Map, "hsetnx k f v", "at the same time"),
             (Kind::SortedSet, "zadd k nx 1 a", "only INCR"),

@@ -1,10 +1,12 @@
 //! Redis' protocol and commands, on a keyspace of registers.
 //!
-//! A command is a function from the keys that it names ([`View`]) to a reply and a conditional transaction. The
-//! server reads the keys and commits the transaction.
+//! A command is a function that reads and changes a [`View`], and returns a reply. A shard's leader [runs](run) the
+//! commands of a [`Program`] on its rows, and logs their changes. Without such a leader, the server reads the keys
+//! into a [`KeySnapshot`], and commits the changes as a conditional transaction.
 
 pub mod acl;
 mod arguments;
+mod collection;
 mod command;
 mod content;
 mod describe;
@@ -13,29 +15,43 @@ pub mod glob;
 mod hashes;
 mod keys;
 pub mod leaderless;
+mod lists;
 mod needs;
 mod number;
+mod program;
 mod reading;
 mod refused;
 mod reply;
 mod request;
 mod sets;
 mod sorted_sets;
+mod streams;
 mod strings;
+mod tree;
+mod value;
 mod view;
 
-pub use command::{COMMANDS, Command, Kind, Run, ServerCommand, done, find};
+pub use command::{COMMANDS, Command, Kind, Run, ServerCommand, find};
 pub use content::{Content, MARK};
 pub use describe::describe;
 pub use failure::{Failure, refused};
 pub use needs::{all_keys, channel_need, pattern_need};
+pub use number::shortest;
+pub use program::{
+    Context, Execution, Program, ProgramResult, Script, ScriptCall, ScriptCommands, ScriptRights, Scripts,
+    Stopped, Wait, run,
+};
 pub use reading::{KEYS_MAX, KeyRead, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, reading, rows, unchanged};
 pub use refused::why_refused;
 pub use reply::{Protocol, Reply};
 pub use request::{
     ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, LINE_BYTES_MAX, ProtocolError, REQUEST_BYTES_MAX, Requests,
 };
-pub use view::{Changes, Expiry, View};
+pub use tree::exercise_pages;
+pub use value::is_head;
+pub use view::{Changes, ENTRY_BYTES_MAX, Expiry, KeySnapshot, View, reported_ms};
+
+use value::Value;
 
 /// The Redis version whose commands these are. Some clients check it before they use newer features.
 pub const VERSION: &str = "7.0.15";

@@ -34,6 +34,12 @@ impl Command {
             Server::PubSub if is(&arguments[1], "numsub") => {
                 arguments[2..].iter().map(|name| channel_need(name)).collect()
             }
+            // Stored scripts belong to the whole cluster.
+            Server::Script if is(&arguments[1], "flush") => vec![Need::Root],
+            Server::Script if is(&arguments[1], "load") => [Action::Read, Action::Write]
+                .map(|action| Need::AnyOf(action, keyspace.into(), NameKind::Keys))
+                .into(),
+            Server::Script => vec![Need::AnyOf(Action::Read, keyspace.into(), NameKind::Keys)],
             // Their replies are filtered.
             Server::Info | Server::PubSub | Server::Select => Vec::new(),
             // The permissions depend on the queued commands, or on the changed user.
@@ -60,7 +66,12 @@ impl Command {
     /// `read` on every named key, since commands read before they write, and `write` on the keys that may change.
     fn key_needs<'a>(&self, keyspace: &'a str, arguments: &'a [Bytes]) -> Vec<Need<'a>> {
         let mut needs = Vec::new();
-        for (position, key) in self.keys_of(arguments).enumerate() {
+        if self.is_script() {
+            needs.push(Need::AnyOf(Action::Read, keyspace.into(), NameKind::Keys));
+        }
+        // Libraries pass the empty key to a script for a key that it will not use.
+        let keys = self.keys_of(arguments).filter(|key| !(self.is_script() && key.is_empty()));
+        for (position, key) in keys.enumerate() {
             if self.writes && self.destination.is_none_or(|destination| destination == position) {
                 needs.push(Need::key(Action::Write, keyspace, key));
             }

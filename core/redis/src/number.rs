@@ -28,7 +28,7 @@ pub(super) fn bound(text: &[u8]) -> Option<f64> {
 }
 
 /// The shortest digits that identify this number.
-pub(super) fn shortest(number: f64) -> String {
+pub fn shortest(number: f64) -> String {
     let size = number.abs();
     if !number.is_finite() || size == 0.0 || (1e-5..1e17).contains(&size) {
         return number.to_string();

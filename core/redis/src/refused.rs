@@ -2,26 +2,12 @@
 
 /// Unsupported commands in lower case, each with the reason.
 const REFUSED: &[(&str, &str)] = &[
-    (
-        "eval evalsha eval_ro evalsha_ro script fcall fcall_ro",
-        "scripts are not supported; use WATCH, MULTI and EXEC",
-    ),
+    ("fcall fcall_ro", "functions are not supported; use EVAL or EVALSHA"),
     (
         "ssubscribe sunsubscribe spublish",
         "channels belong to the whole cluster, not to shards; use SUBSCRIBE and PUBLISH",
     ),
     ("waitaof", "every write is synced to disks before its response; WAIT returns the number of disks"),
-    (
-        "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush \
-         lpushx lrange lrem lset ltrim rpop rpoplpush rpush rpushx",
-        "lists are not supported",
-    ),
-    ("bzmpop bzpopmax bzpopmin", "blocking commands are not supported"),
-    (
-        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup \
-         xrevrange xsetid xtrim",
-        "streams are not supported",
-    ),
     (
         "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
         "bit operations are not supported; GETRANGE and SETRANGE work on bytes",
@@ -33,7 +19,7 @@ const REFUSED: &[(&str, &str)] = &[
         "geospatial indexes are not supported",
     ),
     ("dump restore migrate", "Redis' file format is not supported; read and write the values instead"),
-    ("sort sort_ro lcs", "it is not supported"),
+    ("sort sort_ro lcs", "read the values, and sort or compare them in the client or in a script"),
     ("move swapdb", "databases are separate keyspaces, and no command moves keys between them"),
     (
         "bgrewriteaof bgsave lastsave save",
@@ -45,7 +31,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "debug latency module monitor shutdown slowlog lolwut",
-        "it is not supported; see the metrics over HTTP (GET /metrics) and `quorate status`",
+        "see the metrics over HTTP (GET /metrics) and `quorate status`",
     ),
 ];
 

@@ -45,6 +45,21 @@ pub enum Reply {
     Push(Vec<Reply>),
     /// Several replies to one command.
     Several(Vec<Reply>),
+    /// A status that a script chose.
+    Status(Bytes),
+    /// A truth value; 1 or 0 in RESP2.
+    Bool(bool),
+    /// The digits of an integer of any size; bytes in RESP2.
+    BigNumber(Bytes),
+    /// A text with its format; only the text in RESP2.
+    Verbatim {
+        /// The format, such as `txt`.
+        format: [u8; 3],
+        /// The text.
+        text: Bytes,
+    },
+    /// A reply that is already encoded in the connection's protocol.
+    Encoded(Bytes),
 }
 
 impl Reply {
@@ -75,7 +90,12 @@ impl Reply {
     pub fn bytes(&self) -> usize {
         const FRAMING_BYTES: usize = 8;
         let content = match self {
-            Reply::Bulk(bytes) => bytes.len(),
+            Reply::Bulk(bytes)
+            | Reply::Status(bytes)
+            | Reply::BigNumber(bytes)
+            | Reply::Verbatim { text: bytes, .. }
+            | Reply::Encoded(bytes) => bytes.len(),
+            Reply::Error(text) => text.len(),
             Reply::Array(items) | Reply::Set(items) | Reply::Push(items) | Reply::Several(items) => {
                 items.iter().map(Reply::bytes).sum()
             }
@@ -83,7 +103,7 @@ impl Reply {
                 pairs.iter().map(|(one, other)| one.bytes() + other.bytes()).sum()
             }
             Reply::Simple(_)
-            | Reply::Error(_)
+            | Reply::Bool(_)
             | Reply::Int(_)
             | Reply::Double(_)
             | Reply::Null
@@ -92,15 +112,32 @@ impl Reply {
         FRAMING_BYTES + content
     }
 
+    /// The encoded reply.
+    pub fn encoded(&self, protocol: Protocol) -> Bytes {
+        let mut out = Vec::with_capacity(self.bytes());
+        self.encode(protocol, &mut out);
+        out.into()
+    }
+
     /// Appends the encoded reply to `out`.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let three = protocol == Protocol::Three;
         match self {
             Reply::Simple(text) => line(out, b'+', text),
-            // An error must be one line, even if it quotes several.
-            Reply::Error(text) => line(out, b'-', &text.replace(['\r', '\n'], " ")),
+            Reply::Error(text) => joined_line(out, b'-', text.as_bytes()),
             Reply::Int(number) => line(out, b':', &number.to_string()),
-            Reply::Bulk(bytes) => bulk(out, bytes),
+            Reply::Status(text) => joined_line(out, b'+', text),
+            Reply::Bool(yes) if three => line(out, b'#', if *yes { "t" } else { "f" }),
+            Reply::Bool(yes) => Reply::yes(*yes).encode(protocol, out),
+            Reply::BigNumber(digits) if three => joined_line(out, b'(', digits),
+            Reply::Verbatim { format, text } if three => {
+                line(out, b'=', &(format.len() + 1 + text.len()).to_string());
+                out.extend([&format[..], b":", text, b"\r\n"].concat());
+            }
+            Reply::Bulk(bytes) | Reply::BigNumber(bytes) | Reply::Verbatim { text: bytes, .. } => {
+                bulk(out, bytes)
+            }
+            Reply::Encoded(bytes) => out.extend_from_slice(bytes),
             Reply::Null => out.extend_from_slice(if three { b"_\r\n" } else { b"$-1\r\n" }),
             Reply::NullArray => out.extend_from_slice(if three { b"_\r\n" } else { b"*-1\r\n" }),
             Reply::Array(items) => list(out, b'*', items, protocol),
@@ -131,6 +168,13 @@ impl Reply {
 fn line(out: &mut Vec<u8>, kind: u8, text: &str) {
     out.push(kind);
     out.extend_from_slice(text.as_bytes());
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Writes a client's text as one line, even if it has several.
+fn joined_line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {
+    out.push(kind);
+    out.extend(text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
     out.extend_from_slice(b"\r\n");
 }
 
@@ -169,6 +213,10 @@ mod tests {
         let pair = vec![(Reply::text("a"), Reply::Double(1.5))];
         for (reply, two, three) in [
             (Reply::OK, "+OK|", "+OK|"),
+            (Reply::Status("a\nb".into()), "+a b|", "+a b|"),
+            (Reply::Bool(true), ":1|", "#t|"),
+            (Reply::BigNumber("12".into()), "$2|12|", "(12|"),
+            (Reply::Verbatim { format: *b"txt", text: "a".into() }, "$1|a|", "=5|txt:a|"),
             (Reply::Null, "$-1|", "_|"),
             (Reply::NullArray, "*-1|", "_|"),
             (Reply::Error("ERR a\r\nb".into()), "-ERR a  b|", "-ERR a  b|"),

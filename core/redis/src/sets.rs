@@ -1,204 +1,185 @@
-//! Commands on sets. A set is one value; its members are ordered by their bytes.
-
-use std::collections::BTreeSet;
+//! Commands on sets. Replies with all members are ordered by their bytes.
 
 use bytes::Bytes;
 
 use super::{
     Answer, Failure,
-    arguments::{is, picked, scanned},
-    content::Content,
+    arguments::{count_limit, positive},
+    collection::{Members, SetOperation, count_common, random_members, scan},
     number::whole,
     reply::Reply,
-    view::{Expiry, View},
+    value::CollectionKind,
+    view::View,
 };
 
+fn open<'k>(view: &mut View<'_>, key: &'k Bytes) -> Result<Members<'k>, Failure> {
+    Members::open(view, key, CollectionKind::Set)
+}
+
+fn names<T>(members: Vec<(Bytes, T)>) -> Vec<Reply> {
+    members.into_iter().map(|(name, _)| Reply::Bulk(name)).collect()
+}
+
 /// `SADD key member ...`
-pub(super) fn sadd(view: &mut View, arguments: &[Bytes]) -> Answer {
-    let mut members = view.members(&arguments[1])?;
-    let before = members.len();
-    members.extend(arguments[2..].iter().cloned());
-    let new = members.len() - before;
-    if new > 0 {
-        view.update(&arguments[1], Content::Set(members));
+pub(super) fn sadd(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    let mut members = open(view, &arguments[1])?;
+    let mut new = 0;
+    for member in &arguments[2..] {
+        new += usize::from(members.put(view, member, Bytes::new())?);
     }
+    members.save(view)?;
     Ok(Reply::count(new))
 }
 
 /// `SREM key member ...`
-pub(super) fn srem(view: &mut View, arguments: &[Bytes]) -> Answer {
-    let mut members = view.members(&arguments[1])?;
-    let removed = arguments[2..].iter().filter(|member| members.remove(*member)).count();
-    if removed > 0 {
-        view.update(&arguments[1], Content::Set(members));
-    }
-    Ok(Reply::count(removed))
+pub(super) fn srem(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    let mut members = open(view, &arguments[1])?;
+    let removed = members.remove(view, &arguments[2..])?;
+    members.save(view)?;
+    Ok(Reply::Int(removed as i64))
 }
 
 /// `SMEMBERS key`
-pub(super) fn smembers(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Ok(Reply::Set(view.members(&arguments[1])?.into_iter().map(Reply::Bulk).collect()))
+pub(super) fn smembers(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    Ok(Reply::Set(names(open(view, &arguments[1])?.all(view)?)))
 }
 
 /// `SCARD key`
-pub(super) fn scard(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Ok(Reply::count(view.members(&arguments[1])?.len()))
+pub(super) fn scard(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    Ok(Reply::Int(open(view, &arguments[1])?.len() as i64))
 }
 
 /// `SISMEMBER key member`
-pub(super) fn sismember(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Ok(Reply::yes(view.members(&arguments[1])?.contains(&arguments[2])))
+pub(super) fn sismember(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    Ok(Reply::yes(open(view, &arguments[1])?.contains(view, &arguments[2])?))
 }
 
 /// `SMISMEMBER key member ...`
-pub(super) fn smismember(view: &mut View, arguments: &[Bytes]) -> Answer {
-    let members = view.members(&arguments[1])?;
-    Ok(Reply::Array(arguments[2..].iter().map(|member| Reply::yes(members.contains(member))).collect()))
+pub(super) fn smismember(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    let members = open(view, &arguments[1])?;
+    let found = arguments[2..].iter().map(|member| members.contains(view, member).map(Reply::yes));
+    Ok(Reply::Array(found.collect::<Result<_, _>>()?))
 }
 
 /// `SMOVE source destination member`
-pub(super) fn smove(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn smove(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (from, to, member) = (&arguments[1], &arguments[2], &arguments[3]);
-    if !view.exists(from) {
+    let mut source = open(view, from)?;
+    if source.len() == 0 {
         return Ok(Reply::Int(0));
     }
-    let (mut source, mut destination) = (view.members(from)?, view.members(to)?);
-    if from == to || !source.contains(member) {
-        return Ok(Reply::yes(source.contains(member)));
+    let mut destination = open(view, to)?;
+    if from == to {
+        return Ok(Reply::yes(source.contains(view, member)?));
     }
-    source.remove(member);
-    view.update(from, Content::Set(source));
-    if destination.insert(member.clone()) {
-        view.update(to, Content::Set(destination));
+    if source.remove(view, [member])? == 0 {
+        return Ok(Reply::Int(0));
     }
+    destination.put(view, member, Bytes::new())?;
+    source.save(view)?;
+    destination.save(view)?;
     Ok(Reply::Int(1))
 }
 
 /// `SPOP key [count]`
-pub(super) fn spop(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn spop(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let count = match &arguments[2..] {
         [] => None,
         [count] => Some(whole(count).ok().filter(|count| *count >= 0).ok_or(NOT_POSITIVE)?),
         _ => return Err(Failure::SYNTAX),
     };
-    let mut members = view.members(&arguments[1])?;
-    let all: Vec<Bytes> = members.iter().cloned().collect();
-    let drawn = picked(view, &all, count.unwrap_or(1))?;
-    for member in &drawn {
-        members.remove(member);
+    let mut members = open(view, &arguments[1])?;
+    let drawn = random_members(view, &members, count.unwrap_or(1))?;
+    if drawn.len() as u64 == members.len() {
+        members.clear();
+    } else {
+        members.remove(view, drawn.iter().map(|(name, _)| name))?;
     }
-    if !drawn.is_empty() {
-        view.update(&arguments[1], Content::Set(members));
-    }
+    members.save(view)?;
     Ok(match count {
-        None => Reply::maybe(drawn.into_iter().next()),
-        Some(_) => Reply::Set(drawn.into_iter().map(Reply::Bulk).collect()),
+        None => names(drawn).pop().unwrap_or(Reply::Null),
+        Some(_) => Reply::Set(names(drawn)),
     })
 }
 
 const NOT_POSITIVE: Failure = Failure::known("ERR value is out of range, must be positive");
 
 /// `SRANDMEMBER key [count]`
-pub(super) fn srandmember(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn srandmember(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let count = match &arguments[2..] {
         [] => None,
         [count] => Some(whole(count)?),
         _ => return Err(Failure::SYNTAX),
     };
-    let all: Vec<Bytes> = view.members(&arguments[1])?.into_iter().collect();
-    let drawn = picked(view, &all, count.unwrap_or(1))?.into_iter();
+    let members = open(view, &arguments[1])?;
+    let mut drawn = names(random_members(view, &members, count.unwrap_or(1))?);
     Ok(match count {
-        None => Reply::maybe(drawn.into_iter().next()),
-        Some(_) => Reply::Array(drawn.map(Reply::Bulk).collect()),
+        None => drawn.pop().unwrap_or(Reply::Null),
+        Some(_) => Reply::Array(drawn),
     })
 }
 
-/// Operation that combines sets.
-#[derive(Clone, Copy)]
-enum Combine {
-    Inter,
-    Union,
-    Diff,
+fn open_all<'k>(view: &mut View<'_>, keys: &'k [Bytes]) -> Result<Vec<Members<'k>>, Failure> {
+    keys.iter().map(|key| open(view, key)).collect()
 }
 
-impl Combine {
-    fn of(self, view: &View, keys: &[Bytes]) -> Result<BTreeSet<Bytes>, Failure> {
-        let all: Result<Vec<_>, Failure> = keys.iter().map(|key| view.members(key)).collect();
-        let combined = all?.into_iter().reduce(|one, other| match self {
-            Combine::Inter => &one & &other,
-            Combine::Union => &one | &other,
-            Combine::Diff => &one - &other,
-        });
-        Ok(combined.unwrap_or_default())
-    }
+fn combine(view: &mut View<'_>, arguments: &[Bytes], operation: SetOperation) -> Answer {
+    let inputs = open_all(view, &arguments[1..])?;
+    Ok(Reply::Set(names(operation.apply(view, &inputs, &|_, _, score| score)?)))
+}
 
-    fn answered(self, view: &View, arguments: &[Bytes]) -> Answer {
-        Ok(Reply::Set(self.of(view, &arguments[1..])?.into_iter().map(Reply::Bulk).collect()))
-    }
-
-    fn stored(self, view: &mut View, arguments: &[Bytes]) -> Answer {
-        let members = self.of(view, &arguments[2..])?;
-        let count = members.len();
-        if count > 0 || view.exists(&arguments[1]) {
-            view.set(&arguments[1], Content::Set(members), Expiry::Never);
-        }
-        Ok(Reply::count(count))
-    }
+fn combine_into(view: &mut View<'_>, arguments: &[Bytes], operation: SetOperation) -> Answer {
+    let inputs = open_all(view, &arguments[2..])?;
+    let members = operation.apply(view, &inputs, &|_, _, score| score)?;
+    let count = members.len();
+    let members = members.into_iter().map(|(name, _)| (name, Bytes::new())).collect();
+    Members::store(view, &arguments[1], CollectionKind::Set, members)?;
+    Ok(Reply::count(count))
 }
 
 /// `SINTER key ...`
-pub(super) fn sinter(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Combine::Inter.answered(view, arguments)
+pub(super) fn sinter(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    combine(view, arguments, SetOperation::Inter)
 }
 
 /// `SUNION key ...`
-pub(super) fn sunion(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Combine::Union.answered(view, arguments)
+pub(super) fn sunion(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    combine(view, arguments, SetOperation::Union)
 }
 
 /// `SDIFF key ...`
-pub(super) fn sdiff(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Combine::Diff.answered(view, arguments)
+pub(super) fn sdiff(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    combine(view, arguments, SetOperation::Diff)
 }
 
 /// `SINTERSTORE destination key ...`
-pub(super) fn sinterstore(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Combine::Inter.stored(view, arguments)
+pub(super) fn sinterstore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    combine_into(view, arguments, SetOperation::Inter)
 }
 
 /// `SUNIONSTORE destination key ...`
-pub(super) fn sunionstore(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Combine::Union.stored(view, arguments)
+pub(super) fn sunionstore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    combine_into(view, arguments, SetOperation::Union)
 }
 
 /// `SDIFFSTORE destination key ...`
-pub(super) fn sdiffstore(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Combine::Diff.stored(view, arguments)
+pub(super) fn sdiffstore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    combine_into(view, arguments, SetOperation::Diff)
 }
 
 /// `SINTERCARD count key ... [LIMIT limit]`
-pub(super) fn sintercard(view: &mut View, arguments: &[Bytes]) -> Answer {
-    let count =
-        whole(&arguments[1]).ok().and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
-    let count = count.ok_or(Failure::known("ERR numkeys should be greater than 0"))?;
+pub(super) fn sintercard(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    let count = positive(&arguments[1]).ok_or(Failure::known("ERR numkeys should be greater than 0"))?;
     if count > arguments.len() - 2 {
         return Err(Failure::known("ERR Number of keys can't be greater than number of args"));
     }
     let (keys, options) = arguments[2..].split_at(count);
-    let limit = match options {
-        [] => 0,
-        [option, limit] if is(option, "limit") => {
-            let limit = whole(limit).ok().and_then(|limit| usize::try_from(limit).ok());
-            limit.ok_or(Failure::known("ERR LIMIT can't be negative"))?
-        }
-        _ => return Err(Failure::SYNTAX),
-    };
-    let count = Combine::Inter.of(view, keys)?.len();
-    Ok(Reply::count(if limit == 0 { count } else { count.min(limit) }))
+    let limit = count_limit(options)?;
+    let inputs = open_all(view, keys)?;
+    Ok(Reply::Int(count_common(view, &inputs, limit)? as i64))
 }
 
-/// `SSCAN key cursor [MATCH pattern] [COUNT count]`: returns all members at once.
-pub(super) fn sscan(view: &mut View, arguments: &[Bytes]) -> Answer {
-    let members = view.members(&arguments[1])?;
-    scanned(arguments, members.into_iter().map(|member| (member, ())), |()| None)
+/// `SSCAN key cursor [MATCH pattern] [COUNT count]`
+pub(super) fn sscan(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    scan(view, arguments, CollectionKind::Set)
 }

@@ -1,13 +1,11 @@
-//! Commands on strings. No command decides whether a key has expired: a key exists until the end of its lease is
-//! applied (`core/node/src/raft/leases.rs`).
+//! Commands on strings.
 
 use bytes::Bytes;
 use types::limits::VALUE_BYTES_MAX;
 
 use super::{
-    Answer, Failure,
+    Answer, Failure, Value,
     arguments::{Time, is, pairs, span},
-    content::Content,
     number::{sum, whole},
     reply::Reply,
     view::{Expiry, View},
@@ -18,12 +16,12 @@ const TOO_LONG: Failure = Failure::known(
 );
 
 /// `GET key`
-pub(super) fn get(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn get(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     Ok(Reply::maybe(view.string(&arguments[1])?))
 }
 
 /// `SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
-pub(super) fn set(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn set(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let key = &arguments[1];
     let ([mut absent, mut present, mut get, mut keep], mut time) = ([false; 4], None);
     let mut options = arguments[3..].iter();
@@ -56,52 +54,52 @@ pub(super) fn set(view: &mut View, arguments: &[Bytes]) -> Answer {
     let before = if get { Some(Reply::maybe(view.string(key)?)) } else { None };
     let refused = (absent && view.exists(key)) || (present && !view.exists(key));
     if !refused {
-        view.set(key, Content::String(arguments[2].clone()), expiry);
+        view.set(key, Value::String(arguments[2].clone()), expiry);
     }
     Ok(before.unwrap_or(if refused { Reply::Null } else { Reply::OK }))
 }
 
 /// `SETNX key value`
-pub(super) fn setnx(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn setnx(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let absent = !view.exists(&arguments[1]);
     if absent {
-        view.set(&arguments[1], Content::String(arguments[2].clone()), Expiry::Never);
+        view.set(&arguments[1], Value::String(arguments[2].clone()), Expiry::Never);
     }
     Ok(Reply::yes(absent))
 }
 
 /// `SETEX key seconds value`
-pub(super) fn setex(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn setex(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     set_for(view, arguments, Time::Seconds, "setex")
 }
 
 /// `PSETEX key milliseconds value`
-pub(super) fn psetex(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn psetex(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     set_for(view, arguments, Time::Millis, "psetex")
 }
 
-fn set_for(view: &mut View, arguments: &[Bytes], time: Time, command: &str) -> Answer {
+fn set_for(view: &mut View<'_>, arguments: &[Bytes], time: Time, command: &str) -> Answer {
     let expiry = time.expiry(view, &arguments[2], command)?;
-    view.set(&arguments[1], Content::String(arguments[3].clone()), expiry);
+    view.set(&arguments[1], Value::String(arguments[3].clone()), expiry);
     Ok(Reply::OK)
 }
 
 /// `GETSET key value`
-pub(super) fn getset(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn getset(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let before = view.string(&arguments[1])?;
-    view.set(&arguments[1], Content::String(arguments[2].clone()), Expiry::Never);
+    view.set(&arguments[1], Value::String(arguments[2].clone()), Expiry::Never);
     Ok(Reply::maybe(before))
 }
 
 /// `GETDEL key`
-pub(super) fn getdel(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn getdel(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let before = view.string(&arguments[1])?;
     view.remove(&arguments[1]);
     Ok(Reply::maybe(before))
 }
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`
-pub(super) fn getex(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn getex(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let key = &arguments[1];
     let time = match &arguments[2..] {
         [] => None,
@@ -120,21 +118,21 @@ pub(super) fn getex(view: &mut View, arguments: &[Bytes]) -> Answer {
 }
 
 /// `MGET key ...`: null for a key that does not exist or has another type.
-pub(super) fn mget(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn mget(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let value = |key| Reply::maybe(view.string(key).ok().flatten());
     Ok(Reply::Array(arguments[1..].iter().map(value).collect()))
 }
 
 /// `MSET key value ...`
-pub(super) fn mset(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn mset(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     for (key, value) in pairs(&arguments[1..], "mset")? {
-        view.set(key, Content::String(value.clone()), Expiry::Never);
+        view.set(key, Value::String(value.clone()), Expiry::Never);
     }
     Ok(Reply::OK)
 }
 
 /// `MSETNX key value ...`: sets all keys or none.
-pub(super) fn msetnx(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn msetnx(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let absent = pairs(&arguments[1..], "msetnx")?.all(|(key, _)| !view.exists(key));
     if absent {
         mset(view, arguments)?;
@@ -143,26 +141,25 @@ pub(super) fn msetnx(view: &mut View, arguments: &[Bytes]) -> Answer {
 }
 
 /// `APPEND key value`
-pub(super) fn append(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn append(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let before = view.string(&arguments[1])?.unwrap_or_default();
     if before.len() + arguments[2].len() > VALUE_BYTES_MAX {
         return Err(TOO_LONG);
     }
-    let value = [&before[..], &arguments[2]].concat();
-    let length = value.len();
+    let length = before.len() + arguments[2].len();
     if !arguments[2].is_empty() || !view.exists(&arguments[1]) {
-        view.update(&arguments[1], Content::String(value.into()));
+        view.update(&arguments[1], Value::String([&before[..], &arguments[2]].concat().into()));
     }
     Ok(Reply::count(length))
 }
 
 /// `STRLEN key`
-pub(super) fn strlen(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn strlen(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     Ok(Reply::count(view.string(&arguments[1])?.map_or(0, |value| value.len())))
 }
 
 /// `GETRANGE key start end`
-pub(super) fn getrange(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn getrange(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (start, end) = (whole(&arguments[2])?, whole(&arguments[3])?);
     let value = view.string(&arguments[1])?.unwrap_or_default();
     // As in Redis, an end before the first byte counts as the first byte, unless the start is after it.
@@ -172,7 +169,7 @@ pub(super) fn getrange(view: &mut View, arguments: &[Bytes]) -> Answer {
 }
 
 /// `SETRANGE key offset value`
-pub(super) fn setrange(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn setrange(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let offset = whole(&arguments[2])?;
     let offset = usize::try_from(offset).map_err(|_| Failure::known("ERR offset is out of range"))?;
     let (key, part) = (&arguments[1], &arguments[3]);
@@ -188,43 +185,44 @@ pub(super) fn setrange(view: &mut View, arguments: &[Bytes]) -> Answer {
     value.resize(value.len().max(end), 0);
     value[offset..end].copy_from_slice(part);
     let length = value.len();
-    view.update(key, Content::String(value.into()));
+    view.update(key, Value::String(value.into()));
     Ok(Reply::count(length))
 }
 
 /// `INCR key`
-pub(super) fn incr(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn incr(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     add(view, &arguments[1], 1)
 }
 
 /// `DECR key`
-pub(super) fn decr(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn decr(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     add(view, &arguments[1], -1)
 }
 
 /// `INCRBY key number`
-pub(super) fn incrby(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn incrby(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     add(view, &arguments[1], whole(&arguments[2])?)
 }
 
 /// `DECRBY key number`
-pub(super) fn decrby(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn decrby(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let by = whole(&arguments[2])?.checked_neg();
     add(view, &arguments[1], by.ok_or(Failure::known("ERR decrement would overflow"))?)
 }
 
-fn add(view: &mut View, key: &Bytes, by: i64) -> Answer {
+fn add(view: &mut View<'_>, key: &Bytes, by: i64) -> Answer {
     let before = view.string(key)?.map_or(Ok(0), |value| whole(&value))?;
     let sum = before.checked_add(by);
     let sum = sum.ok_or(Failure::known("ERR increment or decrement would overflow"))?;
-    view.update(key, Content::String(sum.to_string().into()));
+    view.update(key, Value::String(sum.to_string().into()));
     Ok(Reply::Int(sum))
 }
 
 /// `INCRBYFLOAT key number`
-pub(super) fn incrbyfloat(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(super) fn incrbyfloat(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let before = view.string(&arguments[1])?.unwrap_or(Bytes::from_static(b"0"));
+    view.charge_bytes(before.len())?;
     let sum = Bytes::from(sum(&before, &arguments[2])?);
-    view.update(&arguments[1], Content::String(sum.clone()));
+    view.update(&arguments[1], Value::String(sum.clone()));
     Ok(Reply::Bulk(sum))
 }

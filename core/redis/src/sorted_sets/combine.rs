@@ -2,22 +2,16 @@
 
 use bytes::Bytes;
 
-use super::{Members, ordered, shown};
+use super::{open, shown, store};
 use crate::{
     Answer, Failure,
-    arguments::{counted_keys, is},
-    content::Content,
-    number::{fraction, whole},
+    arguments::{count_limit, counted_keys, is},
+    collection::{Members, Scored, SetOperation, count_common, sort_by_score},
+    number::fraction,
     reply::Reply,
-    view::{Expiry, View},
+    value::CollectionKind,
+    view::View,
 };
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SetOperation {
-    Union,
-    Inter,
-    Diff,
-}
 
 /// Rule for combining two scores of one member.
 #[derive(Clone, Copy)]
@@ -38,33 +32,34 @@ impl Aggregate {
     }
 }
 
-fn members(view: &View, key: &Bytes) -> Result<Members, Failure> {
-    match view.content(key) {
-        Some(Content::Set(members)) => Ok(members.into_iter().map(|member| (member, 1.0)).collect()),
-        _ => view.sorted(key),
-    }
+fn open_all<'k>(view: &mut View<'_>, keys: &'k [Bytes]) -> Result<Vec<Members<'k>>, Failure> {
+    let inputs = keys.iter().map(|key| match open(view, key) {
+        Err(failure) if failure == Failure::WRONG_TYPE => Members::open(view, key, CollectionKind::Set),
+        opened => opened,
+    });
+    inputs.collect()
 }
 
 impl SetOperation {
     /// The combined members, and whether the reply has their scores.
-    fn of(self, view: &View, arguments: &[Bytes], command: &str) -> Result<(Members, bool), Failure> {
+    fn of(
+        self,
+        view: &mut View<'_>,
+        arguments: &[Bytes],
+        command: &str,
+    ) -> Result<(Vec<Scored>, bool), Failure> {
         let (keys, mut options) = counted_keys(arguments, command)?;
-        let all: Result<Vec<Members>, Failure> = keys.iter().map(|key| members(view, key)).collect();
-        let mut all = all?;
+        let inputs = open_all(view, keys)?;
+        let mut weights = vec![1.0; keys.len()];
         let (mut aggregate, mut with_scores) = (Aggregate::Sum, false);
         let weighs = self != SetOperation::Diff;
         loop {
             match options {
                 [] => break,
                 [option, rest @ ..] if weighs && is(option, "weights") && rest.len() >= keys.len() => {
-                    let (weights, rest) = rest.split_at(keys.len());
-                    for (members, weight) in all.iter_mut().zip(weights) {
-                        let weight =
-                            fraction(weight).ok_or(Failure::known("ERR weight value is not a float"))?;
-                        for score in members.values_mut() {
-                            *score =
-                                Some(*score * weight).filter(|score| !score.is_nan()).unwrap_or(0.0) + 0.0;
-                        }
+                    let (given, rest) = rest.split_at(keys.len());
+                    for (weight, text) in weights.iter_mut().zip(given) {
+                        *weight = fraction(text).ok_or(Failure::known("ERR weight value is not a float"))?;
                     }
                     options = rest;
                 }
@@ -81,87 +76,61 @@ impl SetOperation {
                 _ => return Err(Failure::SYNTAX),
             }
         }
-        let combined = all.into_iter().reduce(|mut one, other| {
-            match self {
-                SetOperation::Union => {
-                    for (member, score) in other {
-                        one.entry(member)
-                            .and_modify(|known| *known = aggregate.of(*known, score))
-                            .or_insert(score);
-                    }
-                }
-                SetOperation::Inter => {
-                    one.retain(|member, _| other.contains_key(member));
-                    for (member, score) in &mut one {
-                        *score = aggregate.of(*score, other[member]);
-                    }
-                }
-                SetOperation::Diff => one.retain(|member, _| !other.contains_key(member)),
-            }
-            one
-        });
-        Ok((combined.unwrap_or_default(), with_scores))
+        let fold = |result: Option<f64>, input: usize, score: f64| {
+            let score = Some(score * weights[input]).filter(|score| !score.is_nan()).unwrap_or(0.0) + 0.0;
+            result.map_or(score, |result| aggregate.of(result, score))
+        };
+        Ok((self.apply(view, &inputs, &fold)?, with_scores))
     }
 
-    fn answered(self, view: &View, arguments: &[Bytes], command: &str) -> Answer {
-        let (members, with_scores) = self.of(view, &arguments[1..], command)?;
-        Ok(shown(ordered(members), with_scores))
+    fn answered(self, view: &mut View<'_>, arguments: &[Bytes], command: &str) -> Answer {
+        let (mut members, with_scores) = self.of(view, &arguments[1..], command)?;
+        sort_by_score(view, &mut members)?;
+        Ok(shown(members, with_scores))
     }
 
-    fn stored(self, view: &mut View, arguments: &[Bytes], command: &str) -> Answer {
+    fn stored(self, view: &mut View<'_>, arguments: &[Bytes], command: &str) -> Answer {
         let (members, with_scores) = self.of(view, &arguments[2..], command)?;
         if with_scores {
             return Err(Failure::SYNTAX);
         }
-        let count = members.len();
-        if count > 0 || view.exists(&arguments[1]) {
-            view.set(&arguments[1], Content::SortedSet(members), Expiry::Never);
-        }
-        Ok(Reply::count(count))
+        store(view, &arguments[1], members)
     }
 }
 
 /// `ZUNION count key ... [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
-pub(crate) fn zunion(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zunion(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     SetOperation::Union.answered(view, arguments, "zunion")
 }
 
 /// `ZINTER count key ... [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
-pub(crate) fn zinter(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zinter(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     SetOperation::Inter.answered(view, arguments, "zinter")
 }
 
 /// `ZDIFF count key ... [WITHSCORES]`
-pub(crate) fn zdiff(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zdiff(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     SetOperation::Diff.answered(view, arguments, "zdiff")
 }
 
 /// `ZUNIONSTORE destination count key ... [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX]`
-pub(crate) fn zunionstore(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zunionstore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     SetOperation::Union.stored(view, arguments, "zunionstore")
 }
 
 /// `ZINTERSTORE destination count key ... [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX]`
-pub(crate) fn zinterstore(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zinterstore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     SetOperation::Inter.stored(view, arguments, "zinterstore")
 }
 
 /// `ZDIFFSTORE destination count key ...`
-pub(crate) fn zdiffstore(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zdiffstore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     SetOperation::Diff.stored(view, arguments, "zdiffstore")
 }
 
 /// `ZINTERCARD count key ... [LIMIT limit]`
-pub(crate) fn zintercard(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zintercard(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (keys, options) = counted_keys(&arguments[1..], "zintercard")?;
-    let count = SetOperation::Inter.of(view, &arguments[1..keys.len() + 2], "zintercard")?.0.len();
-    let limit = match options {
-        [] => 0,
-        [option, limit] if is(option, "limit") => {
-            let limit = whole(limit).ok().and_then(|limit| usize::try_from(limit).ok());
-            limit.ok_or(Failure::known("ERR LIMIT can't be negative"))?
-        }
-        _ => return Err(Failure::SYNTAX),
-    };
-    Ok(Reply::count(if limit == 0 { count } else { count.min(limit) }))
+    let inputs = open_all(view, keys)?;
+    Ok(Reply::Int(count_common(view, &inputs, count_limit(options)?)? as i64))
 }

@@ -1,17 +1,17 @@
 //! Ranges of sorted sets: by rank, by score, or by the bytes of members with equal scores.
 
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 
 use bytes::Bytes;
 
-use super::{ordered, shown};
+use super::{open, shown, store};
 use crate::{
     Answer, Failure,
     arguments::{is, span},
-    content::Content,
+    collection::{Members, Scored},
     number::{self, whole},
     reply::Reply,
-    view::{Expiry, View},
+    view::View,
 };
 
 /// Property that selects a range.
@@ -20,6 +20,22 @@ enum RangeKind {
     Rank,
     Score,
     Member,
+}
+
+/// The members between two bounds.
+enum Selection {
+    Ranks(Range<u64>),
+    /// Members in ascending order. Bounds on names select members that are not adjacent if the scores differ.
+    Scattered(Vec<Scored>),
+}
+
+impl Selection {
+    fn len(&self) -> u64 {
+        match self {
+            Selection::Ranks(ranks) => ranks.end.saturating_sub(ranks.start),
+            Selection::Scattered(members) => members.len() as u64,
+        }
+    }
 }
 
 /// A requested range with its options.
@@ -70,51 +86,71 @@ impl RangeRequest {
         Ok(self)
     }
 
-    /// The members between two bounds. In reversed order the first bound is the greater one.
-    fn of(&self, view: &View, key: &Bytes, bounds: &[Bytes]) -> Result<Vec<(Bytes, f64)>, Failure> {
+    /// Opens a key, and finds the members between two bounds. In reversed order the first bound is the greater one.
+    fn select<'k>(
+        &self,
+        view: &mut View<'_>,
+        key: &'k Bytes,
+        bounds: &[Bytes],
+    ) -> Result<(Members<'k>, Selection), Failure> {
         let (least, most) = match self.reverse && self.by != RangeKind::Rank {
             true => (&bounds[1], &bounds[0]),
             false => (&bounds[0], &bounds[1]),
         };
-        let members = |wanted: &dyn Fn(&(Bytes, f64)) -> bool| -> Result<Vec<(Bytes, f64)>, Failure> {
-            let mut all = ordered(view.sorted(key)?);
-            all.retain(wanted);
-            if self.reverse {
-                all.reverse();
-            }
-            Ok(all)
-        };
-        let mut part = match self.by {
+        // An invalid bound is reported before a wrong type.
+        let mut members;
+        let selection = match self.by {
             RangeKind::Rank => {
                 let (start, end) = (whole(least)?, whole(most)?);
-                let all = members(&|_| true)?;
-                span(start, end, all.len()).map_or(Vec::new(), |span| all[span].to_vec())
+                members = open(view, key)?;
+                let length = members.len();
+                let span = span(start, end, length as usize).unwrap_or_default();
+                let (start, end) = (span.start as u64, span.end as u64);
+                Selection::Ranks(if self.reverse { length - end..length - start } else { start..end })
             }
             RangeKind::Score => {
-                let range = scores(least, most)?;
-                members(&|(_, score)| range.contains(score))?
+                let bounds = scores(least, most)?;
+                members = open(view, key)?;
+                select_scores(view, &mut members, bounds)?
             }
             RangeKind::Member => {
-                let range = names(least, most)?;
-                members(&|(member, _)| range.as_ref().is_some_and(|range| range.contains(member)))?
+                let bounds = names(least, most)?;
+                members = open(view, key)?;
+                bounds
+                    .map_or(Ok(Selection::Ranks(0..0)), |bounds| select_names(view, &mut members, bounds))?
             }
         };
-        if let Some((offset, count)) = self.limit {
-            let offset = usize::try_from(offset).unwrap_or(usize::MAX).min(part.len());
-            part.drain(..offset);
-            part.truncate(usize::try_from(count).unwrap_or(usize::MAX));
-        }
-        Ok(part)
+        Ok((members, selection))
     }
 
-    fn answered(&self, view: &View, arguments: &[Bytes]) -> Answer {
+    /// The selected members within the limit, in the requested order.
+    fn of(&self, view: &mut View<'_>, key: &Bytes, bounds: &[Bytes]) -> Result<Vec<Scored>, Failure> {
+        let (mut members, selection) = self.select(view, key, bounds)?;
+        let (offset, count) = self.limit.unwrap_or((0, -1));
+        let offset = u64::try_from(offset).unwrap_or(u64::MAX).min(selection.len());
+        let count = u64::try_from(count).unwrap_or(u64::MAX).min(selection.len() - offset);
+        match selection {
+            Selection::Ranks(ranks) => {
+                let start = if self.reverse { ranks.end - offset - count } else { ranks.start + offset };
+                members.by_rank(view, start..start + count, self.reverse)
+            }
+            Selection::Scattered(mut selected) => {
+                if self.reverse {
+                    selected.reverse();
+                }
+                Ok(selected.into_iter().skip(offset as usize).take(count as usize).collect())
+            }
+        }
+    }
+
+    fn answered(&self, view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
         Ok(shown(self.of(view, &arguments[1], &arguments[2..4])?, self.with_scores))
     }
 }
 
-type Range<T> = (Bound<T>, Bound<T>);
+type Bounds<T> = (Bound<T>, Bound<T>);
 
-fn scores(least: &[u8], most: &[u8]) -> Result<Range<f64>, Failure> {
+fn scores(least: &[u8], most: &[u8]) -> Result<Bounds<f64>, Failure> {
     let bound = |text: &[u8]| -> Result<Bound<f64>, Failure> {
         let number = |text| number::bound(text).ok_or(Failure::known("ERR min or max is not a float"));
         Ok(match text.strip_prefix(b"(") {
@@ -126,7 +162,7 @@ fn scores(least: &[u8], most: &[u8]) -> Result<Range<f64>, Failure> {
 }
 
 /// Range between two bounds on names; `None` if it is always empty.
-fn names(least: &Bytes, most: &Bytes) -> Result<Option<Range<Bytes>>, Failure> {
+fn names(least: &Bytes, most: &Bytes) -> Result<Option<Bounds<Bytes>>, Failure> {
     let bound = |text: &Bytes| match &text[..] {
         b"-" | b"+" => Ok(Bound::Unbounded),
         [b'[', ..] => Ok(Bound::Included(text.slice(1..))),
@@ -137,83 +173,136 @@ fn names(least: &Bytes, most: &Bytes) -> Result<Option<Range<Bytes>>, Failure> {
     Ok((&least[..] != b"+" && &most[..] != b"-").then_some(range))
 }
 
+/// The ranks between two bounds. `rank` counts the members below a bound, or up to and including it.
+fn ranks_between<T>(
+    (least, most): Bounds<T>,
+    length: u64,
+    mut rank: impl FnMut(T, bool) -> Result<u64, Failure>,
+) -> Result<Selection, Failure> {
+    let start = match least {
+        Bound::Unbounded => 0,
+        Bound::Included(bound) => rank(bound, false)?,
+        Bound::Excluded(bound) => rank(bound, true)?,
+    };
+    let end = match most {
+        Bound::Unbounded => length,
+        Bound::Included(bound) => rank(bound, true)?,
+        Bound::Excluded(bound) => rank(bound, false)?,
+    };
+    Ok(Selection::Ranks(start..end))
+}
+
+fn select_scores(
+    view: &mut View<'_>,
+    members: &mut Members<'_>,
+    bounds: Bounds<f64>,
+) -> Result<Selection, Failure> {
+    ranks_between(bounds, members.len(), |score, includes| match (score, includes) {
+        (f64::NEG_INFINITY, false) => Ok(0),
+        (f64::INFINITY, true) => Ok(members.len()),
+        (_, false) => members.rank(view, score, b""),
+        (_, true) => members.rank(view, score.next_up(), b""),
+    })
+}
+
+fn select_names(
+    view: &mut View<'_>,
+    members: &mut Members<'_>,
+    bounds: Bounds<Bytes>,
+) -> Result<Selection, Failure> {
+    let length = members.len();
+    let first = members.by_rank(view, 0..1, false)?.pop();
+    let last = members.by_rank(view, length.saturating_sub(1)..length, false)?.pop();
+    if let (Some((_, score)), Some((_, greatest))) = (first, last)
+        && score == greatest
+    {
+        return ranks_between(bounds, length, |name, includes| match includes {
+            false => members.rank(view, score, &name),
+            true => members.rank(view, score, &[&name[..], &[0]].concat()),
+        });
+    }
+    let mut all = members.by_rank(view, 0..length, false)?;
+    all.retain(|(name, _)| bounds.contains(name));
+    Ok(Selection::Scattered(all))
+}
+
 /// `ZRANGE key start end [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`
-pub(crate) fn zrange(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zrange(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     RangeRequest::new(RangeKind::Rank, false).options(&arguments[4..], true)?.answered(view, arguments)
 }
 
 /// `ZREVRANGE key start end [WITHSCORES]`
-pub(crate) fn zrevrange(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zrevrange(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     RangeRequest::new(RangeKind::Rank, true).options(&arguments[4..], false)?.answered(view, arguments)
 }
 
 /// `ZRANGEBYSCORE key least most [WITHSCORES] [LIMIT offset count]`
-pub(crate) fn zrangebyscore(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zrangebyscore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     RangeRequest::new(RangeKind::Score, false).options(&arguments[4..], false)?.answered(view, arguments)
 }
 
 /// `ZREVRANGEBYSCORE key most least [WITHSCORES] [LIMIT offset count]`
-pub(crate) fn zrevrangebyscore(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zrevrangebyscore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     RangeRequest::new(RangeKind::Score, true).options(&arguments[4..], false)?.answered(view, arguments)
 }
 
 /// `ZRANGEBYLEX key least most [LIMIT offset count]`
-pub(crate) fn zrangebylex(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zrangebylex(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     RangeRequest::new(RangeKind::Member, false).options(&arguments[4..], false)?.answered(view, arguments)
 }
 
 /// `ZREVRANGEBYLEX key most least [LIMIT offset count]`
-pub(crate) fn zrevrangebylex(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zrevrangebylex(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     RangeRequest::new(RangeKind::Member, true).options(&arguments[4..], false)?.answered(view, arguments)
 }
 
 /// `ZCOUNT key least most`
-pub(crate) fn zcount(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Ok(Reply::count(
-        RangeRequest::new(RangeKind::Score, false).of(view, &arguments[1], &arguments[2..])?.len(),
-    ))
+pub(crate) fn zcount(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    count(view, arguments, RangeKind::Score)
 }
 
 /// `ZLEXCOUNT key least most`
-pub(crate) fn zlexcount(view: &mut View, arguments: &[Bytes]) -> Answer {
-    Ok(Reply::count(
-        RangeRequest::new(RangeKind::Member, false).of(view, &arguments[1], &arguments[2..])?.len(),
-    ))
+pub(crate) fn zlexcount(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    count(view, arguments, RangeKind::Member)
+}
+
+fn count(view: &mut View<'_>, arguments: &[Bytes], by: RangeKind) -> Answer {
+    let (_, selection) = RangeRequest::new(by, false).select(view, &arguments[1], &arguments[2..])?;
+    Ok(Reply::Int(selection.len() as i64))
 }
 
 /// `ZRANGESTORE destination key start end [BYSCORE | BYLEX] [REV] [LIMIT offset count]`
-pub(crate) fn zrangestore(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zrangestore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let asked = RangeRequest { stores: true, ..RangeRequest::new(RangeKind::Rank, false) }
         .options(&arguments[5..], true)?;
     let part = asked.of(view, &arguments[2], &arguments[3..5])?;
-    let count = part.len();
-    if count > 0 || view.exists(&arguments[1]) {
-        view.set(&arguments[1], Content::SortedSet(part.into_iter().collect()), Expiry::Never);
-    }
-    Ok(Reply::count(count))
+    store(view, &arguments[1], part)
 }
 
 /// `ZREMRANGEBYRANK key start end`
-pub(crate) fn zremrangebyrank(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zremrangebyrank(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     remove(view, arguments, RangeKind::Rank)
 }
 
 /// `ZREMRANGEBYSCORE key least most`
-pub(crate) fn zremrangebyscore(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zremrangebyscore(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     remove(view, arguments, RangeKind::Score)
 }
 
 /// `ZREMRANGEBYLEX key least most`
-pub(crate) fn zremrangebylex(view: &mut View, arguments: &[Bytes]) -> Answer {
+pub(crate) fn zremrangebylex(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     remove(view, arguments, RangeKind::Member)
 }
 
-fn remove(view: &mut View, arguments: &[Bytes], by: RangeKind) -> Answer {
-    let part = RangeRequest::new(by, false).of(view, &arguments[1], &arguments[2..])?;
-    if !part.is_empty() {
-        let mut members = view.sorted(&arguments[1])?;
-        members.retain(|member, _| part.iter().all(|(removed, _)| removed != member));
-        view.update(&arguments[1], Content::SortedSet(members));
+fn remove(view: &mut View<'_>, arguments: &[Bytes], by: RangeKind) -> Answer {
+    let (mut members, selection) =
+        RangeRequest::new(by, false).select(view, &arguments[1], &arguments[2..])?;
+    match &selection {
+        Selection::Ranks(ranks) => members.remove_ranks(view, ranks.clone())?,
+        Selection::Scattered(selected) => {
+            members.remove(view, selected.iter().map(|(name, _)| name))?;
+        }
     }
-    Ok(Reply::count(part.len()))
+    members.save(view)?;
+    Ok(Reply::Int(selection.len() as i64))
 }

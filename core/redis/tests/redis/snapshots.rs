@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use access::{Action, Need};
 use bytes::Bytes;
 use proptest::prelude::*;
-use redis::{COMMANDS, Changes, Command, Content, Expiry, Kind, Reply, Run, View, find};
+use redis::{COMMANDS, Changes, Command, Content, Expiry, KeySnapshot, Kind, Reply, Run, find};
 use storage::Row;
 use types::LeaseId;
 
@@ -19,8 +19,8 @@ struct Store {
 }
 
 impl Store {
-    fn view(&self, command: &Command, arguments: &[Bytes]) -> View {
-        let mut view = View::new(1_700_000_000_000, self.revision);
+    fn view(&self, command: &Command, arguments: &[Bytes]) -> KeySnapshot {
+        let mut view = KeySnapshot::new(1_700_000_000_000, self.revision);
         for key in command.keys_of(arguments).filter(|_| command.reads(arguments)) {
             let row = self.rows.get(key).cloned();
             let left_ms = row.as_ref().and_then(|row| row.lease).map(|_| 5_000);
@@ -31,7 +31,7 @@ impl Store {
 
     fn run(&mut self, run: Run, command: &Command, arguments: &[Bytes]) -> Reply {
         let mut view = self.view(command, arguments);
-        let reply = run(&mut view, arguments).unwrap_or_else(Reply::from);
+        let reply = view.run(run, arguments).unwrap_or_else(Reply::from);
         self.apply(view.into_changes());
         reply
     }
@@ -52,7 +52,7 @@ impl Store {
         let mut granted = granted.into_iter();
         for (key, value, expiry) in changes.puts {
             let lease = match expiry {
-                Expiry::Never => None,
+                Expiry::Never | Expiry::At(_) => None,
                 Expiry::Bound(lease, _) => Some(lease),
                 Expiry::In(_) => granted.next(),
             };
@@ -106,6 +106,9 @@ fn argument() -> impl Strategy<Value = Bytes> {
         "weights",
         "aggregate",
         "min",
+        "left",
+        "count",
+        "streams",
         "match",
         "*",
         "9223372036854775807",
@@ -119,7 +122,7 @@ fn argument() -> impl Strategy<Value = Bytes> {
     ]
 }
 
-fn asked() -> impl Strategy<Value = (usize, Vec<Bytes>)> {
+pub fn asked() -> impl Strategy<Value = (usize, Vec<Bytes>)> {
     (0..COMMANDS.len(), prop::collection::vec(argument(), 0..7))
 }
 
@@ -180,7 +183,7 @@ fn leases_are_freed_with_their_keys() {
         let command = find(&arguments[0]).unwrap();
         let Kind::Data(run) = command.kind else { unreachable!() };
         let mut view = store.view(command, &arguments);
-        run(&mut view, &arguments).unwrap();
+        view.run(run, &arguments).unwrap();
         assert_eq!(view.into_changes().freed.contains(&lease), freed, "{line}");
     }
 }

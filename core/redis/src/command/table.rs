@@ -1,179 +1,8 @@
-//! The table of all supported commands: name, positions of the keys, and function.
+//! The table of all supported commands.
 
-use bytes::Bytes;
+use super::{Command, NONE, ServerCommand, echo, ping};
+use crate::{hashes, keys, lists, sets, sorted_sets, streams, strings};
 
-use super::{Answer, Failure, Reply, hashes, keys, request::number, sets, sorted_sets, strings, view::View};
-
-/// A command on the keys that it names.
-pub type Run = fn(&mut View, &[Bytes]) -> Answer;
-
-/// Command that concerns a connection or a whole keyspace. The server runs it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // Each is the command of its name.
-pub enum ServerCommand {
-    Acl,
-    Auth,
-    Client,
-    Command,
-    Config,
-    DbSize,
-    Discard,
-    Exec,
-    FlushAll,
-    FlushDb,
-    Function,
-    Hello,
-    Info,
-    Keys,
-    Multi,
-    PSubscribe,
-    PUnsubscribe,
-    PubSub,
-    Publish,
-    Quit,
-    Quorate,
-    RandomKey,
-    Reset,
-    Scan,
-    Select,
-    Subscribe,
-    Time,
-    Unsubscribe,
-    Unwatch,
-    Wait,
-    Watch,
-}
-
-/// Kinds of commands.
-#[derive(Clone, Copy, Debug)]
-pub enum Kind {
-    /// A function of the keys that the command names.
-    Data(Run),
-    /// A command that the server runs.
-    Server(ServerCommand),
-}
-
-/// A command.
-#[derive(Clone, Copy, Debug)]
-pub struct Command {
-    /// Its name in lower case.
-    pub name: &'static str,
-    /// Number of arguments including the name. A negative number is a minimum.
-    pub arity: i32,
-    /// Whether it may change keys.
-    pub writes: bool,
-    /// Positions of the keys among the arguments: the first, the last (from the end if it is negative), and the
-    /// step.
-    pub keys: (i32, i32, i32),
-    /// Position of the argument that counts the keys after it; 0 if there is none.
-    pub counted_at: usize,
-    /// Position among its keys of the only key that it may change; `None` if a writing command may change all.
-    pub destination: Option<usize>,
-    /// Redis' group for the command.
-    pub group: &'static str,
-    /// Whether it needs the remaining times of its keys.
-    pub asks_times: bool,
-    /// Number of arguments up to which the command sets its keys without reading them.
-    pub blind_up_to: usize,
-    /// Whether it reads the values of its keys, not only whether they exist.
-    pub reads_values: bool,
-    /// The function or the server command.
-    pub kind: Kind,
-}
-
-impl Command {
-    const fn data(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
-        Command::new(name, arity, keys, "string", Kind::Data(run))
-    }
-
-    const fn server_command(
-        name: &'static str,
-        arity: i32,
-        group: &'static str,
-        server_command: ServerCommand,
-    ) -> Command {
-        Command::new(name, arity, NONE, group, Kind::Server(server_command))
-    }
-
-    const fn new(
-        name: &'static str,
-        arity: i32,
-        keys: (i32, i32, i32),
-        group: &'static str,
-        kind: Kind,
-    ) -> Command {
-        Command {
-            name,
-            arity,
-            writes: false,
-            keys,
-            counted_at: 0,
-            destination: None,
-            group,
-            asks_times: false,
-            blind_up_to: 0,
-            reads_values: true,
-            kind,
-        }
-    }
-
-    const fn names(self, keys: (i32, i32, i32)) -> Command {
-        Command { keys, ..self }
-    }
-
-    const fn writes(self) -> Command {
-        Command { writes: true, ..self }
-    }
-
-    const fn stores(self, destination: usize) -> Command {
-        Command { destination: Some(destination), ..self.writes() }
-    }
-
-    const fn of(self, group: &'static str) -> Command {
-        Command { group, ..self }
-    }
-
-    const fn no_values(self) -> Command {
-        Command { reads_values: false, ..self }
-    }
-
-    const fn asks_times(self) -> Command {
-        Command { asks_times: true, ..self }
-    }
-
-    const fn counted_at(self, argument: usize) -> Command {
-        Command { counted_at: argument, ..self }
-    }
-
-    const fn blind_up_to(self, arguments: usize) -> Command {
-        Command { blind_up_to: arguments, ..self }
-    }
-
-    /// Whether it accepts this number of arguments, including its name.
-    pub fn takes(&self, arguments: usize) -> bool {
-        let arguments = arguments as i64;
-        if self.arity < 0 { arguments >= -i64::from(self.arity) } else { arguments == i64::from(self.arity) }
-    }
-
-    /// The keys among its arguments, possibly with repetitions.
-    pub fn keys_of<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
-        let (first, last, step) = self.keys;
-        let end = if last < 0 { arguments.len() as i32 + last } else { last };
-        let count = if first == 0 { 0 } else { (end - first + 1).max(0) as usize };
-        let named = arguments.iter().skip(first as usize).take(count).step_by(step.max(1) as usize);
-        let counted = arguments.get(self.counted_at).filter(|_| self.counted_at > 0);
-        let counted = counted.and_then(|count| usize::try_from(number(count)?).ok()).unwrap_or(0);
-        named.chain(arguments.iter().skip(self.counted_at + 1).take(counted))
-    }
-
-    /// Whether the keys must be read before it runs.
-    pub fn reads(&self, arguments: &[Bytes]) -> bool {
-        arguments.len() > self.blind_up_to
-    }
-}
-
-/// No keys except counted ones.
-const NONE: (i32, i32, i32) = (0, 0, 0);
 /// One key, the first argument.
 const ONE: (i32, i32, i32) = (1, 1, 1);
 /// One key, after a subcommand.
@@ -184,31 +13,22 @@ const TWO: (i32, i32, i32) = (1, 2, 1);
 const ALL: (i32, i32, i32) = (1, -1, 1);
 /// Every second argument.
 const PAIRS: (i32, i32, i32) = (1, -1, 2);
-
-/// `PING [text]`
-fn ping(_: &mut View, arguments: &[Bytes]) -> Answer {
-    match &arguments[1..] {
-        [] => Ok(Reply::Simple("PONG")),
-        [text] => Ok(Reply::Bulk(text.clone())),
-        _ => Err(Failure::wrong_count("ping")),
-    }
-}
-
-/// `ECHO text`
-fn echo(_: &mut View, arguments: &[Bytes]) -> Answer {
-    Ok(Reply::Bulk(arguments[1].clone()))
-}
-
-/// Reply of a command that needs no further work when its transaction is committed.
-pub fn done(_: &mut View, _: &[Bytes]) -> Answer {
-    Ok(Reply::OK)
-}
+/// All arguments before a timeout.
+const BUT_LAST: (i32, i32, i32) = (1, -2, 1);
 
 /// All commands, in the order of their names.
 pub const COMMANDS: &[Command] = &[
     Command::server_command("acl", -2, "server", ServerCommand::Acl),
     Command::data("append", 3, ONE, strings::append).writes(),
     Command::server_command("auth", -2, "connection", ServerCommand::Auth),
+    Command::list("blmove", 6, TWO, lists::blmove).writes().blocks(),
+    Command::list("blmpop", -5, NONE, lists::blmpop).writes().blocks().counted_at(2),
+    Command::list("blpop", -3, BUT_LAST, lists::blpop).writes().blocks(),
+    Command::list("brpop", -3, BUT_LAST, lists::brpop).writes().blocks(),
+    Command::list("brpoplpush", 4, TWO, lists::brpoplpush).writes().blocks(),
+    Command::data("bzmpop", -5, NONE, sorted_sets::bzmpop).of("sorted-set").writes().blocks().counted_at(2),
+    Command::data("bzpopmax", -3, BUT_LAST, sorted_sets::bzpopmax).of("sorted-set").writes().blocks(),
+    Command::data("bzpopmin", -3, BUT_LAST, sorted_sets::bzpopmin).of("sorted-set").writes().blocks(),
     Command::server_command("client", -2, "connection", ServerCommand::Client),
     Command::server_command("command", -1, "server", ServerCommand::Command),
     Command::server_command("config", -2, "server", ServerCommand::Config),
@@ -219,6 +39,10 @@ pub const COMMANDS: &[Command] = &[
     Command::data("del", -2, ALL, keys::del).of("generic").writes().no_values(),
     Command::server_command("discard", 1, "transactions", ServerCommand::Discard),
     Command::data("echo", 2, NONE, echo).of("connection"),
+    Command::script("eval").writes(),
+    Command::script("eval_ro"),
+    Command::script("evalsha").writes(),
+    Command::script("evalsha_ro"),
     Command::server_command("exec", 1, "transactions", ServerCommand::Exec),
     Command::data("exists", -2, ALL, keys::exists).of("generic").no_values(),
     Command::data("expire", -3, ONE, keys::expire).of("generic").writes().asks_times().no_values(),
@@ -254,6 +78,19 @@ pub const COMMANDS: &[Command] = &[
     Command::data("incrbyfloat", 3, ONE, strings::incrbyfloat).writes(),
     Command::server_command("info", -1, "server", ServerCommand::Info),
     Command::server_command("keys", 2, "generic", ServerCommand::Keys),
+    Command::list("lindex", 3, ONE, lists::lindex),
+    Command::list("linsert", 5, ONE, lists::linsert).writes(),
+    Command::list("llen", 2, ONE, lists::llen),
+    Command::list("lmove", 5, TWO, lists::lmove).writes(),
+    Command::list("lmpop", -4, NONE, lists::lmpop).writes().counted_at(1),
+    Command::list("lpop", -2, ONE, lists::lpop).writes(),
+    Command::list("lpos", -3, ONE, lists::lpos),
+    Command::list("lpush", -3, ONE, lists::lpush).writes(),
+    Command::list("lpushx", -3, ONE, lists::lpushx).writes(),
+    Command::list("lrange", 4, ONE, lists::lrange),
+    Command::list("lrem", 4, ONE, lists::lrem).writes(),
+    Command::list("lset", 4, ONE, lists::lset).writes(),
+    Command::list("ltrim", 4, ONE, lists::ltrim).writes(),
     Command::data("memory", -2, SECOND, keys::memory).of("server"),
     Command::data("mget", -2, ALL, strings::mget),
     Command::data("mset", -3, PAIRS, strings::mset).writes().blind_up_to(usize::MAX),
@@ -277,9 +114,14 @@ pub const COMMANDS: &[Command] = &[
     Command::data("rename", 3, TWO, keys::rename).of("generic").writes(),
     Command::data("renamenx", 3, TWO, keys::renamenx).of("generic").writes(),
     Command::server_command("reset", 1, "connection", ServerCommand::Reset),
+    Command::list("rpop", -2, ONE, lists::rpop).writes(),
+    Command::list("rpoplpush", 3, TWO, lists::rpoplpush).writes(),
+    Command::list("rpush", -3, ONE, lists::rpush).writes(),
+    Command::list("rpushx", -3, ONE, lists::rpushx).writes(),
     Command::data("sadd", -3, ONE, sets::sadd).of("set").writes(),
     Command::server_command("scan", -2, "generic", ServerCommand::Scan),
     Command::data("scard", 2, ONE, sets::scard).of("set"),
+    Command::server_command("script", -2, "scripting", ServerCommand::Script),
     Command::data("sdiff", -2, ALL, sets::sdiff).of("set"),
     Command::data("sdiffstore", -3, ALL, sets::sdiffstore).of("set").stores(0),
     Command::server_command("select", 2, "connection", ServerCommand::Select),
@@ -312,6 +154,21 @@ pub const COMMANDS: &[Command] = &[
     Command::server_command("unwatch", 1, "transactions", ServerCommand::Unwatch),
     Command::server_command("wait", 3, "generic", ServerCommand::Wait),
     Command::server_command("watch", -2, "transactions", ServerCommand::Watch).names(ALL),
+    Command::stream("xack", -4, ONE, streams::xack).writes(),
+    Command::stream("xadd", -5, ONE, streams::xadd).writes(),
+    Command::stream("xautoclaim", -6, ONE, streams::xautoclaim).writes(),
+    Command::stream("xclaim", -6, ONE, streams::xclaim).writes(),
+    Command::stream("xdel", -3, ONE, streams::xdel).writes(),
+    Command::stream("xgroup", -2, SECOND, streams::xgroup).writes(),
+    Command::stream("xinfo", -2, SECOND, streams::xinfo),
+    Command::stream("xlen", 2, ONE, streams::xlen),
+    Command::stream("xpending", -3, ONE, streams::xpending),
+    Command::stream("xrange", -4, ONE, streams::xrange),
+    Command::stream("xread", -4, NONE, streams::xread).blocks(),
+    Command::stream("xreadgroup", -7, NONE, streams::xreadgroup).writes().blocks(),
+    Command::stream("xrevrange", -4, ONE, streams::xrevrange),
+    Command::stream("xsetid", -3, ONE, streams::xsetid).writes(),
+    Command::stream("xtrim", -4, ONE, streams::xtrim).writes(),
     Command::data("zadd", -4, ONE, sorted_sets::zadd).of("sorted-set").writes(),
     Command::data("zcard", 2, ONE, sorted_sets::zcard).of("sorted-set"),
     Command::data("zcount", 4, ONE, sorted_sets::zcount).of("sorted-set"),
@@ -345,37 +202,3 @@ pub const COMMANDS: &[Command] = &[
     Command::data("zunion", -3, NONE, sorted_sets::zunion).of("sorted-set").counted_at(1),
     Command::data("zunionstore", -4, ONE, sorted_sets::zunionstore).of("sorted-set").stores(0).counted_at(2),
 ];
-
-/// The command with this name, in upper or lower case.
-pub fn find(name: &[u8]) -> Option<&'static Command> {
-    let lowercase = || name.iter().map(u8::to_ascii_lowercase);
-    let found = COMMANDS.binary_search_by(|command| command.name.bytes().cmp(lowercase())).ok()?;
-    Some(&COMMANDS[found])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::why_refused;
-
-    #[test]
-    fn commands_are_found_and_none_is_refused_as_well() {
-        assert!(COMMANDS.windows(2).all(|pair| pair[0].name < pair[1].name), "in order, each once");
-        for command in COMMANDS {
-            let name = command.name.to_uppercase();
-            assert_eq!(find(name.as_bytes()).map(|found| found.name), Some(command.name));
-            assert_eq!(why_refused(name.as_bytes()), None, "{name}");
-        }
-    }
-
-    #[test]
-    fn keys_are_where_the_table_says() {
-        let arguments: Vec<Bytes> = ["mset", "a", "1", "b", "2"].map(Bytes::from).into();
-        let keys =
-            |name: &str| find(name.as_bytes()).unwrap().keys_of(&arguments).cloned().collect::<Vec<_>>();
-        assert_eq!(keys("mset"), ["a", "b"]);
-        assert_eq!(keys("del"), ["a", "1", "b", "2"]);
-        assert_eq!(keys("rename"), ["a", "1"]);
-        assert!(keys("ping").is_empty());
-    }
-}

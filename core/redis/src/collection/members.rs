@@ -1,0 +1,248 @@
+//! The members of a hash, set or sorted set, whether the key is one value or has pages.
+//!
+//! A command opens the key, works on single members, and saves the key. Only [`Members::save`] and
+//! [`Members::store`] decide whether a whole value gets pages.
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    Collection,
+    scores::{Scored, score_item},
+    whole::Whole,
+    work::Step,
+};
+use crate::{
+    Failure,
+    tree::{DAMAGED, Item},
+    value::{CollectionKind, Value},
+    view::{Expiry, View},
+};
+
+/// The tree of all members, by the hash of their names.
+pub(super) const BY_NAME: u64 = 0;
+/// The second tree of a sorted set, by score and name.
+pub(super) const BY_SCORE: u64 = 1;
+
+/// A name with its value. The value is empty in a set, and a [`super::score_value`] in a sorted set.
+pub(crate) type Member = (Bytes, Bytes);
+
+/// An open key. A key that does not exist has no members.
+pub(crate) struct Members<'k> {
+    key: &'k Bytes,
+    pub(super) kind: CollectionKind,
+    pub(super) form: Form,
+    /// The members of a whole sorted set by score, once they were needed.
+    pub(super) by_score: Option<Vec<Scored>>,
+    pub(super) is_changed: bool,
+}
+
+pub(super) enum Form {
+    Whole(Whole),
+    Paged(Collection),
+}
+
+/// The hash that orders members in pages, and is the cursor of scans. JavaScript's numbers hold its 52 bits exactly.
+pub(super) fn name_hash(name: &[u8]) -> u64 {
+    xxh3_64(name) >> 12
+}
+
+impl<'k> Members<'k> {
+    pub fn open(view: &mut View<'_>, key: &'k Bytes, kind: CollectionKind) -> Result<Members<'k>, Failure> {
+        let form = match view.value(key)? {
+            None => Form::Whole(Whole::empty(kind)),
+            Some(Value::Whole(found, encoded)) if found == kind => {
+                let whole = Whole::parse(kind, encoded)?;
+                Step::SkipMember.charge(view, whole.len())?;
+                Form::Whole(whole)
+            }
+            Some(Value::Paged(head)) if head.kind == kind => Form::Paged(Collection::of(head)),
+            Some(_) => return Err(Failure::WRONG_TYPE),
+        };
+        Ok(Members { key, kind, form, by_score: None, is_changed: false })
+    }
+
+    /// Replaces any value and expiry of a key by distinct members. No members delete the key.
+    pub fn store(
+        view: &mut View<'_>,
+        key: &Bytes,
+        kind: CollectionKind,
+        members: Vec<Member>,
+    ) -> Result<(), Failure> {
+        if members.is_empty() {
+            view.remove(key);
+            return Ok(());
+        }
+        Step::SortMember.charge(view, members.len() as u64)?;
+        let value = stored_value(view, kind, &Whole::of(kind, members))?;
+        view.set(key, value, Expiry::Never);
+        Ok(())
+    }
+
+    pub fn len(&self) -> u64 {
+        match &self.form {
+            Form::Whole(whole) => whole.len(),
+            Form::Paged(collection) => collection.count,
+        }
+    }
+
+    /// The value of a member.
+    pub fn get(&self, view: &mut View<'_>, name: &[u8]) -> Result<Option<Bytes>, Failure> {
+        match &self.form {
+            Form::Whole(whole) => Step::CopyMember.charge(view, 1).map(|()| whole.get(name)),
+            Form::Paged(collection) => {
+                Ok(collection.tree(BY_NAME).find(view, name_hash(name), name)?.map(|item| item.value))
+            }
+        }
+    }
+
+    pub fn contains(&self, view: &mut View<'_>, name: &[u8]) -> Result<bool, Failure> {
+        Ok(self.get(view, name)?.is_some())
+    }
+
+    /// Sets a member, and returns whether it is new. Only a set stays unchanged when a member is set to its value.
+    pub fn put(&mut self, view: &mut View<'_>, name: &Bytes, value: Bytes) -> Result<bool, Failure> {
+        self.by_score = None;
+        let is_new = match &mut self.form {
+            Form::Whole(whole) => {
+                Step::SortMember.charge(view, 1).map(|()| whole.set(name, Some(value)).is_none())?
+            }
+            Form::Paged(collection) => {
+                let item = name_item((name.clone(), value));
+                let old = collection.tree(BY_NAME).put(view, &item)?;
+                if self.kind == CollectionKind::SortedSet {
+                    if let Some(old) = &old {
+                        delete_score(view, *collection, old)?;
+                    }
+                    collection.tree(BY_SCORE).put(view, &score_item(name, &item.value)?)?;
+                }
+                collection.count = collection.count.saturating_add(old.is_none().into());
+                old.is_none()
+            }
+        };
+        self.is_changed |= is_new || self.kind != CollectionKind::Set;
+        Ok(is_new)
+    }
+
+    /// Removes members, and returns how many of them existed.
+    pub fn remove<'n>(
+        &mut self,
+        view: &mut View<'_>,
+        names: impl IntoIterator<Item = &'n Bytes>,
+    ) -> Result<u64, Failure> {
+        self.by_score = None;
+        let before = self.len();
+        for name in names {
+            match &mut self.form {
+                Form::Whole(whole) => {
+                    Step::SortMember.charge(view, 1)?;
+                    whole.set(name, None);
+                }
+                Form::Paged(collection) => {
+                    let Some(old) = collection.tree(BY_NAME).delete(view, name_hash(name), name)? else {
+                        continue;
+                    };
+                    if self.kind == CollectionKind::SortedSet {
+                        delete_score(view, *collection, &old)?;
+                    }
+                    collection.count = collection.count.checked_sub(1).ok_or(DAMAGED)?;
+                }
+            }
+        }
+        self.is_changed |= self.len() < before;
+        Ok(before - self.len())
+    }
+
+    /// Removes all members without reading them.
+    pub fn clear(&mut self) {
+        self.is_changed |= self.len() > 0;
+        (self.form, self.by_score) = (Form::Whole(Whole::empty(self.kind)), None);
+    }
+
+    /// All members, in the order in which they are stored.
+    pub(super) fn unordered(&self, view: &mut View<'_>) -> Result<Vec<Member>, Failure> {
+        match &self.form {
+            Form::Whole(whole) => Step::TakeMember.charge(view, whole.len()).and_then(|()| whole.members()),
+            Form::Paged(collection) => {
+                let items = collection.tree(BY_NAME).range(view, 0..u64::MAX, false)?;
+                Ok(items.into_iter().map(|item| (item.name, item.value)).collect())
+            }
+        }
+    }
+
+    /// All members, in the order of their names.
+    pub fn all(&self, view: &mut View<'_>) -> Result<Vec<Member>, Failure> {
+        if let Form::Whole(_) = self.form {
+            return self.unordered(view);
+        }
+        // The sort is charged first, so that a key which is far too large is rejected without reading it.
+        Step::SortMember.charge(view, self.len())?;
+        let mut members = self.unordered(view)?;
+        members.sort_by_cached_key(|(name, _)| leading_bytes(name));
+        for tied in members.chunk_by_mut(|one, other| leading_bytes(&one.0) == leading_bytes(&other.0)) {
+            tied.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        }
+        Ok(members)
+    }
+
+    /// Writes the changes into the key, and keeps its expiry. A key without members is deleted.
+    pub fn save(self, view: &mut View<'_>) -> Result<(), Failure> {
+        match self.form {
+            _ if !self.is_changed => Ok(()),
+            Form::Paged(collection) => collection.save(view, self.key),
+            Form::Whole(whole) => {
+                let value = stored_value(view, self.kind, &whole)?;
+                view.update(self.key, value);
+                Ok(())
+            }
+        }
+    }
+}
+
+/// The start of a name as a number with the same order. Sorting by it avoids a cache miss for each comparison.
+fn leading_bytes(name: &[u8]) -> u128 {
+    let mut bytes = [0; size_of::<u128>()];
+    let length = name.len().min(bytes.len());
+    bytes[..length].copy_from_slice(&name[..length]);
+    u128::from_be_bytes(bytes)
+}
+
+fn name_item((name, value): Member) -> Item {
+    Item { number: name_hash(&name), name, value }
+}
+
+/// Removes a member of a sorted set from the tree of scores, given its item in the tree of names.
+fn delete_score(view: &mut View<'_>, collection: Collection, item: &Item) -> Result<(), Failure> {
+    collection.tree(BY_SCORE).delete_all(view, &[score_item(&item.name, &item.value)?.key()])
+}
+
+/// The value for a key: the encoded members, or the head of new pages.
+fn stored_value(view: &mut View<'_>, kind: CollectionKind, whole: &Whole) -> Result<Value, Failure> {
+    let encoded = whole.encode();
+    if whole.len() == 0 || !view.should_page(encoded.len()) {
+        return Ok(Value::Whole(kind, encoded));
+    }
+    Ok(Value::Paged(build(view, kind, Whole::parse(kind, encoded)?.members()?)?.head()))
+}
+
+/// A new paged collection of distinct members.
+pub(super) fn build(
+    view: &mut View<'_>,
+    kind: CollectionKind,
+    members: Vec<Member>,
+) -> Result<Collection, Failure> {
+    let collection = Collection { count: members.len() as u64, ..Collection::create(view, kind)? };
+    let mut fill = |tree, mut items: Vec<Item>| {
+        Step::CopyMember.charge(view, collection.count)?;
+        items.sort_unstable_by(|one, other| one.key().cmp(&other.key()));
+        collection.tree(tree).insert(view, 0, &items)
+    };
+    if kind == CollectionKind::SortedSet {
+        fill(
+            BY_SCORE,
+            members.iter().map(|(name, value)| score_item(name, value)).collect::<Result<_, _>>()?,
+        )?;
+    }
+    fill(BY_NAME, members.into_iter().map(name_item).collect())?;
+    Ok(collection)
+}

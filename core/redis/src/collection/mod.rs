@@ -1,0 +1,155 @@
+//! Keys whose members are in pages ([`Collection`]), and hashes, sets and sorted sets in either form ([`Members`]).
+
+mod combine;
+mod members;
+mod sample;
+mod scores;
+mod scratch;
+mod whole;
+mod work;
+
+use bytes::Bytes;
+use keyspace::program::PageId;
+
+pub(crate) use combine::{SetOperation, count_common};
+pub(crate) use members::{Member, Members};
+pub(crate) use sample::{random_members, scan};
+pub(crate) use scores::{Scored, score_of, score_value, sort_by_score};
+pub(crate) use scratch::ScratchPages;
+use work::Step;
+
+use crate::{
+    Failure,
+    tree::{COUNTER_PAGE, Item, Pages, Tree},
+    value::{CollectionKind, Head, Value},
+    view::View,
+};
+
+/// The tree that lists the trees made by [`Collection::new_tree`]. Trees with lower IDs are free for any use.
+const DIRECTORY_TREE: u64 = 5;
+/// The page with the collection's header.
+const HEADER_PAGE: u64 = 6;
+
+/// A paged key: any number of trees, and a header.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Collection {
+    kind: CollectionKind,
+    number: u64,
+    /// Number of members, which the caller keeps up to date.
+    pub count: u64,
+}
+
+impl Collection {
+    /// The paged collection in a key; `None` if the key does not exist.
+    pub fn open(
+        view: &mut View<'_>,
+        key: &Bytes,
+        kind: CollectionKind,
+    ) -> Result<Option<Collection>, Failure> {
+        match view.value(key)? {
+            None => Ok(None),
+            Some(Value::Paged(head)) if head.kind == kind => Ok(Some(Collection::of(head))),
+            Some(_) => Err(Failure::WRONG_TYPE),
+        }
+    }
+
+    /// An empty collection, which belongs to no key until it is saved.
+    pub fn create(view: &mut View<'_>, kind: CollectionKind) -> Result<Collection, Failure> {
+        Ok(Collection { kind, number: view.new_collection()?, count: 0 })
+    }
+
+    fn of(head: Head) -> Collection {
+        Collection { kind: head.kind, number: head.collection, count: head.count }
+    }
+
+    fn head(self) -> Head {
+        Head { kind: self.kind, count: self.count, collection: self.number }
+    }
+
+    /// The tree with an ID from 0 to 4, or with the ID of a tree from [`Collection::new_tree`].
+    pub fn tree(self, id: u64) -> Tree {
+        Tree::new(self.number, id)
+    }
+
+    /// Adds an empty tree.
+    pub fn new_tree(self, view: &mut View<'_>) -> Result<Tree, Failure> {
+        let directory = self.tree(DIRECTORY_TREE);
+        let id = directory.allocate(view, 1)?.start;
+        directory.put(view, &Item { number: id, ..Item::default() })?;
+        Ok(self.tree(id))
+    }
+
+    /// Deletes a tree from [`Collection::new_tree`] with its items.
+    pub fn drop_tree(self, view: &mut View<'_>, tree: Tree) -> Result<(), Failure> {
+        tree.remove(view, 0..u64::MAX)?;
+        self.tree(DIRECTORY_TREE).delete(view, tree.id(), b"").map(drop)
+    }
+
+    /// The header; empty if none was set.
+    pub fn header(self, view: &mut View<'_>) -> Result<Bytes, Failure> {
+        Ok(view.page(self.page_id(HEADER_PAGE))?.unwrap_or_default())
+    }
+
+    pub fn set_header(self, view: &mut View<'_>, header: Bytes) {
+        view.put_page(self.page_id(HEADER_PAGE), header);
+    }
+
+    /// Writes the head into a key, and keeps the key's expiry. Only a stream exists without members.
+    pub fn save(self, view: &mut View<'_>, key: &Bytes) -> Result<(), Failure> {
+        if self.count == 0 && self.kind != CollectionKind::Stream {
+            view.remove(key);
+        } else {
+            view.update(key, Value::Paged(self.head()));
+        }
+        view.check()
+    }
+
+    fn page_id(self, number: u64) -> PageId {
+        PageId { collection: self.number, number }
+    }
+}
+
+/// Copies all pages of a collection, and returns the head of the copy.
+pub(crate) fn copy(view: &mut View<'_>, head: Head) -> Result<Head, Failure> {
+    let source = Collection::of(head);
+    let copy = Collection { number: view.new_collection()?, ..source };
+    let listed = source.tree(DIRECTORY_TREE).range(view, 0..u64::MAX, false)?;
+    for id in (0..=DIRECTORY_TREE).chain(listed.iter().map(|item| item.number)) {
+        source.tree(id).copy_to(view, copy.number)?;
+    }
+    for number in [HEADER_PAGE, COUNTER_PAGE] {
+        if let Some(bytes) = view.page(source.page_id(number))? {
+            view.put_page(copy.page_id(number), bytes);
+        }
+    }
+    Ok(copy.head())
+}
+
+/// The size of a collection's members, estimated from the first items of its first tree.
+pub(crate) fn estimate_bytes(view: &mut View<'_>, head: Head) -> Result<usize, Failure> {
+    const SAMPLES: u64 = 5;
+    let items = Collection::of(head).tree(0).range(view, 0..SAMPLES, false)?;
+    let bytes: usize = items.iter().map(|item| item.name.len() + item.value.len()).sum();
+    Ok(bytes.saturating_mul(head.count as usize) / items.len().max(1))
+}
+
+impl Pages for View<'_> {
+    fn read(&mut self, id: PageId) -> Result<Option<Bytes>, Failure> {
+        Step::SearchPage.charge(self, 1)?;
+        self.page(id)
+    }
+
+    fn write(&mut self, id: PageId, bytes: Bytes) -> Result<(), Failure> {
+        self.put_page(id, bytes);
+        Step::RewritePage.charge(self, 1)
+    }
+
+    fn delete(&mut self, id: PageId) -> Result<(), Failure> {
+        self.delete_page(id);
+        self.check()
+    }
+
+    fn charge_members(&mut self, count: u64) -> Result<(), Failure> {
+        Step::CopyMember.charge(self, count)
+    }
+}

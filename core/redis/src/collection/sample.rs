@@ -1,0 +1,128 @@
+//! Parts of a hash, set or sorted set: random members, and the steps of a scan.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::{
+    members::{BY_NAME, Form, Member, Members},
+    score_of, score_value,
+    work::Step,
+};
+use crate::{
+    Answer, Failure,
+    arguments::is,
+    number::{shortest, whole},
+    reply::Reply,
+    tree::DAMAGED,
+    value::CollectionKind,
+    view::View,
+};
+
+/// Most members that are drawn with repetition, since the response is in memory.
+const REPEATED_MAX: u64 = 65_536;
+/// Members that a step of a scan visits without `COUNT`.
+const SCANNED_DEFAULT: usize = 10;
+/// Members and bytes after which a step of a scan ends, whatever its `COUNT`.
+const SCANNED_MAX: usize = 10_000;
+const SCANNED_BYTES_MAX: usize = 1 << 20;
+/// Number of items whose reading in order costs as much as one descent.
+pub(super) const ITEMS_PER_DESCENT: u64 = 16;
+
+/// Draws `count` distinct members. A negative count draws that many with repetition.
+pub(crate) fn random_members(
+    view: &mut View<'_>,
+    members: &Members<'_>,
+    count: i64,
+) -> Result<Vec<Member>, Failure> {
+    let ranks = random_ranks(view, members.len(), count)?;
+    if let Form::Paged(collection) = members.form
+        && (ranks.len() as u64) < members.len() / ITEMS_PER_DESCENT
+    {
+        let items = ranks.into_iter().map(|rank| collection.tree(BY_NAME).get(view, rank as u64));
+        return items.map(|item| item.map(|item| (item.name, item.value))).collect();
+    }
+    let all = members.unordered(view)?;
+    ranks.into_iter().map(|rank| all.get(rank).cloned().ok_or(DAMAGED)).collect()
+}
+
+fn random_ranks(view: &mut View<'_>, length: u64, count: i64) -> Result<Vec<usize>, Failure> {
+    let repeats = count < 0 && length > 0;
+    let count = if repeats { count.unsigned_abs() } else { count.unsigned_abs().min(length) };
+    if repeats && count > REPEATED_MAX {
+        return Err(Failure::known("ERR value is out of range"));
+    }
+    Step::SortMember.charge(view, count)?;
+    let (length, count) = (length as usize, count as usize);
+    if repeats {
+        return Ok((0..count).map(|_| view.chance(length)).collect());
+    }
+    // A Fisher-Yates shuffle that stores only the ranks which have moved.
+    let mut moved = BTreeMap::new();
+    let ranks = (length - count..length).rev().map(|last| {
+        let (drawn, replacement) = (view.chance(last + 1), moved.get(&last).copied().unwrap_or(last));
+        moved.insert(drawn, replacement).unwrap_or(drawn)
+    });
+    Ok(ranks.collect())
+}
+
+/// `HSCAN`, `SSCAN` or `ZSCAN`: `key cursor [MATCH pattern] [COUNT count]`. A whole value is returned at once.
+pub(crate) fn scan(view: &mut View<'_>, arguments: &[Bytes], kind: CollectionKind) -> Answer {
+    let mut members = Members::open(view, &arguments[1], kind)?;
+    let cursor = std::str::from_utf8(&arguments[2]).ok().and_then(|text| text.parse::<u64>().ok());
+    let cursor = cursor.ok_or(Failure::known("ERR invalid cursor"))?;
+    let (mut pattern, mut count) = (None, SCANNED_DEFAULT);
+    for option in arguments[3..].chunks(2) {
+        match option {
+            [name, text] if is(name, "match") => pattern = Some(text),
+            [name, text] if is(name, "count") => {
+                count =
+                    usize::try_from(whole(text)?).ok().filter(|count| *count > 0).ok_or(Failure::SYNTAX)?;
+            }
+            _ => return Err(Failure::SYNTAX),
+        }
+    }
+    let (visited, next) = scan_step(view, &mut members, cursor, count.min(SCANNED_MAX))?;
+    let mut found = Vec::new();
+    for (name, value) in visited {
+        if let Some(pattern) = pattern
+            && !view.matches(pattern, &name)?
+        {
+            continue;
+        }
+        found.push(Reply::Bulk(name));
+        match kind {
+            CollectionKind::Hash => found.push(Reply::Bulk(value)),
+            CollectionKind::SortedSet => found.push(Reply::text(shortest(score_of(&value)?))),
+            _ => {}
+        }
+    }
+    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found)]))
+}
+
+/// The members from a cursor on, and the next cursor. A step never ends between members with the same hash.
+fn scan_step(
+    view: &mut View<'_>,
+    members: &mut Members<'_>,
+    cursor: u64,
+    count: usize,
+) -> Result<(Vec<Member>, u64), Failure> {
+    let tree = match members.form {
+        Form::Paged(collection) => collection.tree(BY_NAME),
+        Form::Whole(_) if members.kind == CollectionKind::SortedSet => {
+            let all = members.by_rank(view, 0..u64::MAX, false)?;
+            return Ok((all.into_iter().map(|(name, score)| (name, score_value(score))).collect(), 0));
+        }
+        Form::Whole(_) => return Ok((members.all(view)?, 0)),
+    };
+    let mut items = tree.cursor(tree.rank(view, cursor, b"")?..u64::MAX, false);
+    let (mut visited, mut bytes, mut last) = (Vec::new(), 0, cursor);
+    while let Some(item) = items.next(view)? {
+        if item.number > last && (visited.len() >= count || bytes >= SCANNED_BYTES_MAX) {
+            return Ok((visited, item.number));
+        }
+        (bytes, last) = (bytes + item.name.len() + item.value.len(), item.number);
+        visited.push((item.name, item.value));
+    }
+    Ok((visited, 0))
+}

@@ -1,0 +1,278 @@
+//! The properties of a command: name, positions of the keys, and function.
+
+mod table;
+
+use bytes::Bytes;
+
+pub use table::COMMANDS;
+
+use crate::{Answer, Failure, Reply, View, program::script, request::number, streams};
+
+/// A command on the keys that it names.
+pub type Run = fn(&mut View<'_>, &[Bytes]) -> Answer;
+
+/// Command that concerns a connection or a whole keyspace. The server runs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)] // Each is the command of its name.
+pub enum ServerCommand {
+    Acl,
+    Auth,
+    Client,
+    Command,
+    Config,
+    DbSize,
+    Discard,
+    Exec,
+    FlushAll,
+    FlushDb,
+    Function,
+    Hello,
+    Info,
+    Keys,
+    Multi,
+    PSubscribe,
+    PUnsubscribe,
+    PubSub,
+    Publish,
+    Quit,
+    Quorate,
+    RandomKey,
+    Reset,
+    Scan,
+    Script,
+    Select,
+    Subscribe,
+    Time,
+    Unsubscribe,
+    Unwatch,
+    Wait,
+    Watch,
+}
+
+/// Kinds of commands.
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    /// A function of the keys that the command names.
+    Data(Run),
+    /// A command that the server runs.
+    Server(ServerCommand),
+}
+
+/// A command.
+#[derive(Clone, Copy, Debug)]
+pub struct Command {
+    /// Its name in lower case.
+    pub name: &'static str,
+    /// Number of arguments including the name. A negative number is a minimum.
+    pub arity: i32,
+    /// Whether it may change keys.
+    pub writes: bool,
+    /// Positions of the keys among the arguments: the first, the last (from the end if it is negative), and the
+    /// step.
+    pub keys: (i32, i32, i32),
+    /// Position of the argument that counts the keys after it; 0 if there is none.
+    pub counted_at: usize,
+    /// Position among its keys of the only key that it may change; `None` if a writing command may change all.
+    pub destination: Option<usize>,
+    /// Redis' group for the command.
+    pub group: &'static str,
+    /// Whether it needs the remaining times of its keys.
+    pub asks_times: bool,
+    /// Number of arguments up to which the command sets its keys without reading them.
+    pub blind_up_to: usize,
+    /// Whether it reads the values of its keys, not only whether they exist.
+    pub reads_values: bool,
+    /// Whether it runs only in a [`crate::Program`], and not on a [`crate::KeySnapshot`].
+    pub needs_program: bool,
+    /// Whether it can wait for elements.
+    pub blocks: bool,
+    /// The function or the server command.
+    pub kind: Kind,
+}
+
+impl Command {
+    const fn data(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
+        Command::new(name, arity, keys, "string", Kind::Data(run))
+    }
+
+    const fn list(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
+        Command { needs_program: true, ..Command::data(name, arity, keys, run).of("list") }
+    }
+
+    const fn stream(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
+        Command { needs_program: true, ..Command::data(name, arity, keys, run).of("stream") }
+    }
+
+    const fn script(name: &'static str) -> Command {
+        Command {
+            needs_program: true,
+            ..Command::data(name, -3, NONE, script::nested).of("scripting").counted_at(2)
+        }
+    }
+
+    const fn server_command(
+        name: &'static str,
+        arity: i32,
+        group: &'static str,
+        server_command: ServerCommand,
+    ) -> Command {
+        Command::new(name, arity, NONE, group, Kind::Server(server_command))
+    }
+
+    const fn new(
+        name: &'static str,
+        arity: i32,
+        keys: (i32, i32, i32),
+        group: &'static str,
+        kind: Kind,
+    ) -> Command {
+        Command {
+            name,
+            arity,
+            writes: false,
+            keys,
+            counted_at: 0,
+            destination: None,
+            group,
+            asks_times: false,
+            blind_up_to: 0,
+            reads_values: true,
+            needs_program: false,
+            blocks: false,
+            kind,
+        }
+    }
+
+    const fn names(self, keys: (i32, i32, i32)) -> Command {
+        Command { keys, ..self }
+    }
+
+    const fn writes(self) -> Command {
+        Command { writes: true, ..self }
+    }
+
+    const fn blocks(self) -> Command {
+        Command { blocks: true, needs_program: true, ..self }
+    }
+
+    const fn stores(self, destination: usize) -> Command {
+        Command { destination: Some(destination), ..self.writes() }
+    }
+
+    const fn of(self, group: &'static str) -> Command {
+        Command { group, ..self }
+    }
+
+    const fn no_values(self) -> Command {
+        Command { reads_values: false, ..self }
+    }
+
+    const fn asks_times(self) -> Command {
+        Command { asks_times: true, ..self }
+    }
+
+    const fn counted_at(self, argument: usize) -> Command {
+        Command { counted_at: argument, ..self }
+    }
+
+    const fn blind_up_to(self, arguments: usize) -> Command {
+        Command { blind_up_to: arguments, ..self }
+    }
+
+    /// Whether it accepts this number of arguments, including its name.
+    pub fn takes(&self, arguments: usize) -> bool {
+        let arguments = arguments as i64;
+        if self.arity < 0 { arguments >= -i64::from(self.arity) } else { arguments == i64::from(self.arity) }
+    }
+
+    /// The keys among its arguments, possibly with repetitions.
+    pub fn keys_of<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a> {
+        let (first, last, step) = self.keys;
+        let end = if last < 0 { arguments.len() as i32 + last } else { last };
+        let count = if first == 0 { 0 } else { (end - first + 1).max(0) as usize };
+        let named = arguments.iter().skip(first as usize).take(count).step_by(step.max(1) as usize);
+        named.chain(self.movable_keys(arguments))
+    }
+
+    /// The keys whose positions depend on other arguments.
+    pub(crate) fn movable_keys<'a>(&self, arguments: &'a [Bytes]) -> &'a [Bytes] {
+        match arguments.get(self.counted_at..) {
+            Some([count, rest @ ..]) if self.counted_at > 0 => {
+                let count = number(count).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
+                &rest[..count.min(rest.len())]
+            }
+            Some([_, ..]) if self.has_movable_keys() => streams::read_keys(arguments),
+            _ => &[],
+        }
+    }
+
+    /// Whether the positions of some keys depend on other arguments.
+    pub(crate) fn has_movable_keys(&self) -> bool {
+        self.counted_at > 0 || (self.blocks && self.group == "stream")
+    }
+
+    /// Whether it is `EVAL` or one of its variants.
+    pub fn is_script(&self) -> bool {
+        self.needs_program && self.group == "scripting"
+    }
+
+    /// Whether the keys must be read before it runs.
+    pub fn reads(&self, arguments: &[Bytes]) -> bool {
+        arguments.len() > self.blind_up_to
+    }
+}
+
+/// No keys except counted ones.
+const NONE: (i32, i32, i32) = (0, 0, 0);
+
+/// `PING [text]`
+fn ping(_: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    match &arguments[1..] {
+        [] => Ok(Reply::Simple("PONG")),
+        [text] => Ok(Reply::Bulk(text.clone())),
+        _ => Err(Failure::wrong_count("ping")),
+    }
+}
+
+/// `ECHO text`
+fn echo(_: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    Ok(Reply::Bulk(arguments[1].clone()))
+}
+
+/// The command with this name, in upper or lower case.
+pub fn find(name: &[u8]) -> Option<&'static Command> {
+    const NAME_BYTES_MAX: usize = 24;
+    let mut buffer = [0; NAME_BYTES_MAX];
+    let lowercase = buffer.get_mut(..name.len())?;
+    lowercase.copy_from_slice(name);
+    lowercase.make_ascii_lowercase();
+    let found = COMMANDS.binary_search_by(|command| command.name.as_bytes().cmp(lowercase)).ok()?;
+    Some(&COMMANDS[found])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::why_refused;
+
+    #[test]
+    fn commands_are_found_and_none_is_refused_as_well() {
+        assert!(COMMANDS.windows(2).all(|pair| pair[0].name < pair[1].name), "in order, each once");
+        for command in COMMANDS {
+            let name = command.name.to_uppercase();
+            assert_eq!(find(name.as_bytes()).map(|found| found.name), Some(command.name));
+            assert_eq!(why_refused(name.as_bytes()), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn keys_are_where_the_table_says() {
+        let arguments: Vec<Bytes> = ["mset", "a", "1", "b", "2"].map(Bytes::from).into();
+        let keys =
+            |name: &str| find(name.as_bytes()).unwrap().keys_of(&arguments).cloned().collect::<Vec<_>>();
+        assert_eq!(keys("mset"), ["a", "b"]);
+        assert_eq!(keys("del"), ["a", "1", "b", "2"]);
+        assert_eq!(keys("rename"), ["a", "1"]);
+        assert!(keys("ping").is_empty());
+    }
+}

@@ -1,0 +1,130 @@
+//! Protobuf encodings of programs and their results. Results are also stored in log entries, so tags never change.
+
+use access::Range;
+use bytes::Bytes;
+use prost::{DecodeError, Message};
+
+use super::{Program, ProgramResult, Script, ScriptRights, Wait};
+use crate::Protocol;
+
+#[derive(Message)]
+struct ProgramBody {
+    #[prost(message, repeated, tag = "1")]
+    commands: Vec<CommandBody>,
+    #[prost(bool, tag = "2")]
+    is_atomic: bool,
+    #[prost(message, repeated, tag = "3")]
+    watched: Vec<WatchBody>,
+    #[prost(bool, tag = "4")]
+    is_resp3: bool,
+    #[prost(message, repeated, tag = "5")]
+    scripts: Vec<Script>,
+    #[prost(message, optional, tag = "6")]
+    rights: Option<RightsBody>,
+}
+
+#[derive(Message)]
+struct CommandBody {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    arguments: Vec<Bytes>,
+}
+
+#[derive(Message)]
+struct WatchBody {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(uint64, tag = "2")]
+    revision: u64,
+}
+
+#[derive(Message)]
+struct RightsBody {
+    #[prost(message, repeated, tag = "1")]
+    read: Vec<RangeBody>,
+    #[prost(message, repeated, tag = "2")]
+    write: Vec<RangeBody>,
+    #[prost(message, repeated, tag = "3")]
+    publish: Vec<RangeBody>,
+}
+
+#[derive(Message)]
+struct RangeBody {
+    #[prost(bytes = "vec", tag = "1")]
+    start: Vec<u8>,
+    #[prost(bytes = "vec", optional, tag = "2")]
+    end: Option<Vec<u8>>,
+}
+
+#[derive(Message)]
+struct ResultBody {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    replies: Vec<Bytes>,
+    #[prost(message, repeated, tag = "2")]
+    published: Vec<PublishedBody>,
+    #[prost(bool, tag = "3")]
+    watch_failed: bool,
+    #[prost(message, optional, tag = "4")]
+    wait: Option<Wait>,
+}
+
+#[derive(Message)]
+struct PublishedBody {
+    #[prost(bytes = "bytes", tag = "1")]
+    channel: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    message: Bytes,
+}
+
+fn convert<A, B>(items: Vec<A>, one: impl Fn(A) -> B) -> Vec<B> {
+    items.into_iter().map(one).collect()
+}
+
+impl Program {
+    /// The bytes that a node forwards.
+    pub fn encode(&self) -> Vec<u8> {
+        let Program { commands, is_atomic, watched, protocol, scripts, rights } = self.clone();
+        let commands = convert(commands, |arguments| CommandBody { arguments });
+        let watched = convert(watched, |(key, revision)| WatchBody { key, revision });
+        let rights = rights.map(|ScriptRights { read, write, publish }| {
+            let ranges = |ranges| convert(ranges, |Range { start, end }| RangeBody { start, end });
+            RightsBody { read: ranges(read), write: ranges(write), publish: ranges(publish) }
+        });
+        let is_resp3 = protocol == Protocol::Three;
+        ProgramBody { commands, is_atomic, watched, is_resp3, scripts, rights }.encode_to_vec()
+    }
+
+    /// Reads the bytes of [`Program::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are not a program.
+    pub fn decode(bytes: Bytes) -> Result<Program, DecodeError> {
+        let ProgramBody { commands, is_atomic, watched, is_resp3, scripts, rights } = Message::decode(bytes)?;
+        let commands = convert(commands, |command| command.arguments);
+        let watched = convert(watched, |watch| (watch.key, watch.revision));
+        let rights = rights.map(|RightsBody { read, write, publish }| {
+            let ranges = |ranges| convert(ranges, |RangeBody { start, end }| Range { start, end });
+            ScriptRights { read: ranges(read), write: ranges(write), publish: ranges(publish) }
+        });
+        let protocol = if is_resp3 { Protocol::Three } else { Protocol::Two };
+        Ok(Program { commands, is_atomic, watched, protocol, scripts, rights })
+    }
+}
+
+impl ProgramResult {
+    /// The bytes that a leader sends or logs.
+    pub fn encode(&self) -> Vec<u8> {
+        let ProgramResult { replies, published, watch_failed, wait } = self.clone();
+        let published = convert(published, |(channel, message)| PublishedBody { channel, message });
+        ResultBody { replies, published, watch_failed, wait }.encode_to_vec()
+    }
+
+    /// Reads the bytes of [`ProgramResult::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are not a result.
+    pub fn decode(bytes: Bytes) -> Result<ProgramResult, DecodeError> {
+        let ResultBody { replies, published, watch_failed, wait } = Message::decode(bytes)?;
+        let published = convert(published, |one| (one.channel, one.message));
+        Ok(ProgramResult { replies, published, watch_failed, wait })
+    }
+}

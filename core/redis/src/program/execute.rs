@@ -1,0 +1,125 @@
+//! Runs the commands of a program in order.
+//!
+//! A command that exceeds a limit has no effect. In a transaction, no command has an effect then. In a pipeline, the
+//! command is left for the next program unless it is the first, so each command can use the whole of each limit.
+
+use bytes::Bytes;
+use keyspace::program::Change;
+use storage::StoreError;
+use types::{ErrorCode, Problem};
+
+use super::{Context, Execution, Program, ProgramResult, Scripts, command_of, script, wait::WAIT_KEYS_MAX};
+use crate::{
+    Answer, Failure, KEYS_MAX, Reply, View,
+    collection::ScratchPages,
+    view::{Caller, Fault, Savepoint, too_large},
+};
+
+/// Work in microseconds after which a pipeline stops, so that other clients are served.
+const PIPELINE_WORK: u64 = 10_000;
+/// Size of changes and replies after which a pipeline stops.
+const PIPELINE_BYTES: usize = 1024 * 1024;
+/// Largest size of a program's replies. A reply can repeat a value many times.
+const REPLIES_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// Runs a program. Without an engine, each script gets an error as its reply.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn run(
+    program: &Program,
+    context: Context<'_>,
+    scripts: Option<&mut (dyn Scripts + '_)>,
+) -> Result<Execution, StoreError> {
+    let mut view = View::of(context);
+    let (result, changes) = match run_all(&mut view, program, scripts) {
+        Ok((result, changes)) => (Ok(result), changes),
+        Err(Fault::Store(error)) => return Err(error),
+        Err(Fault::Refused(problem)) => (Err(problem), Vec::new()),
+        Err(Fault::Stopped(failure)) => {
+            let message = format!("a script of the transaction was stopped ({failure})");
+            let next_step = "do less work in one script";
+            (Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)), Vec::new())
+        }
+    };
+    let whole_bytes = if changes.is_empty() { 0 } else { view.whole_bytes() };
+    Ok(Execution { result, changes, work: view.work(), whole_bytes })
+}
+
+fn run_all(
+    view: &mut View<'_>,
+    program: &Program,
+    mut scripts: Option<&mut (dyn Scripts + '_)>,
+) -> Result<(ProgramResult, Vec<Change>), Fault> {
+    let watch_failed = program.watched.iter().any(|(key, revision)| view.revision(key) != *revision);
+    view.take_fault()?;
+    let commands = if watch_failed { &[] } else { &program.commands[..] };
+    let (mut replies, mut reply_bytes) = (Vec::new(), 0);
+    let (mut changes, mut scratch) = (None, ScratchPages::plan(program));
+    for (position, arguments) in commands.iter().enumerate() {
+        let start = view.begin();
+        let reply = run_one(view, program, scripts.as_deref_mut(), &mut scratch, start, arguments)
+            .unwrap_or_else(Reply::from);
+        let bytes = reply.bytes();
+        reply_bytes += bytes;
+        if reply_bytes > REPLIES_BYTES_MAX {
+            view.refuse(too_large(format!("the replies have more than {REPLIES_BYTES_MAX} bytes together")));
+        }
+        let is_within_limits = view.charge_bytes(bytes).is_ok();
+        let is_full = view.work() >= PIPELINE_WORK || view.written_bytes() + reply_bytes >= PIPELINE_BYTES;
+        let is_last = position + 1 == commands.len() || (is_full && !program.is_atomic);
+        if is_last && is_within_limits {
+            view.caller = Caller::Batch;
+            let finished = scratch.finish(view).map_err(|failure| too_large(failure.to_string()));
+            changes = finished.and_then(|()| view.changes()).map_err(|problem| view.refuse(problem)).ok();
+        }
+        match view.take_fault() {
+            Ok(()) => replies.push(reply.encoded(program.protocol)),
+            Err(fault) if program.is_atomic || matches!(fault, Fault::Store(_)) => return Err(fault),
+            Err(fault) => {
+                view.roll_back(start);
+                if position == 0 || matches!(fault, Fault::Stopped(_)) {
+                    replies.push(Reply::from(fault.failure()).encoded(program.protocol));
+                }
+                break;
+            }
+        }
+        if is_last {
+            break;
+        }
+    }
+    let changes = changes.map_or_else(|| view.changes(), Ok).map_err(Fault::Refused)?;
+    let published = std::mem::take(&mut view.published);
+    Ok((ProgramResult { replies, published, watch_failed, wait: view.wait.take() }, changes))
+}
+
+fn run_one(
+    view: &mut View<'_>,
+    program: &Program,
+    scripts: Option<&mut (dyn Scripts + '_)>,
+    scratch: &mut ScratchPages<'_>,
+    start: Savepoint,
+    arguments: &[Bytes],
+) -> Answer {
+    const UNKNOWN: Failure = Failure::known("ERR unknown command, or wrong number of arguments");
+    view.caller = if program.is_lone() { Caller::Lone } else { Caller::Batch };
+    view.protocol = program.protocol;
+    view.charge_items(arguments.len() as u64)?;
+    let command = command_of(arguments).ok_or(UNKNOWN)?;
+    if command.is_script() {
+        return script::eval(view, program, scripts, start, command, arguments);
+    }
+    let keys = command.keys_of(arguments).count();
+    let limit = if command.may_block(arguments) { WAIT_KEYS_MAX } else { KEYS_MAX };
+    if keys > limit {
+        return Err(
+            view.refuse(too_large(format!("the command names {keys} keys, and the limit is {limit}")))
+        );
+    }
+    // The view checks every other key when it loads the key.
+    if let Some(empty) = command.keys_of(arguments).find(|key| key.is_empty()) {
+        view.check_key(empty).map_err(|problem| view.refuse(problem))?;
+    }
+    scratch.prepare(view, command, arguments)?;
+    view.attempt(start, command.in_program().ok_or(UNKNOWN)?, arguments)
+}

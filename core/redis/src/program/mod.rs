@@ -1,0 +1,162 @@
+//! Programs: a command, pipeline, transaction or script that runs once, on the rows of one shard.
+//!
+//! [`run`] is a pure function from a [`Program`] and its [`Context`] to replies and changes of rows. The leader logs
+//! the changes, so no other replica runs a command. `docs/internals/redis-programs.md` has the protocol.
+
+mod codec;
+mod execute;
+mod rights;
+pub(crate) mod script;
+pub(crate) mod server;
+mod wait;
+
+use bytes::Bytes;
+use keyspace::program::Change;
+use storage::ReadRows;
+use types::{GroupId, LeaseId, Problem};
+
+pub use execute::run;
+pub use rights::ScriptRights;
+pub use script::{Script, ScriptCall, ScriptCommands, Scripts, Stopped};
+pub use wait::Wait;
+
+use crate::{Command, Protocol, find, view::too_large};
+
+/// Largest encoded program. It fits into one frame between nodes.
+const PROGRAM_BYTES_MAX: usize = 7 * 1024 * 1024;
+/// Most bytes that the encoding adds to a byte string or a list.
+const FIELD_BYTES: usize = 5;
+
+/// Commands that run together.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Program {
+    /// The commands, each with its name and arguments.
+    pub commands: Vec<Vec<Bytes>>,
+    /// Whether all commands run or none, as after `MULTI`. A pipeline may stop after any command.
+    pub is_atomic: bool,
+    /// Keys with the revisions that they must still have; 0 for a key that must not exist.
+    pub watched: Vec<(Bytes, u64)>,
+    /// The protocol of the replies.
+    pub protocol: Protocol,
+    /// The scripts that the commands name.
+    pub scripts: Vec<Script>,
+    /// The permissions of the scripts; `None` allows everything. The gateway sets them.
+    pub rights: Option<ScriptRights>,
+}
+
+/// The answer to a program.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProgramResult {
+    /// The encoded reply of each command that ran. The sender of a pipeline sends the remaining commands again.
+    pub replies: Vec<Bytes>,
+    /// Channels and messages that the receiving node publishes.
+    pub published: Vec<(Bytes, Bytes)>,
+    /// Whether no command ran, because a watched key has changed.
+    pub watch_failed: bool,
+    /// The wait of a lone blocking command that found nothing.
+    pub wait: Option<Wait>,
+}
+
+/// The state and time in which a program runs.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    /// The rows.
+    pub rows: &'a dyn ReadRows,
+    /// The shard's group.
+    pub group: GroupId,
+    /// The shard's number in its keyspace.
+    pub shard: u32,
+    /// The number of the keyspace's shards.
+    pub shards: u32,
+    /// Milliseconds since the Unix epoch.
+    pub wall_ms: u64,
+    /// The reading of the shard's clock.
+    pub clock_ms: u64,
+    /// The seed of random choices.
+    pub seed: u64,
+    /// Whether the contract has `collections = paged`.
+    pub pages_all: bool,
+    /// The remaining time of a lease. It is called only if a command's result depends on it.
+    pub lease_left_ms: &'a dyn Fn(LeaseId) -> Option<u64>,
+}
+
+/// The outcome of running a program.
+#[derive(Debug)]
+pub struct Execution {
+    /// The answer, which is valid once the changes are committed. A refused program has no changes.
+    pub result: Result<ProgramResult, Problem>,
+    /// The changes. A program that only reads has changes if it met a due key.
+    pub changes: Vec<Change>,
+    /// The estimated CPU time in microseconds, with that of scripts.
+    pub work: u64,
+    /// Size of the rewritten collections that would have pages with `collections = paged`.
+    pub whole_bytes: u64,
+}
+
+impl Program {
+    /// Whether any command can change a key.
+    pub fn may_write(&self) -> bool {
+        self.known_commands().any(|(command, _)| command.writes)
+    }
+
+    /// Whether the program is a lone blocking command.
+    pub fn may_block(&self) -> bool {
+        self.is_lone() && self.known_commands().any(|(command, arguments)| command.may_block(arguments))
+    }
+
+    /// The wait of a valid lone command that blocks and consumes elements. The command need not run first, so it
+    /// can queue behind earlier waiters.
+    pub fn as_wait(&self) -> Option<Wait> {
+        self.commands
+            .first()
+            .filter(|_| self.may_block())
+            .and_then(|arguments| Wait::before_running(arguments))
+    }
+
+    /// The keys that the program names or watches, possibly with repetitions. Scripts may use further keys.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let named = self.known_commands().flat_map(|(command, arguments)| command.keys_of(arguments));
+        named.chain(self.watched.iter().map(|(key, _)| key)).filter(|key| !key.is_empty())
+    }
+
+    /// The approximate size of the encoded program.
+    pub fn bytes(&self) -> usize {
+        let arguments = self.commands.iter().flatten().map(Bytes::len);
+        let watched = self.watched.iter().map(|(key, _)| key.len() + 3 * FIELD_BYTES);
+        let scripts =
+            self.scripts.iter().map(|script| script.sha.len() + script.text.len() + 2 * FIELD_BYTES);
+        let ranges =
+            self.rights.iter().flat_map(|rights| [&rights.read, &rights.write, &rights.publish]).flatten();
+        let ranges =
+            ranges.map(|range| range.start.len() + range.end.as_ref().map_or(0, Vec::len) + FIELD_BYTES);
+        let fields = arguments.chain(watched).chain(scripts).chain(ranges);
+        fields.map(|bytes| bytes + FIELD_BYTES).sum::<usize>() + self.commands.len() * FIELD_BYTES
+    }
+
+    /// Checks the program's size. An invalid command gets an error as its reply instead.
+    ///
+    /// # Errors
+    /// If the program is too large to forward.
+    pub fn validate(&self) -> Result<(), Problem> {
+        match self.bytes() {
+            ..=PROGRAM_BYTES_MAX => Ok(()),
+            bytes => Err(too_large(format!(
+                "the commands have {bytes} bytes, and the limit is {PROGRAM_BYTES_MAX}"
+            ))),
+        }
+    }
+
+    fn is_lone(&self) -> bool {
+        self.commands.len() == 1 && !self.is_atomic
+    }
+
+    /// The commands that exist and have a valid number of arguments.
+    pub(crate) fn known_commands(&self) -> impl Iterator<Item = (&'static Command, &[Bytes])> {
+        self.commands.iter().filter_map(|arguments| Some((command_of(arguments)?, &arguments[..])))
+    }
+}
+
+/// The command that arguments name, if it accepts their number.
+fn command_of(arguments: &[Bytes]) -> Option<&'static Command> {
+    find(arguments.first()?).filter(|command| command.takes(arguments.len()))
+}

@@ -1,0 +1,67 @@
+//! Server commands in transactions and scripts. Outside of these, the API runs them itself.
+
+use bytes::Bytes;
+
+use crate::{Answer, Command, Failure, Kind, Reply, Run, ServerCommand, View, arguments::is, number::whole};
+
+impl Command {
+    /// The command's function in a program; `None` if only the server can run the command.
+    pub fn in_program(&self) -> Option<Run> {
+        match self.kind {
+            Kind::Data(run) => Some(run),
+            Kind::Server(ServerCommand::DbSize) => Some(dbsize),
+            Kind::Server(ServerCommand::Keys) => Some(keys),
+            Kind::Server(ServerCommand::Publish) => Some(publish),
+            Kind::Server(ServerCommand::Scan) => Some(scan),
+            Kind::Server(ServerCommand::Time) => Some(time),
+            Kind::Server(ServerCommand::Unwatch) => Some(|_, _| Ok(Reply::OK)),
+            Kind::Server(_) => None,
+        }
+    }
+}
+
+/// `TIME`
+fn time(view: &mut View<'_>, _: &[Bytes]) -> Answer {
+    let parts = [view.now_ms() / 1_000, view.now_ms() % 1_000 * 1_000];
+    Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).into()))
+}
+
+/// `PUBLISH channel message`: the message is sent after the commit, so no client has received it yet.
+fn publish(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    view.publish(&arguments[1], &arguments[2])?;
+    Ok(Reply::Int(0))
+}
+
+/// `DBSIZE`
+fn dbsize(view: &mut View<'_>, _: &[Bytes]) -> Answer {
+    Ok(Reply::Int(view.key_count()? as i64))
+}
+
+/// `KEYS pattern`
+fn keys(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    Ok(Reply::Array(view.matching_keys(&arguments[1])?.into_iter().map(Reply::Bulk).collect()))
+}
+
+/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`: all matches at once, since a program keeps no cursor.
+fn scan(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
+    let cursor = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse::<u64>().ok());
+    cursor.ok_or(Failure::known("ERR invalid cursor"))?;
+    let (mut pattern, mut wanted): (&[u8], _) = (b"*", None);
+    for option in arguments[2..].chunks(2) {
+        match option {
+            [name, value] if is(name, "match") => pattern = value,
+            [name, value] if is(name, "type") => wanted = Some(value),
+            [name, value] if is(name, "count") && whole(value)? > 0 => {}
+            _ => return Err(Failure::SYNTAX),
+        }
+    }
+    let mut found = Vec::new();
+    for key in view.matching_keys(pattern)? {
+        let is_wanted = match wanted {
+            Some(wanted) => view.value(&key)?.is_some_and(|value| is(wanted, value.type_name())),
+            None => true,
+        };
+        found.extend(is_wanted.then_some(Reply::Bulk(key)));
+    }
+    Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(found)]))
+}

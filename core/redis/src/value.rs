@@ -1,0 +1,153 @@
+//! The value of a key as commands see it. Members stay encoded, so a command decodes only those that it needs.
+//!
+//! [`crate::content`] has the encoding of strings and whole collections. The value of a collection with pages is a
+//! head: [`MARK`], `p`, the letter of its type, and the number of members (64 bits, little-endian).
+
+use bytes::Bytes;
+
+use crate::MARK;
+
+/// Length of the mark and the letter before the members of a whole collection.
+pub(crate) const WHOLE_HEADER_BYTES: usize = MARK.len() + 1;
+/// The letter of a string that begins with the mark.
+pub(crate) const RAW: u8 = b'r';
+const HEAD: u8 = b'p';
+
+/// A type of Redis other than strings, with its letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum CollectionKind {
+    Hash = b'h',
+    Set = b's',
+    SortedSet = b'z',
+    List = b'l',
+    Stream = b'x',
+}
+
+impl CollectionKind {
+    /// The type's letter in stored values.
+    pub(crate) const fn letter(self) -> u8 {
+        self as u8
+    }
+
+    fn of_letter(letter: u8) -> Option<CollectionKind> {
+        let all = [Self::Hash, Self::Set, Self::SortedSet, Self::List, Self::Stream];
+        all.into_iter().find(|kind| kind.letter() == letter)
+    }
+}
+
+/// A collection whose members are in pages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Head {
+    pub kind: CollectionKind,
+    /// Number of members.
+    pub count: u64,
+    /// The number of the collection, from the key's record.
+    pub collection: u64,
+}
+
+/// The value of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Value {
+    String(Bytes),
+    /// A hash, set or sorted set in one value: its valid encoding, with the header.
+    Whole(CollectionKind, Bytes),
+    Paged(Head),
+}
+
+impl Value {
+    /// The value of a key without pages. Invalid bytes after the mark are a string that another API wrote.
+    pub(crate) fn of(stored: Bytes) -> Value {
+        let kind = match stored.strip_prefix(MARK) {
+            Some([RAW, ..]) => return Value::String(stored.slice(WHOLE_HEADER_BYTES..)),
+            Some([letter, members @ ..]) => {
+                CollectionKind::of_letter(*letter).filter(|kind| last_member(*kind, members).is_some())
+            }
+            _ => None,
+        };
+        match kind {
+            Some(kind) => Value::Whole(kind, stored),
+            None => Value::String(stored),
+        }
+    }
+
+    /// The value of a key whose record names this collection; `None` if it is not a head.
+    pub(crate) fn of_head(stored: &[u8], collection: u64) -> Option<Value> {
+        let [HEAD, letter, count @ ..] = stored.strip_prefix(MARK)? else { return None };
+        let (kind, count) = (CollectionKind::of_letter(*letter)?, u64::from_le_bytes(count.try_into().ok()?));
+        Some(Value::Paged(Head { kind, count, collection }))
+    }
+
+    /// The bytes of the key's row.
+    pub(crate) fn stored(&self) -> Bytes {
+        match self {
+            Value::String(bytes) if bytes.starts_with(MARK) => [&MARK[..], &[RAW], bytes].concat().into(),
+            Value::String(bytes) | Value::Whole(_, bytes) => bytes.clone(),
+            Value::Paged(head) => {
+                [&MARK[..], &[HEAD, head.kind.letter()], &head.count.to_le_bytes()].concat().into()
+            }
+        }
+    }
+
+    /// The length of [`Value::stored`].
+    pub(crate) fn stored_bytes(&self) -> usize {
+        match self {
+            Value::String(bytes) if bytes.starts_with(MARK) => WHOLE_HEADER_BYTES + bytes.len(),
+            Value::String(bytes) | Value::Whole(_, bytes) => bytes.len(),
+            Value::Paged(_) => WHOLE_HEADER_BYTES + 1 + size_of::<u64>(),
+        }
+    }
+
+    /// The number of the collection, if the value has pages.
+    pub(crate) fn collection(&self) -> Option<u64> {
+        if let Value::Paged(head) = self { Some(head.collection) } else { None }
+    }
+
+    /// Redis' name of the type.
+    pub(crate) fn type_name(&self) -> &'static str {
+        let (Value::Whole(kind, _) | Value::Paged(Head { kind, .. })) = self else { return "string" };
+        match kind {
+            CollectionKind::Hash => "hash",
+            CollectionKind::Set => "set",
+            CollectionKind::SortedSet => "zset",
+            CollectionKind::List => "list",
+            CollectionKind::Stream => "stream",
+        }
+    }
+
+    /// Whether a key with this value ceases to exist. Empty strings and streams exist.
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Value::String(_) => false,
+            Value::Whole(_, bytes) => bytes.len() <= WHOLE_HEADER_BYTES,
+            Value::Paged(head) => head.count == 0 && head.kind != CollectionKind::Stream,
+        }
+    }
+}
+
+/// Whether a stored value has the form of a head, so that the key's members are not in the value.
+pub fn is_head(value: &[u8]) -> bool {
+    Value::of_head(value, 0).is_some()
+}
+
+/// The last member of a whole collection. `None` unless the members are valid, in order, distinct, and at least one.
+fn last_member(kind: CollectionKind, mut rest: &[u8]) -> Option<&[u8]> {
+    fn field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+    }
+    let mut last = None;
+    while !rest.is_empty() {
+        let (member, after) = field(rest).filter(|(member, _)| last < Some(*member))?;
+        last = Some(member);
+        rest = match kind {
+            CollectionKind::Set => after,
+            CollectionKind::Hash => field(after)?.1,
+            CollectionKind::SortedSet => {
+                after.split_first_chunk().filter(|(score, _)| !f64::from_be_bytes(**score).is_nan())?.1
+            }
+            CollectionKind::List | CollectionKind::Stream => return None,
+        };
+    }
+    last
+}

@@ -1,0 +1,148 @@
+//! Turns a view into the changes of a log entry. A page is logged as its difference from the stored page.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use keyspace::program::{Change, KeyRecord, Splice};
+use types::{
+    Problem,
+    limits::{PROGRAM_CHANGES_MAX, TXN_SUPERSEDED_BYTES_MAX},
+};
+
+use super::{Expiry, View, keys::KeySlot, pages::WHOLE_BYTES_MAX, too_large};
+use crate::Value;
+
+/// Largest encoded size of a program's changes. The pages of the largest whole collection fit.
+pub const ENTRY_BYTES_MAX: usize = 5 * 1024 * 1024;
+/// Most bytes that the encoding adds to a key with its value, or to the inserted bytes of a splice.
+const FRAMING_BYTES: usize = 16;
+/// Most bytes of an encoded number.
+const NUMBER_BYTES: usize = 12;
+/// Most bytes that the encoding adds to a key with its value, or to a page.
+pub(super) const CHANGE_BYTES_MAX: usize = 2 * FRAMING_BYTES + 2 * NUMBER_BYTES;
+/// Pages are compared in blocks of this size. An equal block saves at least what another splice costs.
+const BLOCK_BYTES: usize = FRAMING_BYTES;
+
+impl View<'_> {
+    /// The changes of the commands so far, unless they exceed the limits of an entry.
+    pub(crate) fn changes(&self) -> Result<Vec<Change>, Problem> {
+        let changed = || self.keys.iter().filter(|(_, slot)| slot.changed);
+        let mut changes: Vec<Change> =
+            changed().filter_map(|(key, slot)| self.key_change(key, slot)).collect();
+        // The leader removes the pages of the other collections later.
+        let owned: BTreeSet<u64> =
+            self.keys.values().filter_map(|slot| slot.now.as_ref()?.collection).collect();
+        for (&page, slot) in &self.pages {
+            if slot.epoch == 0 || !owned.contains(&page.collection) {
+                continue;
+            }
+            changes.extend(match &slot.now {
+                _ if slot.is_loaded && slot.now == slot.stored => None,
+                None => Some(Change::DeletePage { page }),
+                Some(now) => {
+                    let splices = splices(slot.stored.as_deref().unwrap_or_default(), now);
+                    Some(Change::SplicePage { page, splices })
+                }
+            });
+        }
+        let replaced_bytes: u64 = changed().filter_map(|(_, slot)| Some(slot.stored?.value_bytes)).sum();
+        for (amount, limit, unit) in [
+            (changes.len(), PROGRAM_CHANGES_MAX, "keys and pages"),
+            (changes.iter().map(encoded_bytes).sum(), ENTRY_BYTES_MAX, "new bytes"),
+            (replaced_bytes as usize, TXN_SUPERSEDED_BYTES_MAX as usize, "bytes of previous values"),
+        ] {
+            if amount > limit {
+                return Err(too_large(format!("the change has {amount} {unit}, and the limit is {limit}")));
+            }
+        }
+        Ok(changes)
+    }
+
+    /// Size of the rewritten collections that would have pages with `collections = paged`.
+    pub(crate) fn whole_bytes(&self) -> u64 {
+        let size = |slot: &KeySlot| match slot.now.as_ref()?.value.as_ref()? {
+            Value::Whole(_, bytes) if slot.value_changed && bytes.len() > WHOLE_BYTES_MAX => {
+                Some(bytes.len() as u64)
+            }
+            _ => None,
+        };
+        self.keys.values().filter_map(size).sum()
+    }
+
+    fn key_change(&self, key: &Bytes, slot: &KeySlot) -> Option<Change> {
+        let key = key.clone();
+        let Some(state) = &slot.now else { return slot.existed().then_some(Change::Delete { key }) };
+        Some(Change::Put {
+            key,
+            value: state.value.as_ref().filter(|_| slot.value_changed).map(Value::stored),
+            lease: if let Expiry::Bound(lease, _) = state.expiry { Some(lease) } else { None },
+            record: KeyRecord { collection: state.collection, deadline: self.deadline(state.expiry) },
+        })
+    }
+}
+
+/// An upper bound of a change's size in the log.
+fn encoded_bytes(change: &Change) -> usize {
+    let (numbers, bytes) = match change {
+        Change::Put { key, value, lease, record } => {
+            let numbers =
+                lease.iter().len() + record.collection.iter().len() + 2 * record.deadline.iter().len();
+            (numbers, key.len() + value.as_ref().map_or(0, Bytes::len))
+        }
+        Change::Delete { key } => (0, key.len()),
+        Change::SplicePage { splices, .. } => {
+            (2, splices.iter().map(|splice| FRAMING_BYTES + splice.inserted.len()).sum())
+        }
+        Change::DeletePage { .. } => (2, 0),
+    };
+    FRAMING_BYTES + numbers * NUMBER_BYTES + bytes
+}
+
+/// The splices that turn `old` into `new`: one if the length changes, else one for each run of changed blocks.
+fn splices(old: &[u8], new: &Bytes) -> Vec<Splice> {
+    let splice = |at: usize, old_end: usize, new_end: usize| Splice {
+        at: at as u32,
+        removed: (old_end - at) as u32,
+        inserted: new.slice(at..new_end),
+    };
+    let equal_bytes = |(old, new): (&[u8], &[u8])| (old == new).then_some(old.len());
+    let blocks = old.chunks(BLOCK_BYTES).zip(new.chunks(BLOCK_BYTES));
+    if old.len() != new.len() {
+        let head: usize = blocks.map_while(equal_bytes).sum();
+        let from_end = old[head..].rchunks(BLOCK_BYTES).zip(new[head..].rchunks(BLOCK_BYTES));
+        let tail: usize = from_end.map_while(equal_bytes).sum();
+        return vec![splice(head, old.len() - tail, new.len() - tail)];
+    }
+    let changed: Vec<usize> =
+        blocks.enumerate().filter(|(_, (old, new))| old != new).map(|(at, _)| at).collect();
+    let of_run = |run: &[usize]| {
+        let end = old.len().min((run[0] + run.len()) * BLOCK_BYTES);
+        splice(run[0] * BLOCK_BYTES, end, end)
+    };
+    changed.chunk_by(|one, next| one + 1 == *next).map(of_run).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn splices_make_the_new_page(
+            old in vec(0..2_u8, 0..200),
+            edits in vec((0..200_usize, 0..2_usize, vec(0..2_u8, 0..2)), 0..4),
+        ) {
+            let mut new = old.clone();
+            for (at, removed, inserted) in edits {
+                new.splice(at.min(new.len())..(at + removed).min(new.len()), inserted);
+            }
+            let mut page = old.clone();
+            for Splice { at, removed, inserted } in splices(&old, &new.clone().into()).into_iter().rev() {
+                page.splice(at as usize..(at + removed) as usize, inserted);
+            }
+            prop_assert_eq!(page, new);
+        }
+    }
+}

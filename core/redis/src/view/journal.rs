@@ -1,0 +1,72 @@
+//! Rollback of a failed command, and of a stopped script with all its commands.
+//!
+//! Each savepoint begins an epoch. A key or page is saved at its first change in an epoch.
+
+use bytes::Bytes;
+use keyspace::program::PageId;
+
+use super::{View, keys::KeySlot, pages::PageSlot};
+use crate::{Answer, Run};
+
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    pub epoch: u64,
+    pub saved: Vec<SavedSlot>,
+}
+
+#[derive(Debug)]
+pub(super) enum SavedSlot {
+    Key(Bytes, KeySlot),
+    Page(PageId, PageSlot),
+}
+
+/// A state to which a view can return.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Savepoint {
+    epoch: u64,
+    saved: usize,
+    published: usize,
+}
+
+impl View<'_> {
+    /// Begins a client's command. Earlier savepoints become invalid.
+    pub(crate) fn begin(&mut self) -> Savepoint {
+        self.journal.saved.clear();
+        self.savepoint()
+    }
+
+    /// Runs a function within the command that began at `outer`. The function changes nothing if it fails.
+    pub(crate) fn attempt(&mut self, outer: Savepoint, run: Run, arguments: &[Bytes]) -> Answer {
+        let start = self.savepoint();
+        let answer = run(self, arguments);
+        let answer = self.check().and(answer);
+        if answer.is_err() {
+            self.roll_back(start);
+        }
+        // A script keeps only the oldest copy of a page, however often it changes the page.
+        let is_repeated = |saved: &mut SavedSlot| match saved {
+            SavedSlot::Key(_, slot) => slot.epoch >= outer.epoch,
+            SavedSlot::Page(_, slot) => slot.epoch >= outer.epoch,
+        };
+        self.journal.saved.extract_if(start.saved.., is_repeated).for_each(drop);
+        answer
+    }
+
+    /// Undoes the changes since a savepoint. Keys that were found to be due stay deleted.
+    pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
+        for saved in self.journal.saved.drain(savepoint.saved..).rev() {
+            match saved {
+                SavedSlot::Key(key, slot) => drop(self.keys.insert(key, slot)),
+                SavedSlot::Page(id, slot) => drop(self.pages.insert(id, slot)),
+            }
+        }
+        self.published.truncate(savepoint.published);
+        self.wait = None;
+    }
+
+    fn savepoint(&mut self) -> Savepoint {
+        self.journal.epoch += 1;
+        let Journal { epoch, saved } = &self.journal;
+        Savepoint { epoch: *epoch, saved: saved.len(), published: self.published.len() }
+    }
+}

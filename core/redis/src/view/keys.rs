@@ -1,0 +1,286 @@
+//! Reads and changes of keys. A key whose deadline has passed is deleted when it is loaded.
+
+use std::{collections::BTreeSet, ops::Bound};
+
+use bytes::Bytes;
+use keyspace::{
+    Query, prefix_range,
+    program::{KeyRecord, record},
+};
+use types::{
+    ErrorCode, LeaseId, Problem,
+    limits::{RESERVED_KEY_PREFIX, VALUE_BYTES_MAX},
+    shard_of,
+};
+
+use super::{
+    Expiry, View,
+    budget::{APPLY_NS, LOAD_NS},
+    changes::CHANGE_BYTES_MAX,
+    journal::SavedSlot,
+    too_large,
+};
+use crate::{Context, Failure, Value, glob, is_head, tree::DAMAGED, value::CollectionKind};
+
+/// Estimated time to handle a key, without the store's time. That time counts only in scripts: other commands name
+/// their keys, and may name [`crate::KEYS_MAX`] of them.
+const KEY_NS: u64 = 1_000;
+
+/// An existing key.
+#[derive(Clone, Debug)]
+pub(super) struct KeyState {
+    /// `None` until the value is needed. In a snapshot, `None` is a collection with pages.
+    pub value: Option<Value>,
+    pub collection: Option<u64>,
+    pub expiry: Expiry,
+}
+
+/// A key's row before the commands. The revision of a missing key is 0.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StoredKey {
+    pub revision: u64,
+    pub lease: Option<LeaseId>,
+    pub value_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct KeySlot {
+    /// `None` if the key was written without being read.
+    pub stored: Option<StoredKey>,
+    pub now: Option<KeyState>,
+    /// Whether the key was changed, and whether more than its expiry was.
+    pub changed: bool,
+    pub value_changed: bool,
+    /// The journal's epoch at the last change.
+    pub epoch: u64,
+}
+
+impl KeyState {
+    /// The state of a row that was read without its record.
+    pub fn of_row(value: Bytes, expiry: Expiry) -> KeyState {
+        KeyState { value: (!is_head(&value)).then(|| Value::of(value)), collection: None, expiry }
+    }
+}
+
+impl KeySlot {
+    pub fn existed(&self) -> bool {
+        self.stored.is_some_and(|stored| stored.revision > 0)
+    }
+}
+
+impl<'a> View<'a> {
+    /// Checks that a client may name the key, and that it belongs to this shard.
+    pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), Problem> {
+        let Some(Context { shard, shards, .. }) = self.context else { return Ok(()) };
+        Query::Get { key: key.to_vec() }.validate()?;
+        match shard_of(key, shards) {
+            home if home == shard => Ok(()),
+            home => Err(Problem::not_applied(
+                ErrorCode::InvalidArgument,
+                format!("the key is in shard {home}, and the script or transaction runs in shard {shard}"),
+                "give the keys a common hash tag, as in {user}:a and {user}:b, or use a keyspace with one shard",
+            )),
+        }
+    }
+
+    /// The revision of a key before the commands; 0 if the key is missing or due.
+    pub(crate) fn revision(&mut self, key: &Bytes) -> u64 {
+        let slot = self.load(key, false).ok().flatten().filter(|slot| slot.now.is_some());
+        slot.and_then(|slot| slot.stored).map_or(0, |stored| stored.revision)
+    }
+
+    /// Whether the key exists.
+    pub(crate) fn exists(&mut self, key: &Bytes) -> bool {
+        self.expiry(key).is_some()
+    }
+
+    /// The expiry of a key; `None` if the key does not exist.
+    pub(crate) fn expiry(&mut self, key: &Bytes) -> Option<Expiry> {
+        Some(self.load(key, false).ok()??.now.as_ref()?.expiry)
+    }
+
+    /// The value of a key.
+    pub(crate) fn value(&mut self, key: &Bytes) -> Result<Option<Value>, Failure> {
+        let Some(state) = self.load(key, true)?.and_then(|slot| slot.now.as_ref()) else { return Ok(None) };
+        if state.value.is_some() {
+            return Ok(state.value.clone());
+        }
+        let (collection, Context { rows, group, .. }) = (state.collection, self.shard()?);
+        let row = self.stored(rows.get(group, key))?.ok_or(DAMAGED)?;
+        let value = self.parse(row.value, collection)?;
+        if let Some(state) = self.keys.get_mut(key).and_then(|slot| slot.now.as_mut()) {
+            state.value = Some(value.clone());
+        }
+        Ok(Some(value))
+    }
+
+    /// The string in a key.
+    pub(crate) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>, Failure> {
+        match self.value(key)? {
+            None => Ok(None),
+            Some(Value::String(string)) => Ok(Some(string)),
+            Some(_) => Err(Failure::WRONG_TYPE),
+        }
+    }
+
+    /// Sets a key, and replaces its previous value and expiry.
+    pub(crate) fn set(&mut self, key: &Bytes, value: Value, expiry: Expiry) {
+        let bytes = value.stored_bytes();
+        if bytes > VALUE_BYTES_MAX && self.context.is_some() {
+            self.refuse(too_large(format!(
+                "the value has {bytes} bytes, and the limit is {VALUE_BYTES_MAX}"
+            )));
+        }
+        let Some(slot) = self.change(key, bytes) else { return };
+        let collection = value.collection();
+        let is_gone = value.is_empty() || expiry == Expiry::In(0);
+        slot.now = (!is_gone).then_some(KeyState { value: Some(value), collection, expiry });
+        slot.value_changed = true;
+    }
+
+    /// Sets the value of a key, and keeps its expiry.
+    pub(crate) fn update(&mut self, key: &Bytes, value: Value) {
+        let expiry = self.expiry(key).unwrap_or(Expiry::Never);
+        self.set(key, value, expiry);
+    }
+
+    /// Replaces a loaded value by another form of the same members. The key does not count as changed.
+    pub(crate) fn change_form(&mut self, key: &Bytes, value: Value) {
+        if let Some(state) = self.keys.get_mut(key).and_then(|slot| slot.now.as_mut()) {
+            (state.collection, state.value) = (value.collection(), Some(value));
+        }
+    }
+
+    /// The loaded keys that have these collections, each with its type and whether its value was changed.
+    pub(crate) fn owners(&self, collections: &BTreeSet<u64>) -> Vec<(Bytes, CollectionKind, bool)> {
+        let owner = |(key, slot): (&Bytes, &KeySlot)| {
+            let Value::Paged(head) = slot.now.as_ref()?.value.as_ref()? else { return None };
+            collections.contains(&head.collection).then(|| (key.clone(), head.kind, slot.value_changed))
+        };
+        self.keys.iter().filter_map(owner).collect()
+    }
+
+    /// Sets the expiry of a key, if it exists.
+    pub(crate) fn expire(&mut self, key: &Bytes, expiry: Expiry) {
+        if expiry == Expiry::In(0) {
+            self.remove(key);
+        } else if self.exists(key)
+            && let Some(KeySlot { now: Some(state), .. }) = self.change(key, 0)
+        {
+            state.expiry = expiry;
+        }
+    }
+
+    /// Removes a key without reading its value or pages, and returns whether it existed.
+    pub(crate) fn remove(&mut self, key: &Bytes) -> bool {
+        self.exists(key) && self.change(key, 0).and_then(|slot| slot.now.take()).is_some()
+    }
+
+    /// The number of keys in the keyspace. As in Redis, it includes due keys that no command has met.
+    pub(crate) fn key_count(&mut self) -> Result<u64, Failure> {
+        let Context { rows, group, .. } = self.only_shard()?;
+        self.charge_items(self.keys.len() as u64)?;
+        let count = |wanted: fn(&&KeySlot) -> bool| self.keys.values().filter(wanted).count() as u64;
+        let with_loaded = rows.state(group).keys + count(|slot| slot.now.is_some());
+        Ok(with_loaded.saturating_sub(count(|slot| slot.existed())))
+    }
+
+    /// The keys of the keyspace that match a pattern, in order.
+    pub(crate) fn matching_keys(&mut self, pattern: &[u8]) -> Result<BTreeSet<Bytes>, Failure> {
+        let (Context { rows, group, .. }, prefix) = (self.only_shard()?, glob::prefix(pattern));
+        let loaded = self.keys.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        let loaded: Vec<Bytes> =
+            loaded.map(|(key, _)| key.clone()).take_while(|key| key.starts_with(prefix)).collect();
+        let mut found = BTreeSet::new();
+        let mut visit = |key: &[u8]| {
+            self.spend(KEY_NS + key.len() as u64);
+            let matches = self.matches(pattern, key);
+            if matches == Ok(true) {
+                found.insert(Bytes::copy_from_slice(key));
+            }
+            matches.is_ok()
+        };
+        let (end, reserved) = (prefix_range(prefix).end, RESERVED_KEY_PREFIX.as_slice());
+        let end = end.as_deref().map_or(reserved, |end| end.min(reserved));
+        if loaded.iter().all(|key| visit(key)) && prefix < end {
+            let scanned = rows.scan_meta(group, prefix, Some(end), &mut |key, _| visit(key));
+            self.stored(scanned)?;
+        }
+        self.check()?;
+        found.retain(|key| self.exists(key));
+        Ok(found)
+    }
+
+    fn only_shard(&self) -> Result<Context<'a>, Failure> {
+        self.context.filter(|context| context.shards == 1).ok_or(Failure::known(
+            "ERR quorate: scripts and transactions can list or count keys only in a keyspace with one shard",
+        ))
+    }
+
+    /// The slot of a key, which is marked as changed. `None` after a fault.
+    fn change(&mut self, key: &Bytes, value_bytes: usize) -> Option<&mut KeySlot> {
+        self.spend(KEY_NS + value_bytes as u64);
+        self.budget.written_bytes += CHANGE_BYTES_MAX + key.len() + value_bytes;
+        if self.load(key, false).ok()?.is_none() {
+            self.check_key(key).map_err(|problem| self.refuse(problem)).ok()?;
+        }
+        if self.is_in_script() && self.keys.get(key).is_some_and(|slot| !slot.changed) {
+            self.spend(APPLY_NS);
+        }
+        let slot = self.keys.entry(key.clone()).or_default();
+        if !slot.changed {
+            self.budget.written_bytes += slot.stored.map_or(0, |stored| stored.value_bytes as usize);
+        }
+        if slot.epoch != self.journal.epoch {
+            self.journal.saved.push(SavedSlot::Key(key.clone(), slot.clone()));
+        }
+        (slot.epoch, slot.changed) = (self.journal.epoch, true);
+        Some(slot)
+    }
+
+    /// The slot of a key. The empty key, which scripts pass for an unused argument, is always missing.
+    fn load(&mut self, key: &Bytes, with_value: bool) -> Result<Option<&KeySlot>, Failure> {
+        if let Some(context) = self.context
+            && !key.is_empty()
+            && !self.keys.contains_key(key)
+        {
+            self.spend(key.len() as u64 + if self.is_in_script() { LOAD_NS } else { KEY_NS });
+            self.check()?;
+            self.check_key(key).map_err(|problem| self.refuse(problem))?;
+            let slot = self.read_slot(context, key, with_value)?;
+            return Ok(Some(self.keys.entry(key.clone()).or_insert(slot)));
+        }
+        Ok(self.keys.get(key))
+    }
+
+    fn read_slot(&mut self, context: Context<'_>, key: &[u8], with_value: bool) -> Result<KeySlot, Failure> {
+        let Context { rows, group, clock_ms, .. } = context;
+        let found = if with_value {
+            let row = self.stored(rows.get(group, key))?;
+            row.map(|row| (row.mod_revision, row.lease, row.value.len() as u64, Some(row.value)))
+        } else {
+            let meta = self.stored(rows.meta(group, key))?;
+            meta.map(|meta| (meta.mod_revision, meta.lease, meta.value_bytes, None))
+        };
+        let Some((revision, lease, value_bytes, value)) = found else { return Ok(KeySlot::default()) };
+        let KeyRecord { collection, deadline } = self.stored(record(rows, group, key))?;
+        let value = value.map(|value| self.parse(value, collection)).transpose()?;
+        let bound = lease.map(|lease| Expiry::Bound(lease, None));
+        let expiry = deadline.map(Expiry::At).or(bound).unwrap_or(Expiry::Never);
+        let is_due = deadline.is_some_and(|deadline| deadline.clock_ms <= clock_ms);
+        Ok(KeySlot {
+            stored: Some(StoredKey { revision, lease, value_bytes }),
+            now: (!is_due).then_some(KeyState { value, collection, expiry }),
+            changed: is_due,
+            ..KeySlot::default()
+        })
+    }
+
+    fn parse(&mut self, value: Vec<u8>, collection: Option<u64>) -> Result<Value, Failure> {
+        self.count_read(value.len())?;
+        match collection {
+            Some(collection) => Value::of_head(&value, collection).ok_or(DAMAGED),
+            None => Ok(Value::of(value.into())),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The largest commands that run, and the rollback of larger ones.
+
+use redis::KEYS_MAX;
+use types::limits::VALUE_BYTES_MAX;
+
+use crate::shard::{Shard, pipeline, repeated, transaction};
+
+#[test]
+fn a_command_can_name_the_most_keys() {
+    let mut shard = Shard::new();
+    assert_eq!(shard.send(repeated("mset", KEYS_MAX, |n| format!("{n:019} v"))), "+OK");
+    assert!(shard.send(repeated("mget", KEYS_MAX, |n| format!("{n:019}"))).ends_with("v v"));
+    assert!(shard.send(repeated("del", KEYS_MAX + 1, |n| n.to_string())).contains("the limit is 100000"));
+    assert_eq!(shard.send(repeated("del", KEYS_MAX, |n| format!("{n:019}"))), ":100000");
+}
+
+#[test]
+fn a_command_beyond_a_limit_has_no_effect() {
+    let (mut shard, value) = (Shard::new(), "v".repeat(VALUE_BYTES_MAX));
+    assert_eq!(shard.send(format!("set a {value}")), "+OK");
+    for command in [
+        format!("mset b 1 c {value}v"),
+        format!("mset b 1 {} 1", "k".repeat(5_000)),
+        repeated("mset", 4, |n| format!("{n} {value}")),
+        repeated("mget", 100, |_| "a".into()),
+        repeated("blpop", 1_026, |n| n.to_string()),
+        "del a ".into(),
+    ] {
+        assert!(shard.send(&command).starts_with("-INVALID_ARGUMENT not carried out"));
+        assert!(shard.changes.is_empty());
+        assert!(shard.run(&transaction(format!("incr n; {command}"))).unwrap_err().retry_safe());
+        assert!(shard.changes.is_empty());
+        assert_eq!(shard.send(format!("set n 1; {command}; incr n")), "+OK");
+        assert_eq!(shard.changes.len(), 1);
+    }
+}
+
+#[test]
+fn a_pipeline_is_split_into_entries() {
+    let mut shard = Shard::new();
+    shard.send("setrange a 1500000 v");
+    let mut program = pipeline(
+        repeated("", 24, |n| format!("copy a {n}; incr n;"))
+            + &repeated("", 24, |n| format!("del {n};"))
+            + "ping",
+    );
+    while !program.commands.is_empty() {
+        let replies = shard.run(&program).unwrap().replies;
+        assert!(!replies.is_empty());
+        program.commands.drain(..replies.len());
+    }
+    assert_eq!(shard.send("get n; dbsize"), "24 :2");
+}

@@ -1,0 +1,10 @@
+//! Tests of Redis' commands, on snapshots of keys and as programs on the rows of a shard.
+
+mod collections;
+mod expiry;
+mod limits;
+mod programs;
+mod queues;
+mod scripts;
+mod shard;
+mod snapshots;
