@@ -22,6 +22,9 @@ FRACTIONS = {
     "zincrby",
     "zadd",
     "zmpop",
+    "bzmpop",
+    "bzpopmin",
+    "bzpopmax",
     "zpopmin",
     "zpopmax",
     "zrange",
@@ -266,7 +269,6 @@ CONNECTION = {
 }
 
 GROUPS = [(5, STRINGS), (4, GENERIC), (4, HASHES), (4, SETS), (8, SORTED_SETS), (0.3, CONNECTION)]
-NAMES = [name for _, group in GROUPS for name in group]
 
 
 # Commands whose replies must be identical in every digit, in this order.
@@ -313,9 +315,9 @@ EDGES = [
 ]
 
 
-def draw(dice):
+def draw(dice, groups):
     """Returns a command with its arguments."""
-    group = dice.choices([group for _, group in GROUPS], [weight for weight, _ in GROUPS])[0]
+    group = dice.choices([group for _, group in groups], [weight for weight, _ in groups])[0]
     name = dice.choice(list(group))
     arguments = group[name](dice)
     # SPOP without its count is valid, and removes a random member.
@@ -324,15 +326,14 @@ def draw(dice):
     return [dice.choice([name, name.upper()]), *arguments]
 
 
-def transaction(dice):
+def transaction(dice, next_command):
     """Returns commands that are executed together, or not at all if a watched key has changed."""
     asked = [["WATCH", *keys(dice)]] if dice.random() < 0.5 else []
     if dice.random() < 0.5:
         asked.append(["SET", key(dice), "changed"])
     asked.append(["MULTI"])
     while len(asked) < 6:
-        command = draw(dice)
-        # A command that does not only use the keys it names cannot be in a transaction.
-        if command[0].lower() not in CONNECTION and command[0].lower() not in ("keys", "dbsize"):
+        command = next_command()
+        if command[0].lower() not in CONNECTION:
             asked.append(command)
     return [*asked, ["EXEC"] if dice.random() < 0.8 else ["DISCARD"]]

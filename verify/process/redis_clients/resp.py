@@ -13,6 +13,8 @@ class Connection:
     def __init__(self, port, timeout=30):
         self.socket = socket.create_connection(("127.0.0.1", port), timeout)
         self.file = self.socket.makefile("rb")
+        # Receives the first byte of each reply and element, which tells apart types that `read` does not.
+        self.on_type = lambda _: None
 
     def send(self, *commands):
         """Sends commands in one write. Each is a list of arguments."""
@@ -30,17 +32,20 @@ class Connection:
         if not line.endswith(b"\r\n"):
             raise ConnectionError("the connection was closed")
         kind, rest = line[:1], line[1:-2]
+        self.on_type(kind)
         if kind == b"+":
-            return rest.decode()
+            return rest.decode(errors="backslashreplace")
         if kind == b"-":
-            return Error(rest.decode())
-        if kind == b":":
+            return Error(rest.decode(errors="backslashreplace"))
+        if kind in b":(":
             return int(rest)
         if kind == b",":
             return float(rest)
+        if kind == b"#":
+            return rest == b"t"
         if kind == b"_" or rest == b"-1":
             return None
-        if kind == b"$":
+        if kind in b"$=":
             return self.file.read(int(rest) + 2)[:-2]
         if kind in b"*~":
             return [self.read() for _ in range(int(rest))]
