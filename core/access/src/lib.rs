@@ -35,6 +35,7 @@ pub use freshness::{
 pub use grant::{Action, Grant, Kind, Names, Resource};
 pub use need::{Need, Span};
 pub use policy::{Credential, Policy};
+pub use ranges::Range;
 pub use record::{
     ANONYMOUS, Api, AuditLevel, HTTP_FILE_USER, Limits, PERSONAL, Protected, REDIS_FILE_USER, ROOT, Record,
     Role, Secret, Token, User, Verifier, personal_role,

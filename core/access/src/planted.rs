@@ -18,8 +18,8 @@ pub enum Bug {
     ElseBranchUnchecked,
     /// A range is allowed if its first name is allowed.
     RangeCheckedByStart,
-    /// Redis commands of several callers run together, with the rights of one caller.
-    TurnMixesCallers,
+    /// A Redis script may use keys that it does not declare, whatever its user's rights are.
+    ScriptUnrestricted,
     /// A watch continues after its grant is revoked.
     WatchOutlivesGrant,
     /// A node that is cut off uses its policy beyond `stale_s`.
@@ -42,7 +42,7 @@ words!(Bug, "a planted bug", 12, {
     SharedReadUnchecked = "shared-read-unchecked",
     ElseBranchUnchecked = "else-branch-unchecked",
     RangeCheckedByStart = "range-checked-by-start",
-    TurnMixesCallers = "turn-mixes-callers",
+    ScriptUnrestricted = "script-unrestricted",
     WatchOutlivesGrant = "watch-outlives-grant",
     StalePolicyForever = "stale-policy-forever",
     EmptyMetaIsOpen = "empty-meta-is-open",

@@ -3,10 +3,12 @@
 use crate::{Names, Span};
 
 /// The names from `start` on, and before `end` if there is one.
-#[derive(Debug)]
-struct Range {
-    start: Vec<u8>,
-    end: Option<Vec<u8>>,
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Range {
+    /// The first name.
+    pub start: Vec<u8>,
+    /// The end, exclusive.
+    pub end: Option<Vec<u8>>,
 }
 
 impl Range {
@@ -48,6 +50,13 @@ impl Ranges {
             }
             is_joined
         });
+    }
+
+    /// The names of all sets, as sorted and disjoint ranges.
+    pub fn union<'a>(sets: impl Iterator<Item = &'a Ranges>) -> Vec<Range> {
+        let mut all = Ranges(sets.flat_map(|set| set.0.iter().cloned()).collect());
+        all.merge();
+        all.0
     }
 
     pub fn is_empty(&self) -> bool {

@@ -4,7 +4,7 @@ use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use crate::{
     Action, AuditLevel, Kind, Limits, Need, Span,
-    ranges::{Ranges, cover},
+    ranges::{Range, Ranges, cover},
     table::{KeyspaceGrants, Table},
 };
 
@@ -107,6 +107,19 @@ impl Rights {
             Need::Known => self.is_user || !self.tables.is_empty() || self.etcd_keyspace.is_some(),
             Need::Root => false,
         }
+    }
+
+    /// The keys on which the rights allow an action, as sorted and disjoint ranges.
+    pub fn key_ranges(&self, action: Action, keyspace: &str) -> Vec<Range> {
+        if self.administers(keyspace) {
+            return vec![Range::default()];
+        }
+        Ranges::union(self.names(action, keyspace, Kind::Keys))
+    }
+
+    /// The channels on which the rights allow an action, as sorted and disjoint ranges.
+    pub fn channel_ranges(&self, action: Action) -> Vec<Range> {
+        if self.is_root { vec![Range::default()] } else { Ranges::union(self.channels(action)) }
     }
 
     /// Whether the rights satisfy the need, or a part of it.

@@ -15,7 +15,7 @@ use redis::{
 };
 use types::{ErrorCode, Problem};
 
-use super::{Door, expiry::no_entropy};
+use super::{Door, door::no_entropy};
 
 /// Default and largest strength of `ACL GENPASS`, as in Redis.
 const PASSWORD_BITS_DEFAULT: usize = 256;

@@ -268,6 +268,11 @@ impl Listener {
         self.names.len() + self.patterns.len()
     }
 
+    /// Numbers of subscribed names, and of subscribed patterns.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        (self.names.len(), self.patterns.len())
+    }
+
     /// The permissions that the subscriptions need.
     pub(super) fn needs(&self) -> impl Iterator<Item = Need<'_>> {
         let names = self.names.iter().map(|name| channel_need(name));

@@ -8,14 +8,16 @@ use std::{collections::BTreeSet, slice};
 
 use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
 use node::{Op, Options, ReplyBody, Request};
-use redis::{Content, Reply, View, refused};
+use redis::{KeySnapshot, Protocol, Reply, is_head, refused};
 use tokio::time::Instant;
 use types::{Problem, Receipt, SessionToken};
 
 use super::{
     Door,
-    door::{TIME_LIMIT, unexpected},
-    run::{CommandResults, ParsedCommand, check_bytes, failed, run_on},
+    batch::{CommandResults, ParsedCommand, failed},
+    door::{KeyspaceSession, TIME_LIMIT, unexpected},
+    preload::{check_bytes, run_on},
+    programs::plain_put,
 };
 
 impl Door {
@@ -32,27 +34,29 @@ impl Door {
     /// Runs commands one by one, since a degraded node has no transactions.
     pub(super) async fn run_degraded(
         &self,
-        keyspace: &str,
+        KeyspaceSession { keyspace, session }: KeyspaceSession<'_>,
+        protocol: Protocol,
         asked: &[ParsedCommand],
-        seen: &SessionToken,
     ) -> CommandResults {
         let mut all = CommandResults::default();
         for one in asked {
-            let seen = all.receipt.as_ref().map_or(seen, |receipt| &receipt.session);
+            let seen = all.seen(session);
             let served = match provisional_command(one) {
                 Some(command) => self.write_degraded(keyspace, command, seen).await.map(Some),
-                None if one.command.writes || one.command.asks_times => {
+                None if one.command.writes || one.command.asks_times || one.needs_program() => {
                     self.await_pending(keyspace, one, seen).await.map(|()| None)
                 }
                 None => self.read_degraded(keyspace, one, seen).await,
             };
             let done = match served {
                 Ok(Some(done)) => done,
-                Ok(None) => self.run(keyspace, slice::from_ref(one), seen).await,
+                Ok(None) => {
+                    self.run(KeyspaceSession { keyspace, session: seen }, protocol, slice::from_ref(one))
+                        .await
+                }
                 Err(problem) => failed(slice::from_ref(one), &problem),
             };
-            all.replies.extend(done.replies);
-            all.receipt = done.receipt.or(all.receipt);
+            all.append(done);
         }
         all
     }
@@ -73,14 +77,14 @@ impl Door {
 
     /// Reads the keys of a command that needs a majority. Just after a partition, such a read waits for the outcomes of
     /// the key's provisional writes, which the command would otherwise overtake.
-    async fn await_pending(
+    pub(super) async fn await_pending(
         &self,
         keyspace: &str,
         asked: &ParsedCommand,
         seen: &SessionToken,
     ) -> Result<(), Problem> {
         let deadline = Instant::now() + TIME_LIMIT;
-        let keys: BTreeSet<_> = asked.command.keys_of(&asked.arguments).cloned().collect();
+        let keys: BTreeSet<_> = asked.keys().cloned().collect();
         for key in keys {
             let get = Op::Query(Query::Get { key: key.to_vec() });
             if self.ask_degradable(keyspace, get, seen, deadline).await?.receipt.pending.is_none() {
@@ -91,23 +95,25 @@ impl Door {
     }
 
     /// Runs a read with one query for each key. Returns `None` if a leader is available again, which can read all keys
-    /// at one revision.
+    /// at one revision, or if the read needs a key's pages.
     async fn read_degraded(
         &self,
         keyspace: &str,
         asked: &ParsedCommand,
         seen: &SessionToken,
     ) -> Result<Option<CommandResults>, Problem> {
-        let keys: BTreeSet<_> = asked.command.keys_of(&asked.arguments).cloned().collect();
+        let keys: BTreeSet<_> = asked.keys().cloned().collect();
         self.check_count(keys.len(), false)?;
         let (deadline, mut seen) = (Instant::now() + TIME_LIMIT, seen.clone());
         let (mut view, mut bytes, mut weakest) =
-            (View::new(self.now_ms(), fastrand::u64(..)), 0, None::<Receipt>);
+            (KeySnapshot::new(self.now_ms(), fastrand::u64(..)), 0, None::<Receipt>);
         for key in &keys {
             let get = Op::Query(Query::Get { key: key.to_vec() });
             let node::Reply { body, receipt } = self.ask_degradable(keyspace, get, &seen, deadline).await?;
             let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else { return Err(unexpected()) };
-            if receipt.degraded.is_none() && keys.len() > 1 {
+            let needs_pages =
+                asked.command.reads_values && row.as_ref().is_some_and(|row| is_head(&row.value));
+            if needs_pages || receipt.degraded.is_none() && keys.len() > 1 {
                 return Ok(None);
             }
             bytes += row.as_ref().map_or(0, |row| row.value.len());
@@ -150,13 +156,8 @@ impl Door {
 
 /// The command of a write that may become provisional.
 fn provisional_command(asked: &ParsedCommand) -> Option<Command> {
-    let expect = Expect::Anything;
     match (asked.command.name, &asked.arguments[..]) {
-        ("set", [_, key, value]) => {
-            let value = Content::String(value.clone()).into_value().to_vec();
-            Some(Command::Put { key: key.to_vec(), value, expect, lease: None })
-        }
-        ("del" | "unlink", [_, key]) => Some(Command::Delete { key: key.to_vec(), expect }),
-        _ => None,
+        ("del" | "unlink", [_, key]) => Some(Command::Delete { key: key.to_vec(), expect: Expect::Anything }),
+        _ => plain_put(asked),
     }
 }

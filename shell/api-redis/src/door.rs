@@ -3,10 +3,7 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, OnceLock, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -15,13 +12,22 @@ use bytes::Bytes;
 use gateway::{Caller, Gateway, LogLimit, NodeHandle};
 use node::{Op, Options, Reply, Request};
 use redis::all_keys;
-use tokio::time::Instant;
+use tokio::{sync::Semaphore, time::Instant};
 use types::{ErrorCode, Problem, SessionToken, versions};
 
-use super::{channels::Channels, cursors::Cursors, expiry::Expiries, read_ahead, turns::Places};
+use super::{
+    channels::Channels,
+    clients::Clients,
+    connection::ReadAheadMemory,
+    cursors::Cursors,
+    optimistic::{Expiries, Places},
+    scripts::ScriptCache,
+};
 
 /// Time limit of a command. Commands that cannot run are rejected earlier.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(7);
+/// Most scripts that are compiled at once, since each compilation may use a script's whole memory.
+const COMPILATIONS_MAX: usize = 2;
 
 /// Settings of the Redis API.
 #[derive(Debug)]
@@ -30,6 +36,15 @@ pub struct RedisOptions {
     pub databases: BTreeMap<u32, String>,
     /// Whether a degraded node serves stale reads and provisional writes.
     pub may_degrade: bool,
+    /// Whether clients may send scripts.
+    pub allows_scripts: bool,
+}
+
+/// A keyspace, with the session of the client that uses it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeyspaceSession<'a> {
+    pub(super) keyspace: &'a str,
+    pub(super) session: &'a SessionToken,
 }
 
 /// The Redis API, as one login uses it. Clones share it.
@@ -47,50 +62,36 @@ pub(crate) struct RedisApi {
     gateway: Gateway,
     databases: BTreeMap<u32, String>,
     may_degrade: bool,
-    clients: AtomicU64,
-    counts: Counts,
+    allows_scripts: bool,
+    scripts: Mutex<ScriptCache>,
+    compilations: Semaphore,
+    clients: Arc<Clients>,
+    /// Valid commands since the start.
+    commands: AtomicU64,
     http_logged: LogLimit,
     places: Places,
-    read_ahead: read_ahead::ReadAheadMemory,
+    read_ahead: ReadAheadMemory,
     cursors: Cursors,
     expiries: Expiries,
     channels: Arc<Channels>,
 }
 
-/// Usage counters for `INFO`.
-#[derive(Debug, Default)]
-pub(super) struct Counts {
-    /// Connected clients.
-    pub(super) connected: AtomicU64,
-    /// Connections since the start.
-    pub(super) connections: AtomicU64,
-    /// Valid commands since the start.
-    pub(super) commands: AtomicU64,
-}
-
-/// A connected client, counted until this is dropped.
-#[derive(Debug)]
-pub(super) struct ClientCount(Door);
-
-impl Drop for ClientCount {
-    fn drop(&mut self) {
-        self.0.counts().connected.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 impl RedisApi {
     pub(super) fn new(gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> RedisApi {
-        let RedisOptions { databases, may_degrade } = options;
+        let RedisOptions { databases, may_degrade, allows_scripts } = options;
         let cursors = Cursors::new(gateway.node_id());
         RedisApi {
             gateway,
             databases,
             may_degrade,
-            clients: AtomicU64::new(0),
-            counts: Counts::default(),
+            allows_scripts,
+            scripts: Mutex::default(),
+            compilations: Semaphore::new(COMPILATIONS_MAX),
+            clients: Arc::default(),
+            commands: AtomicU64::new(0),
             http_logged: LogLimit::default(),
             places: Places::default(),
-            read_ahead: read_ahead::ReadAheadMemory::new(),
+            read_ahead: ReadAheadMemory::new(),
             cursors,
             expiries: Expiries::new(),
             channels,
@@ -156,8 +157,20 @@ impl Door {
         &self.api.databases
     }
 
-    pub(super) fn read_ahead(&self) -> &read_ahead::ReadAheadMemory {
+    pub(super) fn read_ahead(&self) -> &ReadAheadMemory {
         &self.api.read_ahead
+    }
+
+    pub(super) fn allows_scripts(&self) -> bool {
+        self.api.allows_scripts
+    }
+
+    pub(super) fn script_cache(&self) -> &Mutex<ScriptCache> {
+        &self.api.scripts
+    }
+
+    pub(super) fn compilations(&self) -> &Semaphore {
+        &self.api.compilations
     }
 
     pub(super) fn places(&self) -> &Places {
@@ -176,15 +189,13 @@ impl Door {
         &self.api.channels
     }
 
-    pub(super) fn counts(&self) -> &Counts {
-        &self.api.counts
+    pub(super) fn clients(&self) -> &Arc<Clients> {
+        &self.api.clients
     }
 
-    /// Counts a client.
-    pub(super) fn connected(&self) -> ClientCount {
-        self.counts().connected.fetch_add(1, Ordering::Relaxed);
-        self.counts().connections.fetch_add(1, Ordering::Relaxed);
-        ClientCount(self.clone())
+    /// The counter of valid commands.
+    pub(super) fn commands(&self) -> &AtomicU64 {
+        &self.api.commands
     }
 
     /// Logs that a client was disconnected because it sent HTTP.
@@ -205,11 +216,6 @@ impl Door {
     /// Whether the configuration allows degraded replies.
     pub(super) fn may_degrade(&self) -> bool {
         self.api.may_degrade
-    }
-
-    /// The number of a new connection.
-    pub(super) fn next_client(&self) -> u64 {
-        self.api.clients.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Sends a request to the node with the keyspace's default options, for a client with this session.
@@ -258,5 +264,13 @@ pub(super) fn unexpected() -> Problem {
         ErrorCode::UnsupportedVersion,
         "the node's response does not match the request",
         "check that all nodes run compatible releases",
+    )
+}
+
+pub(super) fn no_entropy(error: &getrandom::Error) -> Problem {
+    Problem::not_applied(
+        ErrorCode::Unavailable,
+        format!("the operating system returned no random numbers: {error}"),
+        "send it again",
     )
 }

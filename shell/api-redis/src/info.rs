@@ -1,15 +1,17 @@
 //! Commands with information about the server, such as `INFO`.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::Ordering,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use access::{Action, Kind, Need};
 use bytes::Bytes;
 use redis::{ARGUMENT_BYTES_MAX, Answer, Failure, Reply, VERSION, glob};
+use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
+use types::{SessionToken, contract::Replication};
 
-use super::{Door, walk::KeyspaceSession};
+use super::{Door, door::KeyspaceSession};
 
 fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
@@ -31,12 +33,17 @@ pub(super) fn time() -> Reply {
 
 /// Redis' default limits for compact encodings of small values. Clients and tests read and set them, without effect
 /// here.
-const LAYOUTS: [(&str, &str); 9] = [
+const LAYOUTS: [(&str, &str); 14] = [
     ("hash-max-listpack-entries", "128"),
     ("hash-max-listpack-value", "64"),
     ("hash-max-ziplist-entries", "128"),
     ("hash-max-ziplist-value", "64"),
+    ("list-compress-depth", "0"),
+    ("list-max-listpack-size", "-2"),
+    ("list-max-ziplist-size", "-2"),
     ("set-max-intset-entries", "512"),
+    ("stream-node-max-bytes", "4096"),
+    ("stream-node-max-entries", "100"),
     ("zset-max-listpack-entries", "128"),
     ("zset-max-listpack-value", "64"),
     ("zset-max-ziplist-entries", "128"),
@@ -88,21 +95,40 @@ pub(super) fn function(arguments: &[Bytes]) -> Answer {
     match arguments[1].to_ascii_lowercase().as_slice() {
         b"flush" => Ok(Reply::OK),
         b"list" => Ok(Reply::Array(vec![])),
-        _ => Err(Failure::known(
-            "ERR quorate: FUNCTION is not supported: scripts are not supported; use WATCH, MULTI and EXEC",
-        )),
+        _ => Err(Failure::known("ERR quorate: FUNCTION is not supported; use SCRIPT LOAD and EVALSHA")),
     }
+}
+
+/// The fields of `INFO memory`. The data is on disk, so the sizes are those of the whole process.
+fn memory() -> Vec<(&'static str, String)> {
+    let bytes = resident_bytes().unwrap_or(0);
+    vec![
+        ("used_memory", bytes.to_string()),
+        ("used_memory_human", format!("{:.2}M", bytes as f64 / f64::from(1 << 20))),
+        ("used_memory_rss", bytes.to_string()),
+        ("maxmemory", "0".to_owned()),
+        ("maxmemory_human", "0B".to_owned()),
+        ("maxmemory_policy", "noeviction".to_owned()),
+    ]
+}
+
+fn resident_bytes() -> Option<u64> {
+    let (own, mut system) = (Pid::from_u32(std::process::id()), System::new().ok()?);
+    let wanted = ProcessRefreshKind::nothing().without_tasks().with_memory();
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[own]), true, wanted);
+    Some(system.process(own)?.memory())
 }
 
 impl Door {
     /// `INFO [section ...]`. Keys are counted only if the client requests that section or all sections.
-    pub(super) async fn info(&self, session: &types::SessionToken, arguments: &[Bytes]) -> Answer {
+    pub(super) async fn info(&self, session: &SessionToken, arguments: &[Bytes]) -> Answer {
         let asked: Vec<Vec<u8>> = arguments[1..].iter().map(|section| section.to_ascii_lowercase()).collect();
         let everything = asked.iter().any(|section| matches!(section.as_slice(), b"all" | b"everything"));
         let by_default = asked.is_empty() || asked.iter().any(|section| section == b"default");
         let mut text = String::new();
-        let (state, counts) = (self.gateway(), self.counts());
-        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed).to_string();
+        let (state, clients) = (self.gateway(), self.clients().counts());
+        let is_wanted =
+            |name: &str| by_default || everything || asked.contains(&name.to_ascii_lowercase().into_bytes());
         let sections = [
             (
                 "Server",
@@ -118,12 +144,20 @@ impl Door {
                     ("uptime_in_days", (state.uptime_ms() / 86_400_000).to_string()),
                 ],
             ),
-            ("Clients", vec![("connected_clients", count(&counts.connected))]),
+            (
+                "Clients",
+                vec![
+                    ("connected_clients", clients.connected.to_string()),
+                    ("blocked_clients", clients.blocked.to_string()),
+                ],
+            ),
+            ("Memory", if is_wanted("Memory") { memory() } else { Vec::new() }),
             (
                 "Stats",
                 vec![
-                    ("total_connections_received", count(&counts.connections)),
-                    ("total_commands_processed", count(&counts.commands)),
+                    ("total_connections_received", clients.since_start.to_string()),
+                    ("total_commands_processed", self.commands().load(Ordering::Relaxed).to_string()),
+                    ("evicted_keys", "0".to_owned()),
                 ],
             ),
             ("Persistence", vec![("loading", u8::from(state.view().is_err()).to_string())]),
@@ -131,7 +165,7 @@ impl Door {
             ("Cluster", vec![("cluster_enabled", "0".to_owned())]),
         ];
         for (name, fields) in sections {
-            if by_default || everything || asked.contains(&name.to_ascii_lowercase().into_bytes()) {
+            if is_wanted(name) {
                 text += &format!("# {name}\r\n");
                 text.extend(fields.iter().map(|(field, value)| format!("{field}:{value}\r\n")));
                 text += "\r\n";
@@ -139,12 +173,14 @@ impl Door {
         }
         if everything || asked.iter().any(|section| section == b"keyspace") {
             text += "# Keyspace\r\n";
-            // Keys of keyspaces without a leader are not counted.
-            let counted =
-                self.databases().iter().filter(|(_, keyspace)| self.leaderless_contract(keyspace).is_none());
-            for (number, keyspace) in counted {
-                // The numbers would include other users' keys. A node that starts reports its own error below.
-                if self.node().is_ok_and(|node| !node.may(&Need::all(Action::Read, keyspace, Kind::Keys))) {
+            let view = state.view().map_err(|problem| Failure::from(&problem))?;
+            // Only keyspaces that exist and have a leader are counted.
+            let is_counted = |name: &str| {
+                view.contract(name).is_some_and(|contract| contract.replication == Replication::Raft)
+            };
+            for (number, keyspace) in self.databases().iter().filter(|(_, keyspace)| is_counted(keyspace)) {
+                // The numbers would include other users' keys.
+                if !self.may(&Need::all(Action::Read, keyspace, Kind::Keys)) {
                     continue;
                 }
                 let (keys, expires) = self.tally(KeyspaceSession { keyspace, session }).await?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use keyspace::{Outcome, Query, QueryAnswer};
 use node::{Op, ReplyBody};
 use redis::{
-    Answer, Failure, Reply, View,
+    Answer, Failure, KeySnapshot, Reply,
     leaderless::{Answers, Moment, Plan, answer, content, part, plan, shown_content},
 };
 use tokio::time::Instant;
@@ -18,8 +18,9 @@ use values::{Part, ReadResult};
 
 use super::{
     Door,
+    batch::{CommandResults, ParsedCommand},
     door::{TIME_LIMIT, unexpected},
-    run::{CommandResults, ParsedCommand, check_bytes, run_on},
+    preload::{check_bytes, run_on},
 };
 
 /// Commands whose operations are sent to the node in one request.
@@ -214,7 +215,7 @@ fn read(
     answers: Vec<Result<ReplyBody, Problem>>,
     now_ms: u64,
 ) -> Answer {
-    let mut view = View::new(now_ms, getrandom::u64().unwrap_or_default());
+    let mut view = KeySnapshot::new(now_ms, getrandom::u64().unwrap_or_default());
     for (key, answer) in asked.command.keys_of(&asked.arguments).zip(answers) {
         match answer.map_err(|problem| Failure::from(&problem))? {
             ReplyBody::Answer(QueryAnswer::Get { row, .. }) => {

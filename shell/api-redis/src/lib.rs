@@ -4,23 +4,25 @@
 //! One endpoint serves several keyspaces, each as a numbered database.
 
 mod acl;
+mod batch;
 mod channels;
+mod clients;
 mod connection;
 mod cursors;
 mod degraded;
 mod door;
-mod expiry;
 mod info;
 mod leaderless;
 mod login;
-mod read_ahead;
-mod replies;
+mod optimistic;
+mod preload;
+mod programs;
 mod run;
+mod scripts;
 mod server;
 mod session;
 mod subscriptions;
 mod transaction;
-mod turns;
 mod wait;
 mod walk;
 

@@ -1,6 +1,10 @@
 //! State of a connection, such as its name, protocol and database, and the commands that change or show it.
 
-use std::{net::SocketAddr, sync::LazyLock, time::Instant};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, LazyLock},
+    time::Instant,
+};
 
 use access::Need;
 use bytes::Bytes;
@@ -11,15 +15,13 @@ use types::{Problem, Receipt, SessionToken};
 use super::{
     Door,
     channels::{Listener, SubscriptionKind},
+    clients::{ClientDetails, ClientEntry, checked_name},
+    door::KeyspaceSession,
     info,
     login::{Login, NO_LOGIN},
     subscriptions::SubscriptionGuard,
     transaction::Transaction,
-    walk::KeyspaceSession,
 };
-
-/// Longest name of a client or its library, in bytes.
-const NAME_BYTES_MAX: usize = 256;
 
 /// Session of one connection.
 #[derive(Debug)]
@@ -27,11 +29,7 @@ pub(super) struct Session {
     /// The API for the current login.
     pub(super) door: Door,
     login: Login,
-    id: u64,
-    client: SocketAddr,
-    began: Instant,
-    name: Bytes,
-    library: (Bytes, Bytes),
+    pub(super) entry: Arc<ClientEntry>,
     pub(super) protocol: Protocol,
     database: u32,
     /// Receipt of the last command on keys that was committed.
@@ -51,19 +49,19 @@ fn token_of(receipt: &Option<Receipt>) -> &SessionToken {
 impl Session {
     /// The session of a client that has not logged in.
     pub(super) fn new(door: Door, client: SocketAddr) -> Session {
-        let id = door.next_client();
+        let entry = Arc::new(door.clients().add(client));
+        Session::with_entry(door, entry)
+    }
+
+    fn with_entry(door: Door, entry: Arc<ClientEntry>) -> Session {
         Session {
-            id,
-            client,
-            began: Instant::now(),
             login: Login::new(door.caller().clone()),
-            name: Bytes::new(),
-            library: (Bytes::new(), Bytes::new()),
             protocol: Protocol::Two,
             database: door.databases().keys().next().copied().unwrap_or(0),
             receipt: None,
             transaction: Transaction::default(),
-            listener: Listener::new(door.channels().clone(), id),
+            listener: Listener::new(door.channels().clone(), entry.id()),
+            entry,
             guard: SubscriptionGuard::default(),
             ends: false,
             door,
@@ -72,7 +70,22 @@ impl Session {
 
     /// See [`Door::log_http`].
     pub(super) fn log_http(&self) {
-        self.door.log_http(self.client);
+        self.door.log_http(self.entry.address());
+    }
+
+    /// Records the arrival of a command, for `CLIENT LIST`.
+    pub(super) fn note(&self, command: &Command) {
+        self.entry.details().last_command = Some((command.name, Instant::now()));
+    }
+
+    /// Copies the session's settings to its entry in the list of clients.
+    pub(super) fn update_entry(&self) {
+        let mut details = self.entry.details();
+        (details.database, details.protocol) = (self.database, self.protocol);
+        details.subscriptions = self.listener.counts();
+        if self.login.is_admitted() {
+            self.door.user_name().clone_into(&mut details.user);
+        }
     }
 
     /// The keyspace of the selected database.
@@ -80,9 +93,9 @@ impl Session {
         &self.door.databases()[&self.database]
     }
 
-    /// The client's session token.
-    pub(super) fn seen(&self) -> &SessionToken {
-        token_of(&self.receipt)
+    /// The selected keyspace, with the client's session token.
+    pub(super) fn in_keyspace(&self) -> KeyspaceSession<'_> {
+        KeyspaceSession { keyspace: self.keyspace(), session: token_of(&self.receipt) }
     }
 
     /// Receipt of the last command on keys.
@@ -104,7 +117,9 @@ impl Session {
 
     /// Logs in a client that has sent no credential.
     pub(super) async fn admit(&mut self) -> Result<(), Failure> {
-        Box::pin(self.login.admit(&mut self.door)).await
+        Box::pin(self.login.admit(&mut self.door)).await?;
+        self.update_entry();
+        Ok(())
     }
 
     /// Completes when the connection must be closed, with the reason: its credential is revoked, or a subscription is
@@ -146,7 +161,7 @@ impl Session {
         };
         drop(needs);
         permitted.map_err(|problem| Failure::from(&problem))?;
-        let seen = KeyspaceSession { keyspace: self.keyspace(), session: self.seen() };
+        let seen = self.in_keyspace();
         match server_command {
             ServerCommand::Acl => Box::pin(self.door.acl(seen.keyspace, arguments)).await,
             ServerCommand::Auth => match &arguments[1..] {
@@ -154,14 +169,15 @@ impl Session {
                 [user, password] => self.auth(Some(&user[..]), password).await,
                 _ => Err(Failure::SYNTAX),
             },
-            ServerCommand::Client => self.client(arguments),
+            ServerCommand::Client => self.entry.command(&self.door, arguments),
             ServerCommand::Command => describe(arguments),
             ServerCommand::Config => info::config(&self.door, arguments),
             ServerCommand::DbSize => Ok(Reply::Int(self.door.count(seen).await? as i64)),
             ServerCommand::Discard => self.transaction.discard(),
             ServerCommand::Exec => {
-                let (keyspace, seen) = (self.keyspace().to_owned(), token_of(&self.receipt));
-                let (answer, receipt) = self.transaction.exec(&self.door, &keyspace, seen).await;
+                let keyspace = &self.door.databases()[&self.database];
+                let seen = KeyspaceSession { keyspace, session: token_of(&self.receipt) };
+                let (answer, receipt) = self.transaction.exec(&self.door, seen, self.protocol).await;
                 self.keep(receipt);
                 answer
             }
@@ -191,11 +207,12 @@ impl Session {
             ServerCommand::RandomKey => self.door.random_key(seen).await,
             ServerCommand::Reset => {
                 let door = self.door.on_behalf_of(self.login.connected().clone());
-                let (id, began) = (self.id, self.began);
-                *self = Session { id, began, ..Session::new(door, self.client) };
+                *self.entry.details() = ClientDetails::default();
+                *self = Session::with_entry(door, self.entry.clone());
                 Ok(Reply::Simple("RESET"))
             }
             ServerCommand::Scan => self.door.scan(seen, arguments).await,
+            ServerCommand::Script => Box::pin(self.door.script(seen.keyspace, arguments)).await,
             ServerCommand::Select => self.select(&arguments[1]),
             ServerCommand::Subscribe => self.subscribe(SubscriptionKind::Name, command, arguments),
             ServerCommand::Time => Ok(info::time()),
@@ -259,63 +276,19 @@ impl Session {
             ));
         }
         self.protocol = protocol;
-        self.name = name.unwrap_or(std::mem::take(&mut self.name));
+        if let Some(name) = name {
+            self.entry.details().name = name;
+        }
         let fields = [
             ("server", Reply::text("redis")),
             ("version", Reply::text(VERSION)),
             ("proto", Reply::Int(if protocol == Protocol::Three { 3 } else { 2 })),
-            ("id", Reply::Int(self.id as i64)),
+            ("id", Reply::Int(self.entry.id() as i64)),
             ("mode", Reply::text("standalone")),
             ("role", Reply::text("master")),
             ("modules", Reply::Array(vec![])),
         ];
         Ok(Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into()))
-    }
-
-    fn client(&mut self, arguments: &[Bytes]) -> Answer {
-        let subcommand = arguments[1].to_ascii_lowercase();
-        match (subcommand.as_slice(), &arguments[2..]) {
-            (b"id", []) => Ok(Reply::Int(self.id as i64)),
-            (b"getname", []) if self.name.is_empty() => Ok(Reply::Null),
-            (b"getname", []) => Ok(Reply::Bulk(self.name.clone())),
-            (b"setname", [name]) => {
-                self.name = checked_name(name)?;
-                Ok(Reply::OK)
-            }
-            (b"setinfo", [what, value]) => {
-                let value = checked_name(value)?;
-                match what.to_ascii_lowercase().as_slice() {
-                    b"lib-name" => self.library.0 = value,
-                    b"lib-ver" => self.library.1 = value,
-                    _ => return Err(Failure::known("ERR Unrecognized option")),
-                }
-                Ok(Reply::OK)
-            }
-            // The commands for other clients' connections are not supported.
-            (b"info" | b"list", []) => Ok(Reply::text(self.line())),
-            // Clients are never evicted, and keys have no access times, so these settings have no effect.
-            (b"no-evict" | b"no-touch", [_]) => Ok(Reply::OK),
-            _ => Err(Failure::new(format!(
-                "ERR quorate: CLIENT {} is not supported, or has other arguments",
-                arguments[1].escape_ascii()
-            ))),
-        }
-    }
-
-    fn line(&self) -> String {
-        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        format!(
-            "id={} addr={} name={} age={} db={} resp={} lib-name={} lib-ver={} user={}\n",
-            self.id,
-            self.client,
-            text(&self.name),
-            self.began.elapsed().as_secs(),
-            self.database,
-            if self.protocol == Protocol::Three { 3 } else { 2 },
-            text(&self.library.0),
-            text(&self.library.1),
-            self.door.user_name(),
-        )
     }
 
     fn select(&mut self, number: &[u8]) -> Answer {
@@ -352,13 +325,4 @@ impl Session {
 /// Whether a command works without a login.
 fn is_open_to_all(command: &Command) -> bool {
     matches!(command.name, "auth" | "hello" | "quit" | "reset")
-}
-
-fn checked_name(name: &Bytes) -> Result<Bytes, Failure> {
-    if name.len() > NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) {
-        return Err(Failure::known(
-            "ERR Client names cannot contain spaces, newlines or special characters.",
-        ));
-    }
-    Ok(name.clone())
 }

@@ -4,14 +4,15 @@
 use std::{collections::BTreeMap, mem};
 
 use bytes::Bytes;
-use redis::{Answer, Failure, KEYS_MAX, KeyRead, Kind, Reply, ServerCommand};
+use node::Options;
+use redis::{Answer, Failure, KEYS_MAX, KeyRead, Protocol, Reply};
 use tokio::time::Instant;
 use types::{Problem, Receipt, SessionToken, limits::TXN_BYTES_MAX};
 
 use super::{
     Door,
-    door::TIME_LIMIT,
-    run::{ParsedCommand, TRIES_MAX, Turns},
+    batch::{Batch, BatchLimits, ParsedCommand},
+    door::{KeyspaceSession, TIME_LIMIT},
 };
 
 /// Maximum number and size of queued commands: the limits of one transaction of the keyspace.
@@ -38,8 +39,7 @@ pub(super) struct Transaction {
 
 #[derive(Debug, Default)]
 struct Queue {
-    asked: Vec<ParsedCommand>,
-    bytes: usize,
+    batch: Batch,
     broken: bool,
 }
 
@@ -62,23 +62,23 @@ impl Transaction {
     pub(super) fn push(&mut self, asked: Result<ParsedCommand, Failure>) -> Reply {
         let Some(queue) = &mut self.queue else { return Failure::known("ERR EXEC without MULTI").into() };
         let asked = asked.and_then(|asked| {
-            queue.bytes += asked.arguments.iter().map(Bytes::len).sum::<usize>();
-            let fits = queue.asked.len() < QUEUED_MAX && queue.bytes <= QUEUED_BYTES_MAX;
+let limits = BatchLimits { commands: QUEUED_MAX, keys: usize::MAX, bytes: QUEUED_BYTES_MAX };
+let fits = queue.batch.has_room(&asked, &limits);
             let too_large = || {
                 Failure::new(format!(
                     "ERR quorate: the transaction is too large: at most {QUEUED_MAX} commands, and {QUEUED_BYTES_MAX} bytes of \
-                     arguments"
+                     arguments and scripts"
                 ))
             };
             if fits { Ok(asked) } else { Err(too_large()) }
         });
         match asked {
             Ok(asked) => {
-                queue.asked.push(asked);
+                queue.batch.push(asked);
                 Reply::Simple("QUEUED")
             }
             Err(failure) => {
-                (queue.broken, queue.asked) = (true, Vec::new());
+                (queue.broken, queue.batch) = (true, Batch::default());
                 failure.into()
             }
         }
@@ -123,7 +123,8 @@ impl Transaction {
         }
         let wanted: Vec<KeyRead> =
             keys.iter().map(|key| KeyRead { key: key.clone(), value: false }).collect();
-        let read = door.read(keyspace, &wanted, seen, Instant::now() + TIME_LIMIT).await;
+        let options = Options { session: seen.clone(), ..Options::default() };
+        let read = door.read(keyspace, &wanted, options, Instant::now() + TIME_LIMIT).await;
         let read = read.map_err(|problem| Failure::from(&problem))?;
         self.watched_in = keyspace.to_owned();
         for (key, row) in keys.iter().zip(read.rows) {
@@ -137,9 +138,10 @@ impl Transaction {
     pub(super) async fn exec(
         &mut self,
         door: &Door,
-        keyspace: &str,
-        seen: &SessionToken,
+        seen: KeyspaceSession<'_>,
+        protocol: Protocol,
     ) -> (Answer, Option<Receipt>) {
+        let keyspace = seen.keyspace;
         let Transaction { queue, watched_in, watched } = mem::take(self);
         let Some(queue) = queue else { return (Err(Failure::known("ERR EXEC without MULTI")), None) };
         if queue.broken {
@@ -153,40 +155,27 @@ impl Transaction {
         if door.leaderless_contract(keyspace).is_some() {
             return (Err(Failure::known(WITHOUT_LEADER)), None);
         }
-        if let Err(problem) = check_queued(door, keyspace, &queue.asked).await {
+        if let Err(problem) = check_queued(door, keyspace, queue.batch.commands()).await {
             return (Err(Failure::from(&problem)), None);
         }
-        if queue.asked.iter().any(publishes)
+        if queue.batch.commands().iter().any(ParsedCommand::is_publish)
             && let Err(problem) = door.gateway().check_memory()
         {
             return (Err(Failure::from(&problem)), None);
         }
-        match door.run_together(keyspace, &queue.asked, &watched, seen, Turns::Wanted, TRIES_MAX).await {
-            Ok(Some(mut done)) => {
-                for (asked, reply) in
-                    queue.asked.iter().zip(&mut done.replies).filter(|(asked, _)| publishes(asked))
-                {
-                    let [_, channel, message] = &asked.arguments[..] else { unreachable!("it was counted") };
-                    *reply = door.channels().publish(channel, message).unwrap_or_else(Reply::from);
-                }
-                (Ok(Reply::Array(done.replies)), done.receipt)
-            }
+        match door.run_atomically(seen, protocol, queue.batch.commands(), &watched).await {
+            Ok(Some(done)) => (Ok(Reply::Array(done.replies)), done.receipt),
             Ok(None) => (Ok(Reply::NullArray), None),
             Err(problem) => (Err(Failure::from(&problem)), None),
         }
     }
 }
 
-/// Whether a queued command is `PUBLISH`.
-pub(super) fn publishes(asked: &ParsedCommand) -> bool {
-    matches!(asked.command.kind, Kind::Server(ServerCommand::Publish))
-}
-
 /// Checks the permissions of queued commands again, since they may have changed before `EXEC`.
 async fn check_queued(door: &Door, keyspace: &str, queued: &[ParsedCommand]) -> Result<(), Problem> {
     let may_use_all_keys = door.may_use_all_keys(keyspace);
     for asked in queued {
-        if publishes(asked) {
+        if asked.is_publish() {
             door.check(&asked.needs(keyspace)).await?;
             door.charge(&asked.arguments).await?;
         } else if !may_use_all_keys {

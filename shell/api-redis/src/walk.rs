@@ -1,12 +1,13 @@
 //! Commands on all keys of a keyspace. They read pages, each small enough not to delay other requests for long.
 
+use access::{Action, Kind, Need};
 use bytes::Bytes;
 use keyspace::{
     Command, Item, KeyRange, Keys, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, count_limit,
     prefix_range,
 };
 use node::{Op, ReplyBody};
-use redis::{Answer, Content, Failure, Reply, all_keys, glob};
+use redis::{Answer, Content, Failure, Protocol, Reply, all_keys, find, glob, is_head};
 use tokio::time::Instant;
 use types::{
     ErrorCode, Problem, SessionToken,
@@ -15,7 +16,8 @@ use types::{
 
 use super::{
     Door,
-    door::{TIME_LIMIT, unexpected},
+    batch::ParsedCommand,
+    door::{KeyspaceSession, TIME_LIMIT, unexpected},
 };
 
 /// Largest response to `KEYS`, in bytes.
@@ -24,13 +26,6 @@ const KEYS_BYTES_MAX: usize = 64 * 1024 * 1024;
 const FLUSH_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Number of keys in a step of `SCAN` by default, as in Redis.
 const SCAN_COUNT_DEFAULT: u32 = 10;
-
-/// A keyspace, with the session and time of the client that reads it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct KeyspaceSession<'a> {
-    pub(super) keyspace: &'a str,
-    pub(super) session: &'a SessionToken,
-}
 
 /// One page of keys.
 struct Page {
@@ -95,15 +90,43 @@ impl Door {
             range.start = range.start.max(next);
         }
         let page = self.page(seen, &range, count, kind.is_none(), None).await?;
-        let wanted = |item: &Item| {
-            glob::matches(pattern, &item.key)
-                && kind.as_ref().is_none_or(|kind| {
-                    Content::of(item.row.value.clone().into()).kind().as_bytes() == kind.as_slice()
-                })
+        let mut items = page.items;
+        items.retain(|item| glob::matches(pattern, &item.key));
+        let keys = match kind {
+            Some(kind) => self.keys_of_type(seen, items, &kind).await?,
+            None => items.into_iter().map(|item| item.key.into()).collect(),
         };
-        let found = page.items.into_iter().filter(wanted).map(|item| Reply::Bulk(item.key.into())).collect();
+        let found = keys.into_iter().map(Reply::Bulk).collect();
         let cursor = page.next.map_or(0, |next| self.cursors().begin(self.user_name(), seen.keyspace, next));
         Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
+    }
+
+    /// The sorted keys of the items that have a type. Only `TYPE` can tell a collection's head from a copy of it.
+    async fn keys_of_type(
+        &self,
+        seen: KeyspaceSession<'_>,
+        items: Vec<Item>,
+        kind: &[u8],
+    ) -> Result<Vec<Bytes>, Failure> {
+        let command = find(b"type").expect("the command exists");
+        let (mut keys, mut asked) = (Vec::new(), Vec::new());
+        for Item { key, row, .. } in items {
+            if is_head(&row.value) {
+                asked.push(ParsedCommand::new(command, vec![command.name.into(), key.into()]));
+            } else if Content::of(row.value.into()).kind().as_bytes() == kind {
+                keys.push(Bytes::from(key));
+            }
+        }
+        let wanted = [b"+", kind, b"\r\n"].concat();
+        for (asked, reply) in asked.iter().zip(self.run(seen, Protocol::Two, &asked).await.replies) {
+            match reply {
+                Reply::Error(error) => return Err(Failure(error)),
+                Reply::Encoded(reply) if reply == wanted => keys.extend(asked.keys().cloned()),
+                _ => {}
+            }
+        }
+        keys.sort_unstable();
+        Ok(keys)
     }
 
     /// Number of keys.
@@ -130,9 +153,18 @@ impl Door {
             let page = self.page(seen, &range, RANGE_ITEMS_MAX, true, None).await?;
             keys += page.items.len();
             expires += page.items.iter().filter(|item| item.row.lease.is_some()).count();
-            let Some(next) = page.next else { return Ok((keys, expires)) };
+            let Some(next) = page.next else { break };
             range.start = next;
         }
+        let deadlines = self.deadlines(seen.keyspace).await.map_err(|problem| Failure::from(&problem))?;
+        Ok((keys, keys.min(expires + deadlines as usize)))
+    }
+
+    /// Number of keys with a deadline in this node's replicas.
+    async fn deadlines(&self, keyspace: &str) -> Result<u64, Problem> {
+        let node = self.node()?.under(vec![Need::all(Action::Read, keyspace, Kind::Keys).into_owned()]);
+        let groups = node.status().await?.groups;
+        Ok(groups.iter().filter(|group| group.keyspace == keyspace).map(|group| group.redis.deadlines).sum())
     }
 
     /// `RANDOMKEY`: every key has the same probability.

@@ -14,7 +14,7 @@ use host::{
     run::{Members, NodeLink, NodeView, Scrub},
 };
 use keyspace::{Command, Query};
-use node::{NodeStatus, Op, Reply, Request, WatchRequest, backup::ViewOutcome, degrade::Lookup};
+use node::{NodeStatus, Op, RedisOp, Reply, Request, WatchRequest, backup::ViewOutcome, degrade::Lookup};
 use storage::ShrinkResult;
 use tokio::time::{Instant, sleep};
 use types::{LeaseId, NodeId, Problem, SYSTEM_KEYSPACE, SessionToken};
@@ -43,6 +43,8 @@ fn turns(op: &Op) -> u64 {
         Op::Command(_) | Op::Once(..) | Op::Query(_) | Op::Fetch(_) => 1,
         Op::Provisional(Lookup::Differences { .. } | Lookup::Pending { .. }) => 1,
         Op::Each(ops) => ops.len() as u64,
+        Op::Redis(RedisOp::Run { .. }) | Op::Script(_) => 1,
+        Op::Redis(RedisOp::Wait { .. } | RedisOp::Leave { .. }) => 0,
         Op::Catalog(_) | Op::Lost(_) | Op::Superseded { .. } | Op::Copies(_) | Op::Provisional(_) => 0,
     }
 }
@@ -251,7 +253,7 @@ impl NodeHandle {
 
     async fn answer(
         &self,
-        request: Box<Request>,
+        mut request: Box<Request>,
         bytes: usize,
         time_limit: Duration,
     ) -> Result<Reply, Problem> {
@@ -261,14 +263,14 @@ impl NodeHandle {
         // Boxed, so that the future of plain requests stays small.
         Box::pin(async move {
             let deadline = Instant::now() + time_limit;
-            let clearance = self.clear(&request, deadline).await?;
+            let clearance = self.clear(&mut request, deadline).await?;
             let time_left = deadline.saturating_duration_since(Instant::now());
             clearance.attend(self.send(request, bytes, time_left)).await
         })
         .await
     }
 
-    async fn clear(&self, request: &Request, deadline: Instant) -> Result<Clearance, Problem> {
+    async fn clear(&self, request: &mut Request, deadline: Instant) -> Result<Clearance, Problem> {
         let turns = if self.is_paced { turns(&request.op).max(1) } else { 0 };
         self.pass.clear(request, turns, deadline).await
     }
@@ -300,13 +302,13 @@ impl NodeHandle {
     /// the node in that order, even under a rate limit.
     pub async fn submit(
         &self,
-        request: Box<Request>,
+        mut request: Box<Request>,
         time_limit: Duration,
     ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
         let deadline = Instant::now() + time_limit;
         let clearance = match self.pass.is_plain(&request) {
             true => None,
-            false => Some(Box::new(Box::pin(self.clear(&request, deadline)).await?)),
+            false => Some(Box::new(Box::pin(self.clear(&mut request, deadline)).await?)),
         };
         let traffic = self.count(&request.op);
         let key = self.admit(&request, time_limit).await;

@@ -7,6 +7,7 @@ pub mod access;
 mod admission;
 mod backups;
 mod caller;
+mod checkpoint;
 pub mod connections;
 pub mod credentials;
 pub mod descriptors;

@@ -129,7 +129,11 @@ pub async fn run(
     }
     let channels = Arc::new(Channels::default());
     if let Some((port, redis)) = ports.redis.zip(config.redis.as_ref()) {
-        let options = RedisOptions { databases: redis.keyspaces()?, may_degrade: redis.provisional };
+        let options = RedisOptions {
+            databases: redis.keyspaces()?,
+            may_degrade: redis.provisional,
+            allows_scripts: redis.scripts,
+        };
         apis.push(api_redis::serve(port, gateway.clone(), options, channels.clone()));
     }
 

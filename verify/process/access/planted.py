@@ -27,7 +27,7 @@ DETECTORS = {
     "shared-read-unchecked": ("teams", "separation", "a get of the other team's key was not rejected"),
     "else-branch-unchecked": ("teams", "separation", "a read in a transaction's second branch was not rejected"),
     "range-checked-by-start": ("teams", "separation", "a range that only starts in the own prefix was not rejected"),
-    "turn-mixes-callers": ("teams", "shared-key", "increments ran with another user's rights"),
+    "script-unrestricted": ("teams", "scripts", "a script left its user's grants"),
     "watch-outlives-grant": ("revocation", "revoked-role", "still open after 2 s: http_watch"),
     "stale-policy-forever": ("revocation", "cut-off", "still open after 7 s"),
     "empty-meta-is-open": ("revocation", "emptied-disk", "a node with an emptied disk admits an anonymous client"),

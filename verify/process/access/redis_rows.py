@@ -1,6 +1,7 @@
 """The rows of the Redis API. Commands that name keys are grouped by the permissions on their keys."""
 
 import contextlib
+import hashlib
 from typing import Unpack
 
 from fixture import Login
@@ -13,18 +14,23 @@ from permissions import (
     OTHER_KEY,
     PREFIX,
     READ_KEY,
+    ROOT,
     USER,
     WRITE_KEY,
     Permission,
     all_names,
     grant,
     on,
+    on_any,
 )
 from resp import Error
 from rows import MARKER, Api, Options, Reply, Row, Shop
 
 # The words of samples that stand for the two keys.
 KEYS = {"A": KEY, "B": OTHER_KEY}
+# A script without spaces that reads its key.
+SCRIPT = "return{redis.call('GET',KEYS[1])}"
+SHA = hashlib.sha1(SCRIPT.encode(), usedforsecurity=False).hexdigest()
 
 
 def row(sample: str, *needs: Permission, **options: Unpack[Options]) -> Row:
@@ -52,13 +58,21 @@ def stock(shop: Shop) -> None:
 def prepare(shop: Shop, sample: Row) -> None:
     """Gives both keys a value of the command's type."""
     fill: list[object] = ["SET", 1 if "CR" in sample.call else MARKER]
-    if sample.call.startswith(("H", "Z")):
+    if sample.call.startswith(("L", "RP", "BL", "BR")):
+        fill = ["RPUSH", *[MARKER] * 9]
+    elif sample.call.startswith("X"):
+        fill = ["XADD", "1-1", "f", MARKER]
+    elif sample.call.startswith(("H", "Z", "BZ")):
         fill = ["HSET", "f", MARKER] if sample.call[0] == "H" else ["ZADD", 1, MARKER]
     elif sample.call.startswith("S") and not sample.call.startswith(("SET", "STR", "SUB")):
         fill = ["SADD", MARKER]
     name, *arguments = fill
     with contextlib.closing(shop.redis(shop.root)) as connection:
         connection.all(["DEL", *KEYS.values()], *([name, key, *arguments] for key in KEYS.values()))
+        if name == "XADD":
+            connection.all(*(["XGROUP", "CREATE", key, "g", 0] for key in KEYS.values()))
+        if sample.call.startswith("EVALSHA"):
+            connection.one("SCRIPT", "LOAD", SCRIPT)
 
 
 def calls(shop: Shop) -> set[str]:
@@ -78,12 +92,14 @@ def on_databases(action: str) -> Permission:
 
 
 READ_BOTH, CHANGE_KEY = on_both("read"), [READ_KEY, WRITE_KEY]
+CHANGE_BOTH = [*READ_BOTH, *on_both("write")]
 STORE = [on(action, "keys", KEY, "the destination") for action in ("read", "write")]
 STORE.append(on("read", "keys", OTHER_KEY, "the sources"))
 READ_PATTERN = on("read", "keys", PREFIX + "*", "the pattern's literal prefix")
 READ_ALL, WRITE_ALL = (on(action, "keys", "*", "all keys") for action in ("read", "write"))
 READ_CHANNEL, WRITE_CHANNEL = (on(action, "channels", CHANNEL, "the channel") for action in ("read", "write"))
 READ_CHANNELS = on("read", "channels", "shop.*", "the channels with the pattern's literal prefix")
+READ_ANY = on_any("read", "keys", "shop/unused", "any key")
 LATER = 4_000_000_000
 
 ROWS = [
@@ -102,10 +118,27 @@ ROWS = [
     *rows(f"EXPIRE A 900, PEXPIRE A 900000, EXPIREAT A {LATER}, PEXPIREAT A {LATER}000, PERSIST A", *CHANGE_KEY),
     *rows("HSET A f v, HSETNX A g v, HMSET A f v, HDEL A f, SADD A m, SREM A m, ZADD A 1 m, ZREM A m", *CHANGE_KEY),
     *rows("ZINCRBY A 1 m, ZREMRANGEBYLEX A - +, ZREMRANGEBYRANK A 0 1, ZREMRANGEBYSCORE A 0 9", *CHANGE_KEY),
-    *rows("DEL A B, UNLINK A B, MSET A v B v, MSETNX A v B v, RENAME A B, RENAMENX A B", *READ_BOTH, *on_both("write")),
-    *rows("SMOVE A B m, ZMPOP 2 A B MIN", *READ_BOTH, *on_both("write")),
+    *rows("DEL A B, UNLINK A B, MSET A v B v, MSETNX A v B v, RENAME A B, RENAMENX A B", *CHANGE_BOTH),
+    *rows("SMOVE A B m, ZMPOP 2 A B MIN", *CHANGE_BOTH),
     *rows("COPY B A REPLACE, SDIFFSTORE A B, SINTERSTORE A B, SUNIONSTORE A B, ZRANGESTORE A B 0 -1", *STORE),
     *rows("ZDIFFSTORE A 1 B, ZINTERSTORE A 1 B, ZUNIONSTORE A 1 B", *STORE),
+    *rows("LINDEX A 0, LRANGE A 0 -1, XRANGE A - +, XREVRANGE A + -, XINFO STREAM A", READ_KEY, reads=True),
+    *rows("LLEN A, LPOS A m, XLEN A, XPENDING A g", READ_KEY),
+    *rows("LPOP A, RPOP A", *CHANGE_KEY, reads=True),
+    *rows("LPUSH A m, RPUSH A m, LPUSHX A m, RPUSHX A m, LSET A 0 m, LINSERT A AFTER m n, LREM A 0 m", *CHANGE_KEY),
+    *rows("LTRIM A 0 1, XADD A * f v, XDEL A 1-1, XTRIM A MAXLEN 0, XSETID A 9-9, XGROUP CREATE A h 0", *CHANGE_KEY),
+    *rows("XACK A g 1-1, XCLAIM A g c 0 1-1, XAUTOCLAIM A g c 0 0", *CHANGE_KEY),
+    *rows("LMOVE A B LEFT LEFT, RPOPLPUSH A B, LMPOP 2 A B LEFT, BLPOP A B 1, BRPOP A B 1", *CHANGE_BOTH, reads=True),
+    *rows("BLMOVE A B LEFT LEFT 1, BRPOPLPUSH A B 1, BLMPOP 1 2 A B LEFT, BZPOPMIN A B 1", *CHANGE_BOTH, reads=True),
+    *rows("BZPOPMAX A B 1, BZMPOP 1 2 A B MIN", *CHANGE_BOTH, reads=True),
+    row("XREADGROUP GROUP g c STREAMS A B 0 0", *CHANGE_BOTH),
+    row("XREAD STREAMS A B 0 0", *READ_BOTH, reads=True),
+    *rows(f"EVAL {SCRIPT} 2 A B, EVALSHA {SHA} 2 A B", *CHANGE_BOTH, reads=True),
+    *rows(f"EVAL_RO {SCRIPT} 2 A B, EVALSHA_RO {SHA} 2 A B", *READ_BOTH, reads=True),
+    row("EVAL return 0", READ_ANY, case="without keys"),
+    row("SCRIPT LOAD return", READ_ANY, LEASES, case="`LOAD`"),
+    row(f"SCRIPT EXISTS {SHA}", READ_ANY, case="`EXISTS`"),
+    row("SCRIPT FLUSH", ROOT, case="`FLUSH`"),
     row("MULTI > GETSET A v > EXEC", *CHANGE_KEY, reads=True, case="as its commands, such as a write of a key"),
     *rows("KEYS shop/*, SCAN 0 MATCH shop/*", READ_PATTERN),
     *rows("DBSIZE, RANDOMKEY", READ_ALL),
@@ -130,6 +163,7 @@ ROWS = [
 ]
 
 INTRODUCTION = """The keyspace is that of the selected database. A denial is `NOPERM`, or `NOAUTH` without a login.
-Commands read before they write, so they need `read` with `write`."""
+Commands read before they write, so they need `read` with `write`. A script needs the permissions below for the keys
+that it declares, and each command that the script calls needs its own permissions."""
 
 API = Api("Redis", INTRODUCTION, ROWS, calls, stock, prepare)

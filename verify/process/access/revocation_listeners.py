@@ -18,7 +18,7 @@ import resp
 from cluster import wait_until
 from parts import WAIT_S, equal
 
-KEY, CHANNEL, TOPIC = "shop/key", "shop/news", "shop.topic"
+KEY, EVENTS, CHANNEL, TOPIC = "shop/key", "shop/events", "shop/news", "shop.topic"
 FETCH, FETCH_VERSION, TOPIC_AUTHORIZATION_FAILED = 1, 4, 29
 # Longer than any test, so that only the node's own decision ends a wait in time.
 FETCH_WAIT_MS = 30_000
@@ -58,6 +58,16 @@ def subscription(site: Site, login: Login, node: int) -> Iterator[bytes]:
             yield message[2]
 
 
+def blocked_read(site: Site, login: Login, node: int) -> Iterator[bytes]:
+    with closing(site.redis(login, node)) as connection:
+        connection.socket.settimeout(None)
+        last = b"0"
+        yield b""
+        while not isinstance(reply := connection.one("XREAD", "BLOCK", 0, "STREAMS", EVENTS, last), resp.Error):
+            last = reply[0][1][-1][0]
+            yield repr(reply).encode()
+
+
 def fetches(site: Site, login: Login, node: int) -> Iterator[bytes]:
     """Unlike librdkafka, this consumer stays with its node."""
     with closing(site.kafka(login, node)) as connection:
@@ -93,7 +103,7 @@ def librdkafka(site: Site, login: Login, _node: int) -> Iterator[bytes]:
                     yield message.value() or b""
 
 
-AT_ONE_NODE: list[Source] = [http_watch, etcd_watch, subscription, fetches]
+AT_ONE_NODE: list[Source] = [http_watch, etcd_watch, subscription, blocked_read, fetches]
 
 
 class Listener:
@@ -120,6 +130,7 @@ def publish(site: Site, value: str, node: int) -> None:
     site.admin("POST", f"/v1/keyspaces/default/streams/{TOPIC}/records", value.encode(), node)
     with closing(site.redis(site.owner, node)) as connection:
         assert isinstance(reply := connection.one("PUBLISH", CHANNEL, value), int), reply
+        assert isinstance(reply := connection.one("XADD", EVENTS, "*", "value", value), bytes), reply
 
 
 def listen(site: Site, login: Login, node: int, sources: list[Source]) -> list[Listener]:

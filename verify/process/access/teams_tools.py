@@ -139,7 +139,7 @@ def certificates(options: argparse.Namespace, folder: str, _dice: Random) -> str
 
 
 def shared_key(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    """A node merges concurrent increments of one key. It must not merge the increments of different users."""
+    """Concurrent increments of one key each run with the rights of their own user."""
     with Site(options.binary, folder) as site:
         shop, bank = (site.add_user(name, team_grants(name)) for name in ("shop", "bank"))
 
@@ -157,4 +157,32 @@ def shared_key(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "only the permitted user's increments count"
 
 
-PARTS: dict[str, harness.Part] = {"tools": tools, "certificates": certificates, "shared-key": shared_key}
+def scripts(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """A script declares none of its keys, so only the node that runs the script can check them."""
+    with Site(options.binary, folder, nodes=3) as site:
+        prices = {"action": "read", "keyspace": "default", "prefix": "prices/"}
+        shop, root = site.add_user("shop", [*team_grants("shop"), prices]), site.redis(site.owner)
+        equal(root.one("MSET", "bank/a", "secret", "prices/a", 5, "shop/a", 1), "OK")
+        forbidden = """GET bank/a, SET bank/a x, MGET shop/a bank/a, COPY bank/a shop/b, RENAME shop/a bank/b, DBSIZE,
+            DEL prices/a, LMOVE shop/l bank/l LEFT LEFT, XREAD STREAMS bank/s 0, KEYS *, SCAN 0, PUBLISH bank/news x"""
+        call = ["EVAL", "return redis.call(unpack(ARGV))", 0]
+        for node in range(site.nodes):
+            client = site.redis(shop, node)
+            equal(client.one(*call, "MGET", "shop/a", "prices/a"), [b"1", b"5"])
+            equal(client.one(*call, "RPUSH", "shop/l", "job"), node + 1)
+            equal(client.one(*call, "PUBLISH", "shop/news", "x"), 0)
+            for command in map(str.split, forbidden.split(",")):
+                alone, _, _, (queued,) = client.all([*call, *command], ["MULTI"], [*call, *command], ["EXEC"])
+                for reply in alone, queued:
+                    assert "NOPERM" in str(reply), f"a script left its user's grants: {command} returned {reply!r}"
+            equal(client.one("CLIENT", "LIST").count(b"user=shop\n"), client.one("CLIENT", "LIST").count(b"\n"))
+        equal(root.one("MGET", "bank/a", "bank/b", "prices/a", "shop/b"), [b"secret", None, b"5", None])
+    return "scripts reach only the keys and channels of their user, through each node"
+
+
+PARTS: dict[str, harness.Part] = {
+    "tools": tools,
+    "certificates": certificates,
+    "shared-key": shared_key,
+    "scripts": scripts,
+}

@@ -97,9 +97,7 @@ def run(options, scratch, _dice):
             print(f"--- {name}", flush=True)
             if subprocess.run([*command, str(ports.pop())], timeout=RUN_SECONDS).returncode != 0:
                 raise AssertionError(f"{name} fails")
-        rates = benchmark(ports[0], "-t", "set,get,incr,mset", "-n", "1000", "-c", "20")
-        # These commands change one key, and each change needs its own commit.
-        rates |= benchmark(ports[0], "-t", "sadd,hset,zadd", "-n", "200", "-c", "20")
+        rates = benchmark(ports[0], "-t", "set,get,incr,mset,sadd,hset,zadd,lpush,rpop", "-n", "1000", "-c", "20")
         piped = benchmark(ports[0], "-t", "set,get", "-n", "10000", "-c", "20", "-P", "16")
     told = ", ".join(f"{test} {rate:.0f}/s" for test, rate in rates.items())
     return f"redis-cli, {', '.join(commands)} and redis-benchmark work: {told}; 16 at a time: {piped}"

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Tests a Redis API with the Python client `redis`: connections, types, pipelines, transactions, expiry, scans,
-errors.
+queues, scripts, errors.
 
 with_python.py PORT
 
@@ -122,14 +122,32 @@ def expiry(client):
     check("persist", client.persist("py:long") and client.ttl("py:long") == -1)
 
 
+def queues(client: redis.Redis) -> None:
+    check("a list", client.rpush("py:jobs", "a", "b") == 2 and list(client.blpop("py:jobs")) == ["py:jobs", "a"])
+    check("a blocking pop times out", client.brpop("py:none", 0.05) is None)
+    entry = client.xadd("py:events", {"kind": "paid"})
+    check("a stream", client.xrange("py:events") == [(entry, {"kind": "paid"})])
+    for kind, keys in {"list": ["py:jobs"], "stream": ["py:events"], "hash": ["py:h"]}.items():
+        check(f"a scan for the type {kind}", list(client.scan_iter(count=100, _type=kind)) == keys)
+
+
+def scripts(client: redis.Redis) -> None:
+    client.script_flush()
+    add = client.register_script("return redis.call('INCRBY', KEYS[1], ARGV[1])")
+    with client.pipeline() as pipe:
+        add(["py:sum"], [2], pipe)
+        check("a script in a transaction, and alone", pipe.execute() == [2] and add(["py:sum"], [3]) == 5)
+    with client.lock("py:lock", timeout=100):
+        check("a lock excludes others", not client.lock("py:lock").acquire(blocking=False))
+        check("its expiry is counted", client.info("keyspace")["db0"]["expires"] == 2)
+    check("and is released", not client.exists("py:lock"))
+
+
 def others(client):
     check("info", client.info()["loading"] == 0 and client.info("keyspace")["db0"]["keys"] > 300)
     check("the client's name", client.client_setname("trial") and client.client_getname() == "trial")
-    try:
-        client.eval("return 1", 0)
-        check("scripts are refused", False)
-    except redis.ResponseError as error:
-        check("scripts are refused, with the reason", "scripts are not supported" in str(error))
+    check("no eviction", client.info()["maxmemory_policy"] == "noeviction" and client.info()["used_memory"] > 0)
+    check("the list of clients", "trial" in [each["name"] for each in client.client_list()])
     check("wait", client.wait(0, 100) >= 0)
     told = client.info()
     check(
@@ -149,7 +167,7 @@ def main():
         client = redis.Redis(port=int(sys.argv[1]), decode_responses=True, protocol=protocol)
         client.flushdb()
         print(f"with RESP{protocol}")
-        for part in (strings, collections, channels, pipelines, expiry, others):
+        for part in (strings, collections, channels, pipelines, expiry, queues, scripts, others):
             part(client)
         client.close()
 

@@ -2,7 +2,7 @@
 
 use access::{Action, Need};
 use keyspace::{Command, LeaseQuery, LockWait, Query, Restore, provisional::ProvisionalCommand};
-use node::{CatalogOp, Op, Request, TopologyOp, UpgradeOp, lost_writes::LostOp};
+use node::{CatalogOp, Op, RedisOp, Request, ScriptOp, TopologyOp, UpgradeOp, lost_writes::LostOp};
 use stream::Change;
 use types::{
     Contract,
@@ -34,6 +34,8 @@ pub(super) fn is_write(op: &Op) -> bool {
     match op {
         Op::Command(_) | Op::Once(..) | Op::Acquire(_) => true,
         Op::Each(ops) => ops.iter().any(is_write),
+        Op::Redis(op) => op.may_write(),
+        Op::Script(op) => !matches!(op, ScriptOp::Read(_)),
         Op::Query(_)
         | Op::Catalog(_)
         | Op::Lost(_)
@@ -47,15 +49,20 @@ pub(super) fn is_write(op: &Op) -> bool {
 /// Whether an operation may wait for an event, so that it can outlive its permission.
 pub(crate) fn waits(op: &Op) -> bool {
     match op {
-        Op::Acquire(_) => true,
+        Op::Acquire(_) | Op::Redis(RedisOp::Wait { .. }) => true,
         Op::Fetch(fetch) => fetch.wait_ms > 0,
         Op::Query(Query::Lease(LeaseQuery::Lock { wait, .. })) => *wait != LockWait::No,
         _ => false,
     }
 }
 
-pub(super) fn is_keep_alive(op: &Op) -> bool {
-    matches!(op, Op::Query(Query::Lease(LeaseQuery::KeepAlive { .. })))
+/// Whether an operation only maintains a lease or a waiter's place, so that no limit may reject it.
+pub(super) fn is_upkeep(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::Query(Query::Lease(LeaseQuery::KeepAlive { .. }))
+            | Op::Redis(RedisOp::Wait { .. } | RedisOp::Leave { .. })
+    )
 }
 
 /// The audit log's name of an administrative operation, and whether the operation frees space. `None` for all others.
@@ -76,6 +83,7 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
         },
         Op::Lost(LostOp::Restore { .. }) => "restore lost writes",
         Op::Lost(LostOp::Acknowledge { .. }) => "acknowledge lost writes",
+        Op::Script(ScriptOp::Flush) => return Some(("flush scripts", true)),
         Op::Catalog(CatalogOp::Show | CatalogOp::List | CatalogOp::Fact(_))
         | Op::Lost(LostOp::List { .. })
         | Op::Query(_)
@@ -84,6 +92,8 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
         | Op::Each(_)
         | Op::Copies(_)
         | Op::Provisional(_)
+        | Op::Redis(_)
+        | Op::Script(ScriptOp::Store(_) | ScriptOp::Read(_))
         | Op::Fetch(_) => return None,
     };
     Some((action, false))
@@ -115,6 +125,8 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
         | Command::Operate { .. }
         | Command::Txn(_)
         | Command::Reclaim { .. }
+        | Command::Program(_)
+        | Command::ReclaimPages { .. }
         | Command::Rewind(_)
         | Command::Lease(_)
         | Command::Restore { .. }
@@ -142,7 +154,9 @@ pub(super) fn administration(request: &Request) -> Option<Administration<'static
 pub(super) fn resource(request: &Request) -> String {
     let keyspace = format!("keyspace {}", request.keyspace);
     match (&request.op, stream_change_of(&request.op)) {
-        (Op::Lost(_) | Op::Catalog(CatalogOp::List | CatalogOp::Upgrade(_)), _) => "cluster".to_owned(),
+        (Op::Lost(_) | Op::Script(_) | Op::Catalog(CatalogOp::List | CatalogOp::Upgrade(_)), _) => {
+            "cluster".to_owned()
+        }
         (Op::Catalog(CatalogOp::Topology(op)), _) => match &**op {
             TopologyOp::Change { change, .. } => node_change(change),
             TopologyOp::Show => "cluster".to_owned(),
@@ -191,9 +205,14 @@ pub(super) fn strictness(request: &Request, contract: Option<Contract>) -> Stric
     let rejects = contract.filter(|contract| contract.on_partition == OnPartition::Reject);
     let is_strict = administrative_action(&request.op).is_some()
         || match &request.op {
-            Op::Catalog(_) | Op::Lost(_) => read.is_none_or(|read| read == Read::Strong),
+            Op::Catalog(_) | Op::Lost(_) | Op::Script(_) => read.is_none_or(|read| read == Read::Strong),
             Op::Superseded { .. } | Op::Copies(_) | Op::Provisional(_) | Op::Fetch(_) => false,
-            op @ (Op::Command(_) | Op::Once(..) | Op::Query(_) | Op::Acquire(_) | Op::Each(_)) => {
+            op @ (Op::Command(_)
+            | Op::Once(..)
+            | Op::Query(_)
+            | Op::Acquire(_)
+            | Op::Each(_)
+            | Op::Redis(_)) => {
                 rejects.is_some_and(|contract| is_write(op) || read.unwrap_or(contract.read) == Read::Strong)
             }
         };

@@ -1,16 +1,20 @@
 //! The way of a request through the gate: limits, proof, permissions, guards, and then the audit record.
 
 use access::{Action, Kind, Limits, Need, Rights};
-use keyspace::{LeaseAnswer, LeaseQuery, Outcome as CommandOutcome, Query, QueryAnswer};
+use keyspace::{
+    Command, KeyRange, LeaseAnswer, LeaseCommand, LeaseQuery, Outcome as CommandOutcome, Query, QueryAnswer,
+};
 use node::{Op, Reply, ReplyBody, Request};
 use stream::Change;
 use tokio::time::Instant;
-use types::{Applied, Contract, LeaseId, Problem, SYSTEM_KEYSPACE, contract::Read};
+use types::{Applied, Contract, LeaseId, Problem, SYSTEM_KEYSPACE, contract::Read, versions};
 
 use super::{
     AUDITED_NEEDS_MAX, PROOF_WAIT, Pass, calls, first_missing,
     guards::{self, Removal},
-    is_audited, lists, needs, sizes, text_of,
+    is_audited, lists, needs,
+    programs::scripts_of,
+    sizes, text_of,
 };
 use crate::access::{
     Strictness,
@@ -56,7 +60,7 @@ impl Pass {
             };
             rights.limits() == Limits::default()
                 && !is_audited(rights, calls::is_write(op))
-                && (rights.is_root() || is_allowed())
+                && (rights.is_root() || scripts_of(op).is_empty() && is_allowed())
         };
         !is_special
             && self.gate.keeper.is_fresh(&self.caller, Strictness::Strict)
@@ -66,7 +70,7 @@ impl Pass {
     /// Admits a request that is not plain. It counts as `turns` requests for the user's limit.
     pub(crate) async fn clear(
         &self,
-        request: &Request,
+        request: &mut Request,
         turns: u64,
         deadline: Instant,
     ) -> Result<Clearance, Problem> {
@@ -74,7 +78,7 @@ impl Pass {
         let time_left = || deadline.saturating_duration_since(Instant::now());
         let _ = self.with_rights_in_use(|_| ());
         // The limits come first, so that a rejected request costs little, and denied requests count too.
-        let is_charged = !calls::is_keep_alive(op);
+        let is_charged = !calls::is_upkeep(op);
         if is_charged {
             self.charge(turns, || sizes::of_op(op), time_left()).await?;
         }
@@ -92,15 +96,31 @@ impl Pass {
         match &event {
             Some(_) if access::has_bug!(AuditRowAfterChange) => {}
             Some(event) => self.gate.audit.record(event.clone()).await?,
-            None => {
-                self.note_use(calls::is_write(op), || text_of(&needs::collect(request, AUDITED_NEEDS_MAX)))
-            }
+            None => self.note_use(calls::is_write(op), || used_by(request)),
         }
         let waiting = calls::waits(op).then(|| {
             (replaced.map_or_else(|| needs::collect(request, usize::MAX), <[_]>::to_vec), calls::is_write(op))
         });
         let list = lists::is_filtered(op).then(|| request.clone());
+        if replaced.is_none() {
+            self.restrict_revocation(request)?;
+        }
+        self.restrict_scripts(request)?;
         Ok(Clearance { pass: self.clone(), deadline, is_charged, waiting, list, event })
+    }
+
+    /// Adds the caller's grants to the revocation of a lease, since a key can be bound to the lease after the check.
+    fn restrict_revocation(&self, request: &mut Request) -> Result<(), Problem> {
+        if let Op::Command(Command::Lease(command)) | Op::Once(_, Command::Lease(command)) = &mut request.op
+            && let LeaseCommand::Revoke { id } = *command
+            && self.gate.link.view().cluster_version() >= versions::EIGHTH
+        {
+            let ranges = self.with_rights(|rights| rights.key_ranges(Action::Write, &request.keyspace))?;
+            let ranges =
+                ranges.into_iter().map(|range| KeyRange { start: range.start, end: range.end }).collect();
+            *command = LeaseCommand::RevokeWithin { id, ranges };
+        }
+        Ok(())
     }
 
     fn refuse_request(&self, request: &Request, problem: Problem) -> Problem {
@@ -305,6 +325,14 @@ impl Clearance {
             self.pass.gate.audit.note(event.with_outcome(outcome));
         }
     }
+}
+
+/// The permissions and scripts of a request, as the resource of its audit record.
+fn used_by(request: &Request) -> String {
+    let mut text = text_of(&needs::collect(request, AUDITED_NEEDS_MAX));
+    let scripts = scripts_of(&request.op).iter().take(AUDITED_NEEDS_MAX);
+    text.extend(scripts.map(|script| format!("; script {}", script.sha.escape_ascii())));
+    text
 }
 
 /// The error of a lookup, as that of the request that was not sent because of it.

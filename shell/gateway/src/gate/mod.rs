@@ -9,6 +9,7 @@ mod guards;
 mod limits;
 mod lists;
 mod needs;
+mod programs;
 mod sizes;
 mod stream_needs;
 #[cfg(test)]

@@ -92,6 +92,7 @@ pub(super) fn visit<'a>(request: &'a Request, contract: Option<Contract>, each: 
         request_id: _,
         may_degrade: _,
         reconcile: _,
+        refuses_records: _,
     } = options;
     let mut walk = Walk { keyspace, contract, each };
     walk.op(op);
@@ -207,6 +208,8 @@ impl<'a> Walk<'a, '_> {
             Op::Copies(_) => self.whole(Need::Visible),
             Op::Provisional(lookup) => self.lookup(lookup),
             Op::Fetch(fetch) => self.fetch(fetch),
+            Op::Redis(op) => self.redis(op),
+            Op::Script(op) => self.stored_scripts(op),
         }
     }
 
@@ -223,7 +226,10 @@ impl<'a> Walk<'a, '_> {
             }
             Command::Txn(txn) => self.whole_txn(txn),
             Command::Compact { .. } | Command::CompactBefore { .. } => self.whole(Need::Compaction),
-            Command::Reclaim { .. } | Command::Restore { .. } => self.whole(Need::Admin),
+            Command::Program(_)
+            | Command::ReclaimPages { .. }
+            | Command::Reclaim { .. }
+            | Command::Restore { .. } => self.whole(Need::Admin),
             Command::Lease(command) => self.lease_command(command),
             // The result reveals whether a key has its earlier value.
             Command::Rewind(rewind) => {
@@ -274,7 +280,7 @@ impl<'a> Walk<'a, '_> {
     fn lease_command(&mut self, command: &'a LeaseCommand) {
         match command {
             LeaseCommand::Grant { .. } | LeaseCommand::GrantToKeys { .. } => self.whole(Need::Leases),
-            LeaseCommand::Revoke { id } => {
+            LeaseCommand::Revoke { id } | LeaseCommand::RevokeWithin { id, .. } => {
                 self.whole(Need::Leases);
                 self.lease(Some(*id));
             }

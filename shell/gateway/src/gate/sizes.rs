@@ -1,10 +1,11 @@
 //! The bytes of keys, values and records in requests and responses, for `bytes_per_s`. Framing does not count.
 
+use bytes::Bytes;
 use keyspace::{
     Command, Item, LeaseAnswer, LeaseCommand, Outcome, PutValue, Query, QueryAnswer, Restore, Target, Txn,
     TxnOp, TxnOutcome, TxnResult,
 };
-use node::{Op, ReplyBody};
+use node::{Op, RedisAnswer, RedisOp, ReplyBody, ScriptOp};
 use storage::Row;
 use values::codec::{encode_operations, encode_shown};
 
@@ -15,6 +16,8 @@ pub(super) fn of_op(op: &Op) -> usize {
         Op::Query(Query::Txn(txn)) => of_txn(txn),
         Op::Acquire(acquire) => acquire.name.len() + acquire.value.as_ref().map_or(0, Vec::len),
         Op::Each(ops) => ops.iter().map(of_op).sum(),
+        Op::Redis(RedisOp::Run { program, .. }) => program.commands.iter().flatten().map(Bytes::len).sum(),
+        Op::Script(ScriptOp::Store(script)) => script.text.len(),
         _ => 0,
     }
 }
@@ -31,6 +34,12 @@ fn of_command(command: &Command) -> usize {
         }
         Command::Restore { restore: Restore::Rows(rows), .. } => {
             rows.iter().map(|restored| restored.key.len() + restored.row.value.len()).sum()
+        }
+        Command::Restore { restore: Restore::Keys(keys), .. } => {
+            keys.iter().map(|restored| restored.row.key.len() + restored.row.row.value.len()).sum()
+        }
+        Command::Restore { restore: Restore::Pages(pages), .. } => {
+            pages.iter().map(|page| page.bytes.len()).sum()
         }
         Command::Stream(command) => stream::encoded_bytes(command),
         Command::StreamTxn { txn, streams } => of_txn(txn) + stream::encoded_bytes(streams),
@@ -68,6 +77,10 @@ pub(super) fn of_reply(body: &ReplyBody) -> usize {
             }
         }
         ReplyBody::Each(bodies) => bodies.iter().flatten().map(of_reply).sum(),
+        ReplyBody::Redis(RedisAnswer::Ran(result)) => {
+            let messages = result.published.iter().map(|(_, message)| message);
+            result.replies.iter().chain(messages).map(Bytes::len).sum()
+        }
         ReplyBody::Records(located) => located.bytes() as usize,
         _ => 0,
     }

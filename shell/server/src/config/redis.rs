@@ -27,12 +27,20 @@ pub struct RedisDoor {
     /// Clients cannot distinguish a degraded node's replies from ordinary replies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub provisional: bool,
+    /// Whether this node accepts Lua scripts from its clients. A leader also runs the scripts that other nodes accept,
+    /// so set it to `false` on all nodes to turn scripts off.
+    #[serde(default = "scripts_default", skip_serializing_if = "Clone::clone")]
+    pub scripts: bool,
     /// TLS of the Redis API. Without it, connections are not encrypted.
     pub tls: Option<DoorCertificates>,
 }
 
 fn databases_default() -> BTreeMap<String, String> {
     [("0".to_owned(), KEYSPACE_DEFAULT.to_owned())].into()
+}
+
+fn scripts_default() -> bool {
+    true
 }
 
 impl RedisDoor {
@@ -44,6 +52,7 @@ impl RedisDoor {
             password_file: None,
             login_required: false,
             provisional: false,
+            scripts: scripts_default(),
             tls: None,
         }
     }

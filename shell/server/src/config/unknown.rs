@@ -39,7 +39,8 @@ const MEMBER: &[&str] = &["node", "peer", "http", "etcd", "kafka", "zone"];
 const DISCOVERY: &[&str] = &["founders", "peer", "http", "etcd", "kafka"];
 const TLS: &[&str] = &["authority", "certificate", "key"];
 const DOOR_TLS: &[&str] = &["certificate", "key", "client_authority", "client_certificates"];
-const REDIS: &[&str] = &["listen", "databases", "password_file", "login_required", "provisional", "tls"];
+const REDIS: &[&str] =
+    &["listen", "databases", "password_file", "login_required", "provisional", "scripts", "tls"];
 const KAFKA: &[&str] = &[
     "listen",
     "keyspace",

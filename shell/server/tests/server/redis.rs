@@ -67,7 +67,7 @@ async fn a_malformed_request_ends_the_connection() {
     assert_eq!(garbage, "+OK|-ERR Protocol error: expected '$', got '!'|");
     let long = door.said(&[b"*2\r\n$3\r\nGET\r\n$999999999999\r\n"]).await;
     assert_eq!(long, "-ERR Protocol error: invalid bulk length|");
-    assert_eq!(door.said(&[b"EVAL x 0\r\nQUIT\r\n"]).await.split(':').next(), Some("-ERR quorate"));
+    assert_eq!(door.said(&[b"FCALL x 0\r\nQUIT\r\n"]).await.split(':').next(), Some("-ERR quorate"));
     door.node.stop().await;
 }
 
@@ -181,24 +181,23 @@ async fn messages_of_a_transaction_are_published_once_it_is_executed() {
 }
 
 #[tokio::test]
-async fn leases_end_with_their_keys_whatever_deletes_them() {
+async fn expiries_end_with_their_keys_whatever_deletes_them() {
     let door = Door::open(None).await;
-    let leases = || async {
-        let answer = reqwest::get(door.node.url("/v1/keyspaces/default/leases")).await.unwrap();
-        let answer: serde_json::Value = answer.json().await.unwrap();
-        answer["leases"].as_array().unwrap().len()
+    let expiries = || async {
+        let said = door.said(&[b"INFO keyspace\r\nQUIT\r\n"]).await;
+        said.split_once("expires=").map_or(0, |(_, rest)| rest.split('|').next().unwrap().parse().unwrap())
     };
     let key = door.node.url("/v1/keyspaces/default/keys/a");
     let fill = b"SET a 1 EX 10000\r\nSETEX b 10000 1\r\nSET c 1 PX 10000000\r\nEXPIRE c 9000\r\n";
     for end in ["DEL a b c", "FLUSHDB", "MSET a 1 b 2 c 3", "SET a 1\r\nPERSIST b\r\nRENAME a c", ""] {
         door.said(&[fill, b"QUIT\r\n"]).await;
-        assert_eq!(leases().await, 3);
+        assert_eq!(expiries().await, 3);
         if end.is_empty() {
             reqwest::Client::new().delete(&key).send().await.unwrap().error_for_status().unwrap();
-            assert_eq!(leases().await, 2);
+            assert_eq!(expiries().await, 2);
         }
         door.said(&[end.as_bytes(), b"\r\nQUIT\r\n"]).await;
-        assert_eq!(leases().await, if end.is_empty() { 2 } else { 0 }, "after {end}");
+        assert_eq!(expiries().await, if end.is_empty() { 2 } else { 0 }, "after {end}");
     }
     door.node.stop().await;
 }
@@ -227,7 +226,7 @@ async fn a_reply_that_repeats_a_value_too_often_is_refused_and_changes_nothing()
     let said = door.said(&[(set("a", &value) + &mget + &multi + "GET n\r\nQUIT\r\n").as_bytes()]).await;
     let replies: Vec<&str> = said.split('|').filter(|reply| *reply != "+QUEUED").collect();
     let ["+OK", of_mget, "+OK", of_exec, "$-1", "+OK", ""] = replies[..] else { panic!("{said:.500}") };
-    assert!(of_mget.contains("not carried out: the reply would have more than 134217728 bytes"), "{of_mget}");
+    assert!(of_mget.contains("not carried out: the replies have more than 134217728 bytes"), "{of_mget}");
     assert_eq!(of_exec, of_mget);
     door.node.stop().await;
 }

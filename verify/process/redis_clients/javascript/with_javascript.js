@@ -39,6 +39,7 @@ await redis.mset(Object.fromEntries(Array.from({ length: 60 }, (_, at) => [`js:s
 const found = new Set();
 for await (const keys of redis.scanStream({ match: "js:scan:*", count: 7 })) keys.forEach((key) => found.add(key));
 await check("a scan", 60, found.size);
-await check("a refusal with its reason", true, redis.eval("return 1", 0).catch((error) => /scripts are not supported/.test(error.message)));
+await check("a script", 1, redis.eval("return 1", 0));
+await check("a refusal with its reason", true, redis.call("FCALL", "f", 0).catch((error) => /functions are not supported/.test(error.message)));
 await check("quit", "OK", other.quit());
 await redis.quit();

@@ -220,6 +220,8 @@ async fn redis_serves_plain_commands(node: &Running) {
         "SET n 1 EX 9",
         "INCR n",
         "HSET h f v",
+        "LLEN l",
+        "BLPOP l 0",
         "MSET n 1 m 2",
         "DEL r s",
         "TTL r",

@@ -2,9 +2,11 @@
 //!
 //! Many clients send a whole pipeline before they read the first reply. Once the replies have filled the socket's
 //! buffers, such a client and the node would wait for each other. The node therefore stores the rest of the pipeline.
+//! It does the same during a blocking command, since the end of the stream can only be seen behind all input.
 
 use std::{
     collections::VecDeque,
+    future::poll_fn,
     io,
     pin::Pin,
     sync::Arc,
@@ -25,10 +27,10 @@ const ALL_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The memory that all connections share for reading ahead.
 #[derive(Clone, Debug)]
-pub(super) struct ReadAheadMemory(Arc<Semaphore>);
+pub(crate) struct ReadAheadMemory(Arc<Semaphore>);
 
 impl ReadAheadMemory {
-    pub(super) fn new() -> ReadAheadMemory {
+    pub(crate) fn new() -> ReadAheadMemory {
         ReadAheadMemory(Arc::new(Semaphore::new(ALL_BYTES_MAX / CHUNK_BYTES)))
     }
 
@@ -65,8 +67,22 @@ impl<S: AsyncRead + Unpin> ReadAhead<S> {
     fn after<T>(&mut self, written: Poll<T>, context: &mut Context<'_>) -> Poll<T> {
         if written.is_ready() {
             self.entering = None;
-            return written;
+        } else {
+            self.store_input(context);
         }
+        written
+    }
+
+    /// Completes when the client has closed the connection. Earlier input is stored.
+    pub(super) async fn closed(&mut self) {
+        poll_fn(|context| {
+            self.store_input(context);
+            if self.end.is_some() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    fn store_input(&mut self, context: &mut Context<'_>) {
         while self.end.is_none() && self.poll_room(context).is_ready() {
             let chunk = self.chunks.back_mut().expect("there is room");
             let mut buffer = ReadBuf::new(&mut chunk.bytes[chunk.filled..]);
@@ -77,7 +93,6 @@ impl<S: AsyncRead + Unpin> ReadAhead<S> {
             }
         }
         self.chunks.pop_back_if(|chunk| chunk.filled == 0);
-        Poll::Pending
     }
 
     /// Completes when the last chunk is not full. At the connection's limit, only the blocked write wakes the task.

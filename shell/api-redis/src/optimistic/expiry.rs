@@ -8,17 +8,15 @@ use std::{
 use access::{Action, Need};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use keyspace::{
-    Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, Outcome, Query, QueryAnswer,
-};
+use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer};
 use node::{CatalogAnswer, CatalogOp, Op, ReplyBody};
-use redis::{Changes, refused};
+use redis::{Changes, refused, reported_ms};
 use tokio::{sync::Semaphore, time::Instant};
 use types::{ErrorCode, LeaseId, Problem, SessionToken, limits::LEASE_TTL_MS_MIN, shard_of};
 
-use super::{
+use crate::{
     Door,
-    door::{TIME_LIMIT, request, unexpected},
+    door::{TIME_LIMIT, no_entropy, request, unexpected},
 };
 
 /// First bits of leases of this API, and of no others. They end with their key.
@@ -35,19 +33,16 @@ const GRANTS_AT_ONCE: usize = 256;
 /// Maximum number of commands whose leases are being revoked. Leases of further commands expire by themselves.
 const REVOKING_MAX: usize = 256;
 
-/// Largest difference between a key's wall-clock expiry and its lease's end at which clients get the former.
-const AGREES_WITHIN_MS: u64 = 1_000;
-
 /// Shards of keyspaces, and the leases that are being revoked.
 #[derive(Debug)]
-pub(super) struct Expiries {
+pub(crate) struct Expiries {
     /// Number of shards of each keyspace. A lease and its key are in the same shard.
     shards: Mutex<BTreeMap<String, u32>>,
     revoking: Arc<Semaphore>,
 }
 
 impl Expiries {
-    pub(super) fn new() -> Expiries {
+    pub(crate) fn new() -> Expiries {
         Expiries { shards: Mutex::default(), revoking: Arc::new(Semaphore::new(REVOKING_MAX)) }
     }
 
@@ -129,7 +124,7 @@ impl Door {
     }
 
     /// Number of shards of a keyspace.
-    pub(super) async fn shards(
+    pub(crate) async fn shards(
         &self,
         keyspace: &str,
         seen: &SessionToken,
@@ -190,42 +185,7 @@ impl Door {
     }
 }
 
-/// The remaining time of a key for clients, given the leader's measurement.
-///
-/// The requested wall-clock expiry is preferred, so that `EXPIRETIME` returns exactly what `EXPIREAT` set. It is wrong
-/// after a jump of the wall clock, a restore, or a stop of all nodes. A lease without a recorded end restarts with each
-/// leader, so its measurement cannot show that.
-fn reported_ms(lease: &LeaseRecord, remaining_ms: u64, now_ms: u64) -> u64 {
-    let requested_ms = lease.until_ms.and_then(|until_ms| until_ms.checked_sub(now_ms));
-    let agrees = |left_ms: u64| lease.ends_ms.is_none() || left_ms.abs_diff(remaining_ms) <= AGREES_WITHIN_MS;
-    requested_ms.filter(|left_ms| *left_ms > 0 && agrees(*left_ms)).unwrap_or(remaining_ms)
-}
-
 /// Leases whose key was removed by changes, and which do not end with it.
 pub(super) fn freed(changes: &Changes) -> Vec<LeaseId> {
     changes.freed.iter().copied().filter(|id| id.0 >> OWN_BITS == OLD).collect()
-}
-
-pub(super) fn no_entropy(error: &getrandom::Error) -> Problem {
-    Problem::not_applied(
-        ErrorCode::Unavailable,
-        format!("the operating system returned no random numbers: {error}"),
-        "send it again",
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_requested_expiry_is_reported_only_near_the_real_end() {
-        let lease =
-            LeaseRecord { ttl_ms: 60_000, keys: 1, granted: 1, until_ms: Some(90_000), ends_ms: Some(1) };
-        assert_eq!(reported_ms(&lease, 40_020, 50_000), 40_000);
-        for wrong_now_ms in [0, 80_000, 90_000, 200_000] {
-            assert_eq!(reported_ms(&lease, 40_020, wrong_now_ms), 40_020);
-        }
-        assert_eq!(reported_ms(&LeaseRecord { ends_ms: None, ..lease }, 60_000, 50_000), 40_000);
-    }
 }

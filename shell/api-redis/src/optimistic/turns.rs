@@ -22,10 +22,11 @@ use tokio::{
 use types::SessionToken;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{
+use super::{Turns, contended};
+use crate::{
     Door,
+    batch::{CommandResults, ParsedCommand, failed},
     door::{TIME_LIMIT, stopped},
-    run::{CommandResults, ParsedCommand, Turns, contended, failed},
 };
 
 /// Maximum number and size of the commands in one turn. They all name one key, so they are within the limits of a
@@ -35,7 +36,7 @@ const TURN_BYTES_MAX: usize = 512 * 1024;
 
 /// Table of the per-key locks (places), by the hash of keyspace and key. A place exists only while a task refers to it.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(crate) struct Places {
     places: Mutex<BTreeMap<u64, Arc<Place>>>,
     tickets: AtomicU64,
 }
@@ -92,8 +93,7 @@ impl Place {
             let (more, more_bytes) =
                 (one.asked.len(), one.asked.iter().map(ParsedCommand::bytes).sum::<usize>());
             let fits = commands + more <= TURN_COMMANDS_MAX && bytes + more_bytes <= TURN_BYTES_MAX;
-            let is_own = one.keyspace == keyspace
-                && (one.caller.is_same_login(caller) || access::has_bug!(TurnMixesCallers));
+            let is_own = one.keyspace == keyspace && one.caller.is_same_login(caller);
             full |= is_own && !fits && !taken.is_empty();
             if !is_own || full {
                 left.push_back(one);
@@ -135,7 +135,7 @@ impl Places {
 
 /// The key of commands that all name the same one.
 fn only_key(asked: &[ParsedCommand]) -> Option<&Bytes> {
-    let mut keys = asked.iter().flat_map(|asked| asked.command.keys_of(&asked.arguments));
+    let mut keys = asked.iter().flat_map(ParsedCommand::keys);
     keys.next().filter(|first| keys.all(|key| key == *first))
 }
 
@@ -195,7 +195,7 @@ impl Door {
         let CommandResults { mut replies, receipt } =
             self.run_now(keyspace, &asked, &seen, Turns::Held).await;
         for one in all {
-            let own = replies.drain(..one.asked.len()).collect();
+            let own = replies.drain(..one.asked.len().min(replies.len())).collect();
             // A client that no longer waits needs no reply.
             let _ = one.done.send(CommandResults { replies: own, receipt: receipt.clone() });
         }

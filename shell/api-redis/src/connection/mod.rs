@@ -3,13 +3,17 @@
 //! Pipelined commands on keys are collected and run together, and finished replies are written immediately. The
 //! memory that a client may use here at a time is limited, and so is the time for sending a request.
 
+mod blocking;
+mod read_ahead;
+mod replies;
+
 use std::{future::pending, io, net::SocketAddr, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use gateway::connections::Stopped;
 use redis::{
-    Command, Failure, Kind, ProtocolError, REQUEST_BYTES_MAX, Reply, Requests, ServerCommand, done, find,
+    Command, Failure, Kind, ProtocolError, REQUEST_BYTES_MAX, Reply, Requests, ServerCommand, find,
     why_refused,
 };
 use tokio::{
@@ -17,20 +21,21 @@ use tokio::{
     sync::OwnedSemaphorePermit,
     time::{Instant, sleep, sleep_until, timeout},
 };
+use types::Problem;
+
+pub(super) use read_ahead::ReadAheadMemory;
 
 use super::{
     Door,
-    read_ahead::ReadAhead,
-    replies::{PIECE_BYTES, Replies},
-    run::ParsedCommand,
+    batch::{Batch, BatchLimits, ParsedCommand},
     session::Session,
-    transaction::publishes,
 };
+use blocking::Waiter;
+use read_ahead::ReadAhead;
+use replies::{PIECE_BYTES, Replies};
 
-/// Maximum number of commands that run together. These limits are within those of a transaction.
-const TOGETHER_MAX: usize = 64;
-const TOGETHER_KEYS_MAX: usize = 96;
-const TOGETHER_BYTES_MAX: usize = 512 * 1024;
+/// Limits of the commands that run together. They are within those of a transaction at every cluster version.
+const TOGETHER: BatchLimits = BatchLimits { commands: 64, keys: 96, bytes: 512 * 1024 };
 /// Size of an incomplete request that needs no reservation in the shared memory limit.
 const FREE_BYTES: usize = 64 * 1024;
 /// Time limit for a request, from its first byte.
@@ -49,15 +54,13 @@ pub(super) async fn serve(
     door: Door,
     stopped: Stopped,
 ) -> io::Result<()> {
-    let _connected = door.connected();
     let mut stream = ReadAhead::new(stream, door.read_ahead().clone());
     let mut connection = Connection {
         session: Session::new(door, client),
         requests: Requests::default(),
-        together: Vec::new(),
-        together_keys: 0,
-        together_bytes: 0,
-        may_use_all_keys: false,
+        together: Batch::default(),
+        waiter: None,
+        may_use_all_keys: None,
         replies: Replies::default(),
         room: None,
         begun: None,
@@ -65,7 +68,14 @@ pub(super) async fn serve(
     let mut stop = stopped.into_signal();
     loop {
         while connection.answer().await {
-            connection.send(&mut stream).await?;
+            match connection.waiter.take() {
+                Some(waiter) => {
+                    if !Box::pin(connection.finish_blocking(*waiter, &mut stream, &mut stop)).await? {
+                        return Ok(());
+                    }
+                }
+                None => connection.send(&mut stream).await?,
+            }
         }
         connection.tell(PIECE_BYTES);
         connection.send(&mut stream).await?;
@@ -91,15 +101,7 @@ pub(super) async fn serve(
             late = overdue(connection.begun) => return Err(late),
             () = arrived => continue,
         };
-        if let Some(problem) = interruption {
-            connection.reply(Failure::from(&problem).into());
-        }
-        let close = async {
-            connection.send(&mut stream).await?;
-            stream.shutdown().await
-        };
-        // A client that does not read must not keep its connection.
-        return timeout(LINGER, close).await.unwrap_or(Ok(()));
+        return connection.close(&mut stream, interruption).await;
     }
 }
 
@@ -115,12 +117,11 @@ struct Connection {
     session: Session,
     requests: Requests,
     /// Commands that will run together.
-    together: Vec<ParsedCommand>,
-    /// Number of keys that these commands name, and size of their arguments.
-    together_keys: usize,
-    together_bytes: usize,
-    /// Whether these commands need no checks of their own. It is decided anew for the first of them.
-    may_use_all_keys: bool,
+    together: Batch,
+    /// Whether these commands need no checks of their own. It is decided anew for each batch.
+    may_use_all_keys: Option<bool>,
+    /// A blocking command that has found nothing. Later requests wait for its reply.
+    waiter: Option<Box<Waiter>>,
     replies: Replies,
     /// Memory reservation of an incomplete request. All connections and the HTTP API share the limit.
     room: Option<OwnedSemaphorePermit>,
@@ -136,7 +137,7 @@ impl Connection {
                 Ok(Some(arguments)) => {
                     self.begun = None;
                     self.take(arguments).await;
-                    if self.replies.is_due() {
+                    if self.replies.is_due() || self.waiter.is_some() {
                         return true;
                     }
                 }
@@ -186,6 +187,23 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    /// Sends the remaining replies and the reason, and closes the connection.
+    async fn close(
+        &mut self,
+        stream: &mut (impl AsyncWrite + Unpin),
+        reason: Option<Problem>,
+    ) -> io::Result<()> {
+        if let Some(problem) = reason {
+            self.reply(Failure::from(&problem).into());
+        }
+        let close = async {
+            self.send(stream).await?;
+            stream.shutdown().await
+        };
+        // A client that does not read must not keep its connection.
+        timeout(LINGER, close).await.unwrap_or(Ok(()))
     }
 
     /// Adds published messages, up to about this size.
@@ -245,8 +263,9 @@ impl Connection {
             Ok(command) if self.session.needs_login(command) => self.session.admit().await.map(|()| command),
             found => found,
         };
-        if found.is_ok() {
-            self.session.door.counts().commands.fetch_add(1, Ordering::Relaxed);
+        if let Ok(command) = found {
+            self.session.note(command);
+            self.session.door.commands().fetch_add(1, Ordering::Relaxed);
         }
         if self.session.only_listens()
             && let Ok(command) = &found
@@ -266,7 +285,7 @@ impl Connection {
             return self.queue(found, arguments).await;
         }
         match found.map(|command| (command, command.kind)) {
-            Ok((command, Kind::Data(run))) => self.gather(ParsedCommand { command, run, arguments }).await,
+            Ok((command, Kind::Data(_))) => self.gather(ParsedCommand::new(command, arguments)).await,
             Ok((command, Kind::Server(server_command))) => {
                 self.does(command, server_command, &arguments).await
             }
@@ -284,28 +303,18 @@ impl Connection {
             Ok((command, Kind::Server(server_command @ (Discard | Exec | Multi | Quit | Reset | Watch)))) => {
                 return self.does(command, server_command, &arguments).await;
             }
-            Ok((command, Kind::Data(run))) => Ok(ParsedCommand { command, run, arguments }),
-            // The message is published after the transaction was committed.
-            Ok((command, Kind::Server(ServerCommand::Publish))) => {
-                Ok(ParsedCommand { command, run: done, arguments })
+            Ok((command, _)) if command.in_program().is_some() => {
+                let mut asked = ParsedCommand::new(command, arguments);
+                let is_permitted =
+                    !asked.is_publish() && self.session.door.may_use_all_keys(self.session.keyspace());
+                prepare(&self.session.door, self.session.keyspace(), &mut asked, is_permitted)
+                    .await
+                    .map(|()| asked)
             }
-            // `EXEC` ends all watches anyway.
-            Ok((command, Kind::Server(ServerCommand::Unwatch))) => {
-                Ok(ParsedCommand { command, run: done, arguments })
-            }
-            Ok((command, Kind::Server(_))) => Err(Failure::new(format!(
+            Ok((command, _)) => Err(Failure::new(format!(
                 "ERR quorate: {} cannot be in a transaction: it does not operate on named keys",
                 command.name.to_uppercase()
             ))),
-            Err(failure) => Err(failure),
-        };
-        let asked = match asked {
-            Ok(asked)
-                if !publishes(&asked) && self.session.door.may_use_all_keys(self.session.keyspace()) =>
-            {
-                Ok(asked)
-            }
-            Ok(asked) => permit(&self.session.door, self.session.keyspace(), &asked).await.map(|()| asked),
             Err(failure) => Err(failure),
         };
         let reply = self.session.transaction.push(asked);
@@ -315,6 +324,7 @@ impl Connection {
     async fn does(&mut self, command: &Command, server_command: ServerCommand, arguments: &[Bytes]) {
         self.run_together().await;
         let answer = self.session.does(command, server_command, arguments).await;
+        self.session.update_entry();
         if let ServerCommand::Unsubscribe | ServerCommand::PUnsubscribe = server_command {
             // Earlier messages are sent first: after the reply the client may attribute them to another
             // subscription.
@@ -324,42 +334,31 @@ impl Connection {
     }
 
     /// Collects a command until no other follows, or until no more can run together.
-    async fn gather(&mut self, asked: ParsedCommand) {
-        let (keys, bytes) = (asked.command.keys_of(&asked.arguments).count(), asked.bytes());
-        if self.together.len() == TOGETHER_MAX
-            || self.together_keys + keys > TOGETHER_KEYS_MAX
-            || self.together_bytes + bytes > TOGETHER_BYTES_MAX
-        {
+    async fn gather(&mut self, mut asked: ParsedCommand) {
+        let (door, keyspace) = (&self.session.door, self.session.keyspace());
+        let is_permitted = *self.may_use_all_keys.get_or_insert_with(|| door.may_use_all_keys(keyspace));
+        let prepared = prepare(door, keyspace, &mut asked, is_permitted).await;
+        let may_block = asked.command.may_block(&asked.arguments);
+        if prepared.is_err() || may_block || !self.together.has_room(&asked, &TOGETHER) {
             self.run_together().await;
         }
-        if self.together.is_empty() {
-            self.may_use_all_keys = self.session.door.may_use_all_keys(self.session.keyspace());
+        match prepared {
+            Err(failure) => self.reply(failure.into()),
+            Ok(()) if may_block => self.waiter = Box::pin(self.begin_blocking(asked)).await,
+            Ok(()) => self.together.push(asked),
         }
-        // The bug leaves the check to the request of the turn.
-        let is_unchecked = self.may_use_all_keys || (access::has_bug!(TurnMixesCallers) && asked.decides());
-        if !is_unchecked
-            && let Err(failure) = permit(&self.session.door, self.session.keyspace(), &asked).await
-        {
-            self.run_together().await;
-            return self.reply(failure.into());
-        }
-        self.together_keys += keys;
-        self.together_bytes += bytes;
-        self.together.push(asked);
     }
 
     async fn run_together(&mut self) {
-        if self.together.is_empty() {
-            return;
-        }
-        let (keyspace, asked, seen) = (self.session.keyspace(), &self.together, self.session.seen());
-        let done = if self.session.door.is_degraded(keyspace, self.session.last_receipt()) {
-            Box::pin(self.session.door.run_degraded(keyspace, asked, seen)).await
+        self.may_use_all_keys = None;
+        let asked @ [_, ..] = self.together.commands() else { return };
+        let (door, seen, protocol) = (&self.session.door, self.session.in_keyspace(), self.session.protocol);
+        let done = if door.is_degraded(seen.keyspace, self.session.last_receipt()) {
+            Box::pin(door.run_degraded(seen, protocol, asked)).await
         } else {
-            self.session.door.run(keyspace, asked, seen).await
+            door.run(seen, protocol, asked).await
         };
         self.together.clear();
-        (self.together_keys, self.together_bytes) = (0, 0);
         self.session.keep(done.receipt);
         for reply in done.replies {
             self.reply(reply);
@@ -371,9 +370,20 @@ impl Connection {
     }
 }
 
-/// Checks a command before it joins others, so that its denial does not affect them.
-async fn permit(door: &Door, keyspace: &str, asked: &ParsedCommand) -> Result<(), Failure> {
-    door.permit(&asked.needs(keyspace)).await.map_err(|problem| Failure::from(&problem))
+/// Checks a command and finds its script before it joins others, so that its error does not affect them.
+async fn prepare(
+    door: &Door,
+    keyspace: &str,
+    asked: &mut ParsedCommand,
+    is_permitted: bool,
+) -> Result<(), Failure> {
+    if !is_permitted {
+        door.permit(&asked.needs(keyspace)).await.map_err(|problem| Failure::from(&problem))?;
+    }
+    if asked.command.is_script() {
+        door.attach_script(keyspace, asked).await?;
+    }
+    Ok(())
 }
 
 /// Whether a command's name is the beginning of an HTTP request, or of an HTTP header that every request has. Redis
@@ -395,5 +405,5 @@ fn known(arguments: &[Bytes]) -> Result<&'static Command, Failure> {
             None => Failure::new(format!("ERR unknown command '{name}'")),
         });
     };
-    if command.takes(arguments.len()) { Ok(command) } else { Err(Failure::wrong_count(command.name)) }
+    command.check_form(arguments).map(|()| command)
 }

@@ -1,0 +1,158 @@
+//! Commands on keys that run together, and their results.
+
+use std::collections::BTreeSet;
+
+use access::Need;
+use bytes::Bytes;
+use redis::{Command, Failure, Kind, Reply, Run, Script, ServerCommand};
+use types::{ErrorCode, Problem, Receipt, SessionToken};
+
+/// A command of a pipeline or a transaction, with its arguments.
+#[derive(Clone, Debug)]
+pub(super) struct ParsedCommand {
+    pub(super) command: &'static Command,
+    pub(super) arguments: Vec<Bytes>,
+    /// The script that the command names, if this node has found its text.
+    pub(super) script: Option<Script>,
+}
+
+impl ParsedCommand {
+    pub(super) fn new(command: &'static Command, arguments: Vec<Bytes>) -> ParsedCommand {
+        ParsedCommand { command, arguments, script: None }
+    }
+
+    /// Size of the arguments in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.arguments.iter().map(Bytes::len).sum()
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.command.keys_of(&self.arguments)
+    }
+
+    /// The permissions that the command needs in this keyspace.
+    pub(super) fn needs<'a>(&'a self, keyspace: &'a str) -> Vec<Need<'a>> {
+        self.command.needs(keyspace, &self.arguments)
+    }
+
+    /// Whether the command's changes depend on the current values.
+    pub(super) fn decides(&self) -> bool {
+        self.command.writes && self.command.reads(&self.arguments)
+    }
+
+    pub(super) fn is_publish(&self) -> bool {
+        matches!(self.command.kind, Kind::Server(ServerCommand::Publish))
+    }
+
+    /// The command's function on keys that were read in advance; `None` if it runs only in a program.
+    pub(super) fn on_preloaded(&self) -> Option<Run> {
+        match self.command.kind {
+            Kind::Data(run) => Some(run).filter(|_| !self.command.needs_program),
+            // `EXEC` publishes the message after the commit, and ends all watches.
+            Kind::Server(ServerCommand::Publish | ServerCommand::Unwatch) => Some(|_, _| Ok(Reply::OK)),
+            Kind::Server(_) => None,
+        }
+    }
+
+    pub(super) fn needs_program(&self) -> bool {
+        self.on_preloaded().is_none()
+    }
+
+    /// Whether the command uses no data, such as `PING`, so that it needs no leader.
+    pub(super) fn is_local(&self) -> bool {
+        !self.needs_program() && self.keys().next().is_none()
+    }
+}
+
+/// Collected commands.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    commands: Vec<ParsedCommand>,
+    keys: usize,
+    /// Size of the arguments, and of each script's text once.
+    bytes: usize,
+    scripts: BTreeSet<Bytes>,
+}
+
+/// The most that a batch may have.
+#[derive(Debug)]
+pub(super) struct BatchLimits {
+    pub(super) commands: usize,
+    pub(super) keys: usize,
+    pub(super) bytes: usize,
+}
+
+impl Batch {
+    pub(super) fn commands(&self) -> &[ParsedCommand] {
+        &self.commands
+    }
+
+    pub(super) fn has_room(&self, command: &ParsedCommand, limits: &BatchLimits) -> bool {
+        self.commands.len() < limits.commands
+            && self.keys + command.keys().count() <= limits.keys
+            && self.bytes + self.added_bytes(command) <= limits.bytes
+    }
+
+    pub(super) fn push(&mut self, command: ParsedCommand) {
+        self.keys += command.keys().count();
+        self.bytes += self.added_bytes(&command);
+        self.scripts.extend(command.script.as_ref().map(|script| script.sha.clone()));
+        self.commands.push(command);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.commands.clear();
+        self.scripts.clear();
+        (self.keys, self.bytes) = (0, 0);
+    }
+
+    fn added_bytes(&self, command: &ParsedCommand) -> usize {
+        let new_script = command.script.as_ref().filter(|script| !self.scripts.contains(&script.sha));
+        command.bytes() + new_script.map_or(0, |script| script.text.len())
+    }
+}
+
+/// Outcome of commands.
+#[derive(Debug, Default)]
+pub(super) struct CommandResults {
+    /// One reply for each command that has an outcome. The commands after these have not run.
+    pub(super) replies: Vec<Reply>,
+    /// Receipt of the last committed command.
+    pub(super) receipt: Option<Receipt>,
+}
+
+impl CommandResults {
+    /// The session for the next command, given the session before the first command.
+    pub(super) fn seen<'a>(&'a self, before: &'a SessionToken) -> &'a SessionToken {
+        self.receipt.as_ref().map_or(before, |receipt| &receipt.session)
+    }
+
+    pub(super) fn append(&mut self, later: CommandResults) {
+        if self.replies.is_empty() {
+            self.replies = later.replies;
+        } else {
+            self.replies.extend(later.replies);
+        }
+        if later.receipt.is_some() {
+            self.receipt = later.receipt;
+        }
+    }
+}
+
+/// Whether an error may be caused by a single command, or by the number of commands. Commands with a retry time are
+/// not run separately, since that would be an immediate retry.
+pub(super) fn concerns_one(problem: &Problem) -> bool {
+    let of_one = [
+        ErrorCode::InvalidArgument,
+        ErrorCode::QuotaExceeded,
+        ErrorCode::Overloaded,
+        ErrorCode::PermissionDenied,
+    ];
+    problem.retry_safe() && problem.retry_after_ms.is_none() && of_one.contains(&problem.code)
+}
+
+/// The same error for all commands.
+pub(super) fn failed(asked: &[ParsedCommand], problem: &Problem) -> CommandResults {
+    let reply = Reply::from(Failure::from(problem));
+    CommandResults { replies: vec![reply; asked.len()], receipt: None }
+}

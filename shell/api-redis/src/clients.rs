@@ -1,0 +1,262 @@
+//! The connections of this node, and the command `CLIENT`.
+//!
+//! A user sees and unblocks only the user's own connections. `root` reaches all connections.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Instant,
+};
+
+use access::Need;
+use bytes::Bytes;
+use redis::{Answer, Failure, Protocol, Reply};
+use tokio::sync::oneshot;
+
+use super::Door;
+
+/// Longest name of a client or its library, in bytes.
+const NAME_BYTES_MAX: usize = 256;
+
+/// The open connections.
+#[derive(Debug, Default)]
+pub(super) struct Clients {
+    by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
+    last_id: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Client {
+    id: u64,
+    address: SocketAddr,
+    began: Instant,
+    details: Mutex<ClientDetails>,
+}
+
+/// The state of a connection that other connections can see.
+#[derive(Debug, Default)]
+pub(super) struct ClientDetails {
+    pub(super) name: Bytes,
+    library_name: Bytes,
+    library_version: Bytes,
+    /// The user; empty before the login.
+    pub(super) user: String,
+    pub(super) database: u32,
+    pub(super) protocol: Protocol,
+    /// Numbers of subscribed channels and patterns.
+    pub(super) subscriptions: (usize, usize),
+    /// Name and arrival of the last command.
+    pub(super) last_command: Option<(&'static str, Instant)>,
+    /// Ends the wait of a blocking command.
+    unblock: Option<oneshot::Sender<Unblock>>,
+}
+
+/// The way in which `CLIENT UNBLOCK` ends a blocking command.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Unblock {
+    Timeout,
+    Error,
+}
+
+/// A connection's entry in the list. Dropping it removes the entry.
+#[derive(Debug)]
+pub(super) struct ClientEntry {
+    all: Arc<Clients>,
+    client: Arc<Client>,
+}
+
+/// Numbers of connections, for `INFO`.
+#[derive(Debug, Default)]
+pub(super) struct ClientCounts {
+    pub(super) connected: usize,
+    pub(super) blocked: usize,
+    pub(super) since_start: u64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Clients {
+    pub(super) fn add(self: &Arc<Clients>, address: SocketAddr) -> ClientEntry {
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let client = Arc::new(Client { id, address, began: Instant::now(), details: Mutex::default() });
+        lock(&self.by_id).insert(id, client.clone());
+        ClientEntry { all: self.clone(), client }
+    }
+
+    pub(super) fn counts(&self) -> ClientCounts {
+        let by_id = lock(&self.by_id);
+        ClientCounts {
+            connected: by_id.len(),
+            blocked: by_id.values().filter(|client| lock(&client.details).is_blocked()).count(),
+            since_start: self.last_id.load(Ordering::Relaxed),
+        }
+    }
+}
+
+impl ClientDetails {
+    fn is_blocked(&self) -> bool {
+        self.unblock.as_ref().is_some_and(|unblock| !unblock.is_closed())
+    }
+
+    fn is_subscriber(&self) -> bool {
+        self.subscriptions != (0, 0)
+    }
+}
+
+impl Client {
+    fn line(&self) -> String {
+        let details = lock(&self.details);
+        let (command, active) = details.last_command.unwrap_or(("NULL", self.began));
+        let flags = match (details.is_subscriber(), details.is_blocked()) {
+            (true, true) => "Pb",
+            (true, false) => "P",
+            (false, true) => "b",
+            (false, false) => "N",
+        };
+        format!(
+            "id={} addr={} name={} age={} idle={} flags={flags} db={} sub={} psub={} cmd={command} resp={} \
+             lib-name={} lib-ver={} user={}\n",
+            self.id,
+            self.address,
+            String::from_utf8_lossy(&details.name),
+            self.began.elapsed().as_secs(),
+            active.elapsed().as_secs(),
+            details.database,
+            details.subscriptions.0,
+            details.subscriptions.1,
+            if details.protocol == Protocol::Three { 3 } else { 2 },
+            String::from_utf8_lossy(&details.library_name),
+            String::from_utf8_lossy(&details.library_version),
+            details.user,
+        )
+    }
+}
+
+impl Drop for ClientEntry {
+    fn drop(&mut self) {
+        lock(&self.all.by_id).remove(&self.client.id);
+    }
+}
+
+impl ClientEntry {
+    pub(super) fn id(&self) -> u64 {
+        self.client.id
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        self.client.address
+    }
+
+    pub(super) fn details(&self) -> MutexGuard<'_, ClientDetails> {
+        lock(&self.client.details)
+    }
+
+    /// Marks the connection as blocked, until the receiver has a value or is dropped.
+    pub(super) fn block(&self) -> oneshot::Receiver<Unblock> {
+        let (sender, receiver) = oneshot::channel();
+        self.details().unblock = Some(sender);
+        receiver
+    }
+
+    /// `CLIENT subcommand ...`
+    pub(super) fn command(&self, door: &Door, arguments: &[Bytes]) -> Answer {
+        match (arguments[1].to_ascii_lowercase().as_slice(), &arguments[2..]) {
+            (b"id", []) => Ok(Reply::Int(self.id() as i64)),
+            (b"getname", []) => {
+                Ok(Reply::maybe(Some(self.details().name.clone()).filter(|name| !name.is_empty())))
+            }
+            (b"setname", [name]) => {
+                self.details().name = checked_name(name)?;
+                Ok(Reply::OK)
+            }
+            (b"setinfo", [what, value]) => {
+                let value = checked_name(value)?;
+                match what.to_ascii_lowercase().as_slice() {
+                    b"lib-name" => self.details().library_name = value,
+                    b"lib-ver" => self.details().library_version = value,
+                    _ => return Err(Failure::known("ERR Unrecognized option")),
+                }
+                Ok(Reply::OK)
+            }
+            (b"info", []) => Ok(Reply::text(self.client.line())),
+            (b"list", filter) => self.list(door, filter),
+            (b"unblock", [id]) => self.unblock(door, id, b"timeout"),
+            (b"unblock", [id, way]) => self.unblock(door, id, way),
+            // Clients are never evicted, and keys have no access times, so these settings have no effect.
+            (b"no-evict" | b"no-touch", [_]) => Ok(Reply::OK),
+            _ => Err(Failure::new(format!(
+                "ERR quorate: CLIENT {} is not supported, or has other arguments",
+                arguments[1].escape_ascii()
+            ))),
+        }
+    }
+
+    /// Whether this connection's user may see and unblock a connection. Anonymous clients are strangers to each other.
+    fn reaches(&self, door: &Door, other: &Client) -> bool {
+        other.id == self.id()
+            || door.may(&Need::Root)
+            || !door.is_anonymous() && lock(&other.details).user == door.user_name()
+    }
+
+    /// `CLIENT LIST [TYPE type | ID id ...]`
+    fn list(&self, door: &Door, filter: &[Bytes]) -> Answer {
+        let mut clients: Vec<_> = lock(&self.all.by_id).values().cloned().collect();
+        clients.retain(|client| self.reaches(door, client));
+        match filter {
+            [] => {}
+            [option, kind] if option.eq_ignore_ascii_case(b"type") => match kind
+                .to_ascii_lowercase()
+                .as_slice()
+            {
+                b"normal" => clients.retain(|client| !lock(&client.details).is_subscriber()),
+                b"pubsub" => clients.retain(|client| lock(&client.details).is_subscriber()),
+                b"master" | b"replica" | b"slave" => clients.clear(),
+                _ => return Err(Failure::new(format!("ERR Unknown client type '{}'", kind.escape_ascii()))),
+            },
+            [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
+                let ids: Option<Vec<u64>> = ids.iter().map(|id| parse_id(id)).collect();
+                let mut ids = ids.ok_or(Failure::known("ERR Invalid client ID"))?;
+                ids.sort_unstable();
+                clients.retain(|client| ids.binary_search(&client.id).is_ok());
+            }
+            _ => return Err(Failure::SYNTAX),
+        }
+        Ok(Reply::text(clients.iter().map(|client| client.line()).collect::<String>()))
+    }
+
+    /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
+    fn unblock(&self, door: &Door, id: &[u8], way: &[u8]) -> Answer {
+        let way = match way.to_ascii_lowercase().as_slice() {
+            b"timeout" => Unblock::Timeout,
+            b"error" => Unblock::Error,
+            _ => return Err(Failure::known("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+        };
+        let id = parse_id(id).ok_or(Failure::known("ERR value is not an integer or out of range"))?;
+        let client = lock(&self.all.by_id).get(&id).cloned();
+        let client = client.filter(|client| self.reaches(door, client));
+        let sender = client.and_then(|client| lock(&client.details).unblock.take());
+        Ok(Reply::yes(sender.is_some_and(|sender| sender.send(way).is_ok())))
+    }
+}
+
+/// A negative number is valid, and becomes 0, which no connection has.
+fn parse_id(text: &[u8]) -> Option<u64> {
+    let id: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    Some(u64::try_from(id).unwrap_or(0))
+}
+
+/// A copy of a valid name. The original would keep the whole received buffer in memory.
+pub(super) fn checked_name(name: &[u8]) -> Result<Bytes, Failure> {
+    if name.len() > NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) {
+        return Err(Failure::known(
+            "ERR Client names cannot contain spaces, newlines or special characters.",
+        ));
+    }
+    Ok(Bytes::copy_from_slice(name))
+}

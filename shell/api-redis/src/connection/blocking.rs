@@ -1,0 +1,188 @@
+//! Blocking commands, such as `BLPOP`. The steps are those of [`node::api::redis`].
+//!
+//! A wait has no effect, so anything may end it. The pop is sent only after a wake, while the connection is still open,
+//! and its reply is always awaited.
+
+use std::{future::pending, io, pin::pin, time::Duration};
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use gateway::seldom::Seldom;
+use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket, api::redis::WAIT_MS};
+use redis::{Failure, Program, Reply, Wait};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::{Instant, sleep, sleep_until},
+};
+use types::{Applied, ErrorCode, Problem, SessionToken};
+
+use super::{Connection, read_ahead::ReadAhead, replies::PIECE_BYTES};
+use crate::{Door, batch::ParsedCommand, clients::Unblock, door::unexpected};
+
+/// Pause before a wait is sent again after a temporary error.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A blocked client's place at the leader.
+#[derive(Debug)]
+pub(super) struct Waiter {
+    door: Door,
+    keyspace: String,
+    wait: Wait,
+    ticket: Ticket,
+    /// End of the command's timeout.
+    ends: Option<Instant>,
+}
+
+/// The end of a blocking command.
+enum Ending {
+    /// The command ran or failed, and has its reply.
+    Ran,
+    /// The wait ended, and the client gets this reply.
+    Reply(Reply),
+    /// The connection ends. The client may be told a reason.
+    Close(Option<Problem>),
+}
+
+impl Waiter {
+    /// Waits through failovers until the leader wakes the client. A node that stays without a leader reports an error,
+    /// so that the client can use another node.
+    async fn woken(&self) -> Result<(), Problem> {
+        use ErrorCode::{DeadlineExceeded, NoQuorum, NotLeader, Unavailable};
+        loop {
+            match self.ask(RedisOp::Wait { wait: self.wait.clone(), ticket: self.ticket }).await {
+                Ok(RedisAnswer::Woken) => return Ok(()),
+                Ok(_) => {}
+                Err(problem)
+                    if matches!(problem.code, DeadlineExceeded | NoQuorum | NotLeader | Unavailable)
+                        && !self.door.node()?.is_leaderless(&self.keyspace) =>
+                {
+                    sleep(RETRY_PAUSE).await;
+                }
+                Err(problem) => return Err(Problem { applied: Applied::NotApplied, ..problem }),
+            }
+        }
+    }
+
+    async fn timed_out(&self) {
+        match self.ends {
+            Some(ends) => sleep_until(ends).await,
+            None => pending().await,
+        }
+    }
+
+    /// Gives up the place. If the request is lost, the leader passes the waiter over by itself.
+    fn leave(self) {
+        tokio::spawn(async move {
+            let _ = self.ask(RedisOp::Leave { wait: self.wait.clone(), ticket: self.ticket }).await;
+        });
+    }
+
+    async fn ask(&self, op: RedisOp) -> Result<RedisAnswer, Problem> {
+        let deadline = Instant::now() + Duration::from_millis(WAIT_MS);
+        match self.door.ask(&self.keyspace, Op::Redis(op), &SessionToken::default(), deadline).await?.body {
+            ReplyBody::Redis(answer) => Ok(answer),
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+impl Connection {
+    /// Runs a blocking command for the first time. Returns a waiter unless the command has its reply.
+    pub(super) async fn begin_blocking(&mut self, asked: ParsedCommand) -> Option<Box<Waiter>> {
+        let (began, door, seen) = (Instant::now(), &self.session.door, self.session.in_keyspace());
+        door.await_version(seen.keyspace, true).await;
+        if door.is_degraded(seen.keyspace, self.session.last_receipt())
+            && let Err(problem) = door.await_pending(seen.keyspace, &asked, seen.session).await
+        {
+            self.reply(Failure::from(&problem).into());
+            return None;
+        }
+        let (wait, ticket) = self.attempt(asked.arguments, None).await?;
+        let ends =
+            wait.timeout_ms.and_then(|timeout_ms| began.checked_add(Duration::from_millis(timeout_ms)));
+        let (door, keyspace) = (self.session.door.clone(), self.session.keyspace().to_owned());
+        Some(Box::new(Waiter { door, keyspace, wait, ticket, ends }))
+    }
+
+    /// Runs the command, and adds its reply unless the command must wait.
+    async fn attempt(&mut self, arguments: Vec<Bytes>, ticket: Option<Ticket>) -> Option<(Wait, Ticket)> {
+        let program =
+            Program { commands: vec![arguments], protocol: self.session.protocol, ..Program::default() };
+        let answer = self.session.door.send_program(self.session.in_keyspace(), program, ticket).await;
+        let answer = answer.map(|(answer, receipt)| {
+            self.session.keep(Some(receipt));
+            answer
+        });
+        let reply = match answer {
+            Ok(RedisAnswer::Blocked { wait, ticket }) => return Some((wait, ticket)),
+            Ok(RedisAnswer::Ran(mut result)) => result.replies.pop().ok_or_else(unexpected),
+            Ok(RedisAnswer::Woken | RedisAnswer::NotWoken) => Err(unexpected()),
+            Err(problem) => Err(problem),
+        };
+        self.reply(reply.map_or_else(|problem| Failure::from(&problem).into(), Reply::Encoded));
+        None
+    }
+
+    /// Completes a blocked command. Returns whether the connection stays open.
+    pub(super) async fn finish_blocking(
+        &mut self,
+        waiter: Waiter,
+        stream: &mut ReadAhead<impl AsyncRead + AsyncWrite + Unpin>,
+        stop: &mut Seldom<()>,
+    ) -> io::Result<bool> {
+        let ending = self.await_ending(&waiter, stream, stop).await;
+        if !matches!(ending, Ok(Ending::Ran)) {
+            waiter.leave();
+        }
+        match ending? {
+            Ending::Ran => {}
+            Ending::Reply(reply) => self.reply(reply),
+            Ending::Close(reason) => return self.close(stream, reason).await.map(|()| false),
+        }
+        Ok(true)
+    }
+
+    async fn await_ending(
+        &mut self,
+        waiter: &Waiter,
+        stream: &mut ReadAhead<impl AsyncRead + AsyncWrite + Unpin>,
+        stop: &mut Seldom<()>,
+    ) -> io::Result<Ending> {
+        let mut unblocked = self.session.entry.block();
+        let (mut woken, mut timed_out) = (pin!(waiter.woken()), pin!(waiter.timed_out()));
+        loop {
+            // With RESP3, a blocked client can also be a subscriber.
+            self.tell(PIECE_BYTES);
+            self.send(stream).await?;
+            if self.session.ends {
+                return Ok(Ending::Close(None));
+            }
+            let arrived = self.session.listener.arrived();
+            let wake = tokio::select! {
+                // Each reason not to pop comes before the wake.
+                biased;
+                _ = stop.next() => return Ok(Ending::Close(None)),
+                reason = self.session.interrupted() => return Ok(Ending::Close(reason)),
+                () = stream.closed() => return Ok(Ending::Close(None)),
+                way = &mut unblocked => return Ok(Ending::Reply(reply_to(way.unwrap_or(Unblock::Timeout)))),
+                () = &mut timed_out => return Ok(Ending::Reply(reply_to(Unblock::Timeout))),
+                wake = &mut woken => wake,
+                () = arrived => continue,
+            };
+            if let Err(problem) = wake {
+                return Ok(Ending::Reply(Failure::from(&problem).into()));
+            }
+            if self.attempt(waiter.wait.arguments.clone(), Some(waiter.ticket)).await.is_none() {
+                return Ok(Ending::Ran);
+            }
+            woken.set(waiter.woken());
+        }
+    }
+}
+
+fn reply_to(way: Unblock) -> Reply {
+    match way {
+        Unblock::Timeout => Reply::NullArray,
+        Unblock::Error => Failure::known("UNBLOCKED client unblocked via CLIENT UNBLOCK").into(),
+    }
+}

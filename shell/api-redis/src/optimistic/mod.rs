@@ -1,0 +1,280 @@
+//! Commands as optimistic transactions, for keyspaces without programs: before cluster version 8, and with Paxos.
+//!
+//! The node reads the keys that the commands name, runs the commands, and commits their changes if none of these keys
+//! changed meanwhile. Pipelined commands run together, as one transaction.
+
+mod expiry;
+mod turns;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use keyspace::{Outcome, QueryAnswer, TxnOutcome};
+use node::{Op, Options, ReplyBody};
+use redis::{Changes, KeyRead, KeySnapshot, refused, unchanged};
+use tokio::time::{Instant, timeout_at};
+use types::{ErrorCode, LeaseId, Problem, Receipt, SessionToken};
+
+pub(super) use expiry::Expiries;
+pub(super) use turns::Places;
+
+use super::{
+    Door,
+    batch::{CommandResults, ParsedCommand, concerns_one, failed},
+    door::{TIME_LIMIT, unexpected},
+    preload::{Read, run_on},
+    transaction::WatchedKeys,
+};
+use expiry::freed;
+
+/// Attempts to run commands whose keys keep changing, mostly on other nodes. In each attempt another client's
+/// commands succeeded.
+pub(super) const TRIES_MAX: usize = 64;
+/// Attempts to run commands together that [conflict less often alone](has_needless_condition).
+const TRIES_BEFORE_SPLIT: usize = 3;
+
+/// Whether commands already hold the per-key locks (turns) of their keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Turns {
+    /// The commands must still acquire the turns.
+    Wanted,
+    /// The commands hold the turns.
+    Held,
+}
+
+impl Door {
+    /// Runs commands in order, and stops before a command that [needs programs](needs_programs).
+    pub(super) async fn run_optimistically(
+        &self,
+        keyspace: &str,
+        asked: &[ParsedCommand],
+        seen: &SessionToken,
+    ) -> CommandResults {
+        if asked.iter().any(ParsedCommand::decides)
+            && let Some(done) = self.run_in_turn(keyspace, asked, seen).await
+        {
+            return done;
+        }
+        self.run_now(keyspace, asked, seen, Turns::Wanted).await
+    }
+
+    /// Runs commands in order: together if possible, otherwise one by one.
+    async fn run_now(
+        &self,
+        keyspace: &str,
+        asked: &[ParsedCommand],
+        seen: &SessionToken,
+        turns: Turns,
+    ) -> CommandResults {
+        let (splits_early, begun) = (has_needless_condition(asked), Instant::now());
+        let tries = if splits_early { TRIES_BEFORE_SPLIT } else { TRIES_MAX };
+        let is_out_of_tries = |problem: &Problem| {
+            splits_early
+                && problem.code == ErrorCode::Conflict
+                && problem.retry_safe()
+                && begun.elapsed() < TIME_LIMIT
+        };
+        match self.run_alone(keyspace, asked, seen, turns, tries).await {
+            Ok(done) => done,
+            Err(problem) if needs_programs(&problem) => CommandResults::default(),
+            Err(problem) if asked.len() > 1 && concerns_one(&problem) || is_out_of_tries(&problem) => {
+                let mut all = CommandResults::default();
+                for one in asked.chunks(1) {
+                    match self.run_alone(keyspace, one, all.seen(seen), turns, TRIES_MAX).await {
+                        Err(problem) if needs_programs(&problem) => break,
+                        done => all.append(done.unwrap_or_else(|problem| failed(one, &problem))),
+                    }
+                }
+                all
+            }
+            Err(problem) => failed(asked, &problem),
+        }
+    }
+
+    async fn run_alone(
+        &self,
+        keyspace: &str,
+        asked: &[ParsedCommand],
+        seen: &SessionToken,
+        turns: Turns,
+        tries: usize,
+    ) -> Result<CommandResults, Problem> {
+        let done = self.run_together(keyspace, asked, &WatchedKeys::new(), seen, turns, tries).await?;
+        Ok(done.expect("nothing is watched that could have changed"))
+    }
+
+    /// Runs commands as one step of the keyspace, or not at all; `None` if a watched key has changed.
+    pub(super) async fn run_together(
+        &self,
+        keyspace: &str,
+        asked: &[ParsedCommand],
+        watched: &WatchedKeys,
+        seen: &SessionToken,
+        turns: Turns,
+        tries: usize,
+    ) -> Result<Option<CommandResults>, Problem> {
+        let deadline = Instant::now() + TIME_LIMIT;
+        let mut keys: BTreeMap<&Bytes, bool> = watched.keys().map(|key| (key, false)).collect();
+        for asked in asked.iter().filter(|asked| asked.command.reads(&asked.arguments)) {
+            for key in asked.keys() {
+                *keys.entry(key).or_default() |= asked.command.reads_values;
+            }
+        }
+        let writes = asked.iter().any(|asked| asked.command.writes);
+        self.check_count(keys.len(), writes)?;
+        let _turns = if writes && turns == Turns::Wanted && !keys.is_empty() {
+            let entering = self.places().enter(keyspace, keys.keys().copied());
+            Some(timeout_at(deadline, entering).await.map_err(|_| contended())?)
+        } else {
+            None
+        };
+        let keys: Vec<KeyRead> =
+            keys.into_iter().map(|(key, value)| KeyRead { key: key.clone(), value }).collect();
+        let asks_times = asked.iter().any(|asked| asked.command.asks_times);
+        for _ in 0..tries {
+            let (mut view, read) = self.view(keyspace, &keys, asks_times, seen, deadline).await?;
+            if watched.iter().any(|(key, revision)| view.revision(key) != *revision) {
+                return Ok(None);
+            }
+            let replies = run_on(&mut view, asked)?;
+            let changes = view.into_changes();
+            if changes.is_empty() {
+                match read {
+                    // Keys of several queries may have changed in between.
+                    Some(read) if read.parts > 1 => {
+                        if let Some(receipt) = self.confirm(keyspace, &read, seen, deadline).await? {
+                            return Ok(Some(CommandResults { replies, receipt: Some(receipt) }));
+                        }
+                        continue;
+                    }
+                    read => {
+                        return Ok(Some(CommandResults { replies, receipt: read.map(|read| read.receipt) }));
+                    }
+                }
+            }
+            let granted = self.grant_all(keyspace, &changes, seen, deadline).await?;
+            let committed = self.commit(keyspace, &changes, &granted, seen, deadline).await;
+            match committed {
+                Ok(Some(receipt)) => {
+                    self.revoke(keyspace, freed(&changes));
+                    return Ok(Some(CommandResults { replies, receipt: Some(receipt) }));
+                }
+                Ok(None) => self.revoke(keyspace, granted),
+                Err(problem) => {
+                    // If the change may have been applied, a key may be bound to the leases, so they are kept.
+                    if problem.retry_safe() {
+                        self.revoke(keyspace, granted);
+                    }
+                    return Err(problem);
+                }
+            }
+        }
+        Err(contended())
+    }
+
+    /// Reads the keys for a view.
+    async fn view(
+        &self,
+        keyspace: &str,
+        keys: &[KeyRead],
+        asks_times: bool,
+        seen: &SessionToken,
+        deadline: Instant,
+    ) -> Result<(KeySnapshot, Option<Read>), Problem> {
+        let seed = fastrand::u64(..);
+        loop {
+            let now_ms = self.now_ms();
+            let mut view = KeySnapshot::new(now_ms, seed);
+            if keys.is_empty() {
+                return Ok((view, None));
+            }
+            let options = Options { session: seen.clone(), refuses_records: true, ..Options::default() };
+            let mut read = self.read(keyspace, keys, options, deadline).await?;
+            let mut gone = false;
+            for (KeyRead { key, .. }, row) in keys.iter().zip(std::mem::take(&mut read.rows)) {
+                read.revisions.push((key.clone(), row.as_ref().map_or(0, |row| row.mod_revision)));
+                let lease = row.as_ref().and_then(|row| row.lease).filter(|_| asks_times);
+                let left_ms = match lease {
+                    Some(lease) => self.time_left(keyspace, key, lease, now_ms, seen, deadline).await?,
+                    None => None,
+                };
+                gone |= lease.is_some() && left_ms.is_none();
+                view.read(key.clone(), row, left_ms);
+            }
+            // If a lease has ended since, its key was deleted with it, or has another lease now.
+            if !gone {
+                return Ok((view, Some(read)));
+            }
+        }
+    }
+
+    /// Checks that the results of several queries were all valid at one moment.
+    async fn confirm(
+        &self,
+        keyspace: &str,
+        read: &Read,
+        seen: &SessionToken,
+        deadline: Instant,
+    ) -> Result<Option<Receipt>, Problem> {
+        let query = unchanged(read.revisions.iter().cloned());
+        let reply = self.ask(keyspace, Op::Query(query), seen, deadline).await?;
+        match reply.body {
+            ReplyBody::Answer(QueryAnswer::Txn(TxnOutcome::Done { succeeded, .. })) => {
+                Ok(succeeded.then_some(reply.receipt))
+            }
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Commits changes; `None` if one of the keys has changed since it was read.
+    async fn commit(
+        &self,
+        keyspace: &str,
+        changes: &Changes,
+        granted: &[LeaseId],
+        seen: &SessionToken,
+        deadline: Instant,
+    ) -> Result<Option<Receipt>, Problem> {
+        let op = Op::Command(changes.command(granted));
+        let reply = self.ask_with_room(keyspace, op, seen, deadline, changes.bytes()).await?;
+        match reply.body {
+            ReplyBody::Accepted | ReplyBody::Outcome(Outcome::Put { .. }) => Ok(Some(reply.receipt)),
+            ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded, .. })) => {
+                Ok(succeeded.then_some(reply.receipt))
+            }
+            // A lease that a key should have kept has ended, and deleted its key.
+            ReplyBody::Outcome(outcome) => match refused(&outcome) {
+                Some(problem) if problem.code == ErrorCode::LeaseNotFound => Ok(None),
+                Some(problem) => Err(problem),
+                None => Err(unexpected()),
+            },
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+/// Whether one transaction of these commands depends on a key that none of their changes depends on. Run one by one,
+/// they have no conflict on that key.
+fn has_needless_condition(asked: &[ParsedCommand]) -> bool {
+    let keys = |wanted: fn(&ParsedCommand) -> bool| {
+        asked.iter().filter(move |asked| wanted(asked)).flat_map(ParsedCommand::keys)
+    };
+    asked.len() > 1
+        && keys(|asked| !asked.command.writes)
+            .any(|key| keys(ParsedCommand::decides).all(|other| other != key))
+}
+
+/// Whether a replica has refused a read because programs have changed its shard. This path would miss their deadlines
+/// and pages.
+pub(super) fn needs_programs(problem: &Problem) -> bool {
+    problem.code == ErrorCode::UnsupportedVersion && problem.retry_safe()
+}
+
+/// Error for commands whose keys were changed by other clients in every attempt.
+fn contended() -> Problem {
+    Problem::not_applied(
+        ErrorCode::Conflict,
+        "other clients repeatedly changed the same keys",
+        "retry; change each key less often if the error persists",
+    )
+}

@@ -1,0 +1,125 @@
+//! Runs commands at this node, on keys that were read in advance. Such commands see neither pages nor deadlines.
+
+use bytes::Bytes;
+use keyspace::{QueryAnswer, TxnOutcome, TxnRefusal};
+use node::{Op, Options, ReplyBody, Request};
+use redis::{
+    KEYS_MAX, KeyRead, KeySnapshot, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, Reply, reading,
+    rows as read_rows,
+};
+use storage::Row;
+use tokio::time::Instant;
+use types::{ErrorCode, Problem, Receipt};
+
+use super::{
+    Door,
+    batch::{CommandResults, ParsedCommand},
+    door::unexpected,
+};
+
+/// Maximum number of keys in one query, since the node handles nothing else meanwhile.
+const QUESTION_KEYS_MAX: usize = 10_000;
+/// Maximum number of value bytes that commands read together.
+const READ_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum size of the replies to commands that run together. A reply can repeat a value many times.
+const REPLIES_BYTES_MAX: usize = 2 * READ_BYTES_MAX;
+
+/// Keys as they were read.
+#[derive(Debug)]
+pub(super) struct Read {
+    /// Rows in the order of the keys.
+    pub(super) rows: Vec<Option<Row>>,
+    /// Number of queries.
+    pub(super) parts: usize,
+    pub(super) receipt: Receipt,
+    /// The revision of each key, 0 for keys that did not exist.
+    pub(super) revisions: Vec<(Bytes, u64)>,
+}
+
+impl Door {
+    pub(super) fn check_count(&self, keys: usize, writes: bool) -> Result<(), Problem> {
+        let is_new = self.is_new();
+        let (most, next_step) = match (is_new, writes) {
+            (true, _) => (KEYS_MAX, "split the keys over several commands"),
+            (false, writes) => (
+                if writes { OLD_CHANGED_KEYS_MAX } else { OLD_READ_KEYS_MAX },
+                "use fewer keys, or finalize the upgrade of the cluster first: quorate upgrade finalize",
+            ),
+        };
+        if keys <= most {
+            return Ok(());
+        }
+        let message = format!("the command names {keys} keys, and the limit is {most}");
+        Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step))
+    }
+
+    /// Reads keys with one query, or with several if one response is too small.
+    pub(super) async fn read(
+        &self,
+        keyspace: &str,
+        keys: &[KeyRead],
+        options: Options,
+        deadline: Instant,
+    ) -> Result<Read, Problem> {
+        let (mut rows, mut bytes, mut parts, mut last) = (Vec::with_capacity(keys.len()), 0, 0, None);
+        let mut left: Vec<&[KeyRead]> = keys.chunks(QUESTION_KEYS_MAX).rev().collect();
+        while let Some(part) = left.pop() {
+            let request =
+                Request { options: options.clone(), ..Request::new(keyspace, Op::Query(reading(part))) };
+            let reply =
+                self.node()?.request(request, deadline.saturating_duration_since(Instant::now())).await?;
+            let ReplyBody::Answer(answer) = reply.body else { return Err(unexpected()) };
+            let too_much = matches!(
+                &answer,
+                QueryAnswer::Txn(TxnOutcome::Refused { refusal: TxnRefusal::TooManyBytes, .. })
+            );
+            if too_much && part.len() > 1 {
+                let (first, second) = part.split_at(part.len() / 2);
+                left.extend([second, first]);
+                continue;
+            }
+            let found = read_rows(answer)?;
+            bytes += found.iter().flatten().map(|row| row.value.len()).sum::<usize>();
+            check_bytes(bytes)?;
+            rows.extend(found);
+            (parts, last) = (parts + 1, Some(reply.receipt));
+        }
+        Ok(Read { rows, parts, receipt: last.ok_or_else(unexpected)?, revisions: Vec::new() })
+    }
+
+    /// Runs commands that [use no data](ParsedCommand::is_local).
+    pub(super) fn run_locally(&self, asked: &[ParsedCommand]) -> Result<CommandResults, Problem> {
+        Ok(CommandResults { replies: run_on(&mut KeySnapshot::new(self.now_ms(), 0), asked)?, receipt: None })
+    }
+}
+
+/// Runs commands on the keys that were read, and returns their replies. Nothing is committed yet.
+pub(super) fn run_on(view: &mut KeySnapshot, asked: &[ParsedCommand]) -> Result<Vec<Reply>, Problem> {
+    let (mut replies, mut bytes) = (Vec::with_capacity(asked.len()), 0);
+    for asked in asked {
+        let run = asked.on_preloaded().ok_or_else(unexpected)?;
+        let reply = view.run(run, &asked.arguments).unwrap_or_else(Reply::from);
+        bytes += reply.bytes();
+        if bytes > REPLIES_BYTES_MAX {
+            return Err(Problem::not_applied(
+                ErrorCode::InvalidArgument,
+                format!("the reply would have more than {REPLIES_BYTES_MAX} bytes"),
+                "request fewer values in one command or transaction",
+            ));
+        }
+        replies.push(reply);
+    }
+    Ok(replies)
+}
+
+/// Checks the size of the values that a command has read.
+pub(super) fn check_bytes(bytes: usize) -> Result<(), Problem> {
+    if bytes > READ_BYTES_MAX {
+        return Err(Problem::not_applied(
+            ErrorCode::InvalidArgument,
+            format!("the values that the command reads have more than {READ_BYTES_MAX} bytes"),
+            "split the keys over several commands",
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,36 @@
+//! The wait for a checkpoint from which a shard is copied.
+
+use std::time::Duration;
+
+use node::backup::{ShardView, ViewOutcome, no_checkpoint};
+use tokio::time::{Instant, sleep};
+use types::{Problem, SessionToken};
+
+use crate::NodeHandle;
+
+/// Interval for checking whether a checkpoint has been written.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+impl NodeHandle {
+    /// Waits for a checkpoint with all that the session has seen, and all that this node has applied.
+    ///
+    /// # Errors
+    /// If the caller may not copy the shard, this node has no replica of it, or the deadline passes.
+    pub async fn checkpointed(
+        &self,
+        keyspace: &str,
+        shard: u32,
+        session: SessionToken,
+        deadline: Instant,
+    ) -> Result<Box<ShardView>, Problem> {
+        let mut index = None;
+        loop {
+            match self.view_shard(keyspace.to_owned(), shard, session.clone(), index).await? {
+                ViewOutcome::Now(view) => return Ok(view),
+                ViewOutcome::Later(_) if Instant::now() >= deadline => return Err(no_checkpoint()),
+                ViewOutcome::Later(entry) => index = Some(entry),
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+}

@@ -1,0 +1,214 @@
+#!/usr/bin/env python3
+"""Tests blocking commands, scripts and expiry of the Redis API on three nodes, also while nodes stop.
+
+usage: queues.py BINARY [--only PART...]
+"""
+
+import re
+import signal
+import sys
+import time
+from argparse import Namespace
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "access"))
+
+from fixture import AccessCluster  # Extends the search path for the other modules.
+
+# isort: split
+import harness
+from cluster import wait_until
+from resp import Connection, Error
+from servers import key_path, timing
+
+NODES = range(3)
+# The default election timeout, which a script must stay below. Requests outlast an election on a busy machine.
+TIMING = timing(election_min_ms=400, no_quorum_after_ms=15_000)
+REQUESTS_MAX = 32
+RUNAWAYS = [
+    "while true do end",
+    "while true do pcall(function() while true do end end) end",
+    "while true do redis.call('INCR', 'effect') end",
+    "local text = 'x' while true do text = text .. text end",
+    "return string.find(string.rep('a', 300), string.rep('a*', 20) .. 'b')",
+]
+
+
+def equal(found: object, expected: object) -> None:
+    assert found == expected, f"{found!r}, not {expected!r}"
+
+
+def fails(reply: object, text: str) -> None:
+    assert isinstance(reply, Error) and text in reply, f"{reply!r} is no error with {text!r}"
+
+
+class Nodes(AccessCluster):
+    """Database 1 is the keyspace `other`, which a part may create."""
+
+    def __init__(self, binary: str, folder: str) -> None:
+        tables = f"{TIMING}\n[limits]\npending_requests_max = {REQUESTS_MAX}\n"
+        super().__init__(binary, folder, len(NODES), False, ("default", "other"), tables)
+
+    def one(self, node: int, *command: object) -> object:
+        connection = self.redis(None, node)
+        try:
+            return connection.one(*command)
+        finally:
+            connection.close()
+
+    def blocked(self, node: int) -> int:
+        return int(re.findall(r"blocked_clients:(\d+)", str(self.one(node, "INFO", "clients")))[0])
+
+    def worker(self, node: int, *command: object) -> Connection:
+        """Returns a connection whose command is blocked."""
+        before, connection = self.blocked(node), self.redis(None, node)
+        connection.send(command)
+        wait_until("a blocked client", lambda: self.blocked(node) > before, every=0.002)
+        return connection
+
+    def wait_for_waiters(self, leader: int, count: int) -> None:
+        def has_all() -> bool:
+            metrics = self.http(None, "GET", "/metrics", node=leader).body.decode()
+            return sum(map(int, re.findall(r"^quorate_redis_waiters\S* (\d+)", metrics, re.M))) == count
+
+        wait_until(f"{count} waiters at the leader", has_all)
+
+    def followers(self) -> list[int]:
+        leader = self.wait_leader()
+        return [node for node in NODES if node != leader]
+
+
+def order(nodes: Nodes) -> str:
+    workers = [nodes.worker(number % 3, "BLPOP", "jobs", 0) for number in range(4 * REQUESTS_MAX)]
+    workers.pop(1).close()
+    nodes.wait_for_waiters(nodes.wait_leader(), len(workers))
+    for number, worker in enumerate(workers):
+        equal(nodes.one(number % 2, "RPUSH", "jobs", number), 1)
+        equal(worker.read(), [b"jobs", b"%d" % number])
+    equal([nodes.blocked(node) for node in NODES], [0, 0, 0])
+    return f"{len(workers)} workers were served in order, with a limit of {REQUESTS_MAX} requests on each node"
+
+
+def endings(nodes: Nodes) -> str:
+    node, other = nodes.followers()
+    client, began = nodes.redis(None, node), time.monotonic()
+    equal(client.all(["BLPOP", "jobs", 0.3], ["PING"]), [None, "PONG"])
+    assert time.monotonic() - began >= 0.3, "the timeout was early"
+    equal(client.all(["MULTI"], ["BLPOP", "jobs", 0], ["EXEC"])[-1], [None])
+    for way in "TIMEOUT", "ERROR":
+        client.send(["CLIENT", "ID"], ["BZPOPMIN", "jobs", 0])
+        equal(nodes.one(node, "CLIENT", "UNBLOCK", client.read(), way), 1)
+        equal(str(client.read()).split()[0], "None" if way == "TIMEOUT" else "UNBLOCKED")
+
+    # The end of this connection is behind a further command, which must not run either.
+    gone = nodes.worker(node, "BLPOP", "jobs", 0)
+    gone.send(["LPOP", "jobs"])
+    gone.close()
+    wait_until("the end of the wait", lambda: nodes.blocked(node) == 0)
+    worker = nodes.worker(node, "BLPOP", "jobs", 0)
+    nodes.signal(node, signal.SIGTERM)
+    equal(worker.file.read(), b"")
+    equal(nodes.redis(None, other).all(["RPUSH", "jobs", "a"], ["BLPOP", "jobs", 5]), [1, [b"jobs", b"a"]])
+    return "a timeout, CLIENT UNBLOCK, a closed connection and a shutdown each end a wait, and consume nothing"
+
+
+def failover(nodes: Nodes) -> str:
+    leader, followers = nodes.wait_leader(), nodes.followers()
+    client, began = nodes.redis(None, followers[0]), time.monotonic()
+    equal(client.all(["SET", "lock", 1, "EX", 10], ["SET", "session", 1, "EX", 1000]), ["OK", "OK"])
+    acknowledged, ends_ms = time.monotonic(), client.one("PEXPIRETIME", "session")
+    sha = nodes.one(leader, "SCRIPT", "LOAD", "return redis.call('RPUSH', 'jobs', ARGV[1])")
+    workers = [nodes.worker(followers[number % 2], "BLPOP", "jobs", 0) for number in range(6)]
+    wait_until("half of the time to live", lambda: client.one("PTTL", "lock") < 5000)
+    nodes.kill(leader)
+    nodes.wait_for_waiters(nodes.wait_leader(followers), len(workers))
+    for number, worker in enumerate(workers):
+        equal(client.one("EVALSHA", sha, 0, number), 1)
+        equal(worker.read(), [b"jobs", b"%d" % number])
+    equal(client.one("PEXPIRETIME", "session"), ends_ms)
+    while (asked := time.monotonic()) and client.one("GET", "lock") is not None:
+        assert asked < acknowledged + 12, "the failover has extended the time to live"
+    lived_s = time.monotonic() - began
+    assert lived_s >= 10, f"the key expired after {lived_s:.3f} s"
+    return f"workers keep their order, a loaded script stays, and a key of 10 s lived {lived_s:.2f} s"
+
+
+def runaways(nodes: Nodes) -> str:
+    def terms() -> list[int]:
+        return [group["term"] for node in NODES for group in nodes.ask_json(node, "/v1/status")["groups"]]
+
+    subscriber = nodes.redis(None)
+    subscriber.one("SUBSCRIBE", "news")
+    before, clients = terms(), [nodes.redis(None, node) for node in NODES for _ in range(3)]
+    for script in RUNAWAYS:
+        for client in clients:
+            client.send(["EVAL", f"redis.call('SET', 'effect', 1) redis.call('PUBLISH', 'news', 'early') {script}", 0])
+        for client in clients:
+            fails(client.read(), "no effect")
+    equal(nodes.one(1, "EVAL", "redis.call('PUBLISH', 'news', 'last') return redis.call('EXISTS', 'effect')", 0), 0)
+    equal(subscriber.read(), [b"message", b"news", b"last"])
+    equal(terms(), before)
+    return f"{len(RUNAWAYS) * len(clients)} scripts were stopped, without an effect or an election"
+
+
+def script_cache(nodes: Nodes) -> str:
+    sha = nodes.one(0, "SCRIPT", "LOAD", "return 7")
+    equal([nodes.one(node, "EVALSHA", sha, 0) for node in NODES], [7, 7, 7])
+    fails(nodes.one(0, "SCRIPT", "LOAD", "return ("), "compiling")
+    nodes.stop()
+    path = Path(nodes.folder, "node-2.toml")
+    path.write_text(path.read_text().replace("[redis]", "[redis]\nscripts = false"))
+    nodes.start().wait_ready()
+    for command in ["EVAL", "return 1", 0], ["EVALSHA_RO", sha, 0], ["SCRIPT", "LOAD", "return 1"]:
+        fails(nodes.one(2, *command), "scripts = false")
+    equal(nodes.redis(None, 1).all(["MULTI"], ["EVALSHA", sha, 0], ["EXEC"])[-1], [7])
+    equal(nodes.one(0, "SCRIPT", "EXISTS", sha, "0" * 40, "short"), [1, 0, 0])
+    equal(nodes.one(0, "SCRIPT", "FLUSH"), "OK")
+    fails(nodes.one(0, "EVALSHA", sha, 0), "NOSCRIPT")
+    return "a loaded script reaches all nodes, and survives their restart"
+
+
+def shards(nodes: Nodes) -> str:
+    nodes.admin("PUT", "/v1/keyspaces/other", {"shards": 4})
+    client, keys = nodes.redis(None), [f"key{number:02}" for number in range(40)]
+    equal(client.one("SELECT", 1), "OK")
+    equal(client.all(*(["RPUSH", key, key] for key in keys), *(["EXPIRE", key, 100] for key in keys)), [1] * 80)
+    equal(client.one("SCAN", 0, "COUNT", 100, "TYPE", "list"), [b"0", [key.encode() for key in keys]])
+    assert b"db1:keys=40,expires=40" in client.one("INFO", "keyspace")
+    moved, refused = client.all(["LMOVE", "key00", "{key00}:done", "LEFT", "LEFT"], ["DEL", *keys])
+    equal(moved, b"key00")
+    fails(refused, "shard")
+    return "a pipeline spans shards, and a command does not"
+
+
+def advice(nodes: Nodes) -> str:
+    def is_advised() -> bool:
+        return "alter default --collections paged" in str(nodes.admin("GET", "/v1/cluster")["warnings"])
+
+    client = nodes.redis(None)
+    equal(client.one("HSET", "large", "text", "x" * 2**20), 1)
+    assert not is_advised()
+    equal([client.one("HINCRBY", "large", "count", 1) for _ in range(70)][-1], 70)
+    wait_until("the advice", is_advised)
+    nodes.admin("PATCH", "/v1/keyspaces/default", {"collections": "paged"})
+    wait_until("the end of the advice", lambda: not is_advised())
+    equal(client.all(["HINCRBY", "large", "count", 1], ["RPUSH", "jobs", "a"]), [71, 1])
+    nodes.admin("PUT", key_path("copy"), nodes.http(None, "GET", key_path("large")).body)
+    equal(client.one("SCAN", 0, "TYPE", "hash"), [b"0", [b"large"]])
+    equal(client.all(["FLUSHDB"], ["HLEN", "large"], ["LLEN", "jobs"]), ["OK", 0, 0])
+    return "the status recommends pages until the contract has them, and a copy of a head is a string"
+
+
+def on_nodes(check: Callable[[Nodes], str]) -> harness.Part:
+    def part(options: Namespace, folder: str, _dice: Random) -> str:
+        with Nodes(options.binary, folder) as nodes:
+            return check(nodes)
+
+    return part
+
+
+if __name__ == "__main__":
+    checks = [order, endings, failover, runaways, script_cache, shards, advice]
+    harness.main_of_parts("queues", __doc__, {check.__name__.replace("_", "-"): on_nodes(check) for check in checks})
