@@ -124,6 +124,19 @@ def binary(tab: Tab, cluster: AccessCluster) -> None:
     expect(tab.page.get_by_text("get a%00%fe --percent")).to_be_visible()
 
 
+def redis_types(tab: Tab, cluster: AccessCluster) -> None:
+    client = cluster.redis(cluster.root)
+    client.all(["ZADD", "ranks", 1.5, HTML], ["RPUSH", "jobs", "a", "b"], ["XADD", "events", "*", "kind", "paid"])
+    client.close()
+    tab.go("keys", key="ranks")
+    expect(tab.page.get_by_role("row").filter(has_text=HTML)).to_contain_text("1.5")
+    for key, title in {"jobs": "Redis list with 2 elements", "events": "Redis stream with 1 entry"}.items():
+        tab.go("keys", key=key)
+        expect(tab.page.get_by_text(title)).to_be_visible()
+        expect(tab.page.get_by_role("button", name="Edit", exact=True)).to_have_count(0)
+    tab.review("keys-redis")
+
+
 def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
         AccessCluster(options.binary, scratch, enforced=False) as cluster,
@@ -131,6 +144,7 @@ def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str
     ):
         browse(tab, cluster)
         change(tab, cluster)
+        redis_types(tab, cluster)
         binary(tab, cluster)
         with tab.expecting(offline=True):
             cluster.kill(0)

@@ -7,6 +7,7 @@ import { count, plural, time } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { button, card, empty, facts, live, notice, pager, stat, table } from '../../lib/ui.js';
 import { printable, toBase64, toBytes, valueView } from '../../lib/value.js';
+import { collectionView } from './redis.js';
 import { deleteKey, writeKey } from './write.js';
 
 /** @typedef {import('./store.js').Store} Store */
@@ -14,7 +15,7 @@ import { deleteKey, writeKey } from './write.js';
 /**
  * The state of a key that the user has seen.
  * @typedef {{mod_revision: string, version: string, create_revision: string, bytes?: Uint8Array,
- *   context?: string}} Current
+ *   context?: string, isHead?: boolean}} Current
  */
 
 const PAGE_ROWS = 25;
@@ -42,12 +43,13 @@ export function detailPanel(store, onWritten) {
     try {
       const { current, content, receipt } = await (store.isTyped
         ? readTyped(store, key, pages)
-        : readPlain(store, key));
+        : readPlain(store, key, pages));
       const edit = async () => onWritten(await writeKey(store, key, current));
       const remove = async () => onWritten(await deleteKey(store, key, current));
       return view(
         [content, store.hasConditions && revisionsView(store, current), receiptView(receipt)],
-        !revision && button('Edit', edit),
+        // A write of a head would delete the collection's members.
+        !revision && !current.isHead && button('Edit', edit),
         !revision && button('Delete', remove, { kind: 'danger', icon: 'trash' }),
       );
     } catch (error) {
@@ -79,16 +81,17 @@ function revisionsView(store, { mod_revision, create_revision, version }) {
   ]);
 }
 
-/** @param {Store} store @param {Uint8Array} key */
-async function readPlain(store, key) {
+/** @param {Store} store @param {Uint8Array} key @param {ReturnType<typeof pager>} pages */
+async function readPlain(store, key, pages) {
   const query = { read: store.level, revision: store.revision };
   const { headers, bytes, receipt } = await store.send('GET', store.urlOf('keys', key), { query, raw: true });
   const [mod_revision, create_revision, version] = ['mod-revision', 'create-revision', 'version'].map(
     (name) => headers.get(`quorate-${name}`) ?? '0',
   );
+  const collection = collectionView(bytes, pages, PAGE_ROWS);
   /** @type {Current} */
-  const current = { mod_revision, create_revision, version, bytes };
-  return { current, content: valueView(bytes), receipt };
+  const current = { mod_revision, create_revision, version, bytes, isHead: collection?.isHead };
+  return { current, content: [collection?.content, valueView(bytes)], receipt };
 }
 
 /** Sets are read in pages. @param {Store} store @param {Uint8Array} key @param {ReturnType<typeof pager>} pages */

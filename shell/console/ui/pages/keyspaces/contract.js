@@ -30,6 +30,7 @@ export const FIELDS = {
   degrade_after_ms: { label: 'Degrade after', unit: 'ms', unset: 'default', format: duration },
   reconcile: { label: 'Reconcile', unset: 'default' },
   at_least: { label: 'Minimum of counters', unset: 'none' },
+  collections: { label: 'Redis collections' },
 };
 const MAIN_FIELDS = 6;
 
@@ -67,7 +68,7 @@ async function check(json, query) {
 export async function editContract(existing) {
   const { choices, contract: defaults } = await check({});
   /** @type {Contract} */
-  const base = existing?.contract ?? { ...defaults, replicas: null };
+  const base = { collections: 'whole', ...(existing?.contract ?? { ...defaults, replicas: null }) };
   let draft = { ...base };
   let name = existing?.name ?? '';
   let turn = 0;
@@ -104,7 +105,7 @@ export async function editContract(existing) {
       return [notice('ok', 'This contract is valid', lines), explanationView(explanation)];
     }
     const adopt = async () => {
-      draft = refusal.nearest;
+      draft = { collections: 'whole', ...refusal.nearest };
       build();
       main.querySelector('select')?.focus();
     };
