@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use keyspace::codec::{decode_command, encode_command};
-use redis::{Kind, Protocol, Reply, Requests, View, find, leaderless};
+use redis::{KeySnapshot, Kind, Protocol, Reply, Requests, find, leaderless};
 use storage::Row;
 use types::contract::Values;
 
@@ -46,20 +46,20 @@ fn run(keys: &mut BTreeMap<Bytes, Vec<u8>>, arguments: &[Bytes]) {
     if command.keys_of(arguments).count() > KEYS_MAX {
         return;
     }
-    let mut view = View::new(NOW_MS, 7);
+    let mut snapshot = KeySnapshot::new(NOW_MS, 7);
     for key in command.keys_of(arguments) {
         let value = keys.get(key).cloned();
         let row =
             value.map(|value| Row { create_revision: 1, mod_revision: 1, version: 1, lease: None, value });
-        view.read(key.clone(), row, None);
+        snapshot.read(key.clone(), row, None);
     }
-    let reply = run(&mut view, arguments).unwrap_or_else(Reply::from);
+    let reply = snapshot.run(run, arguments).unwrap_or_else(Reply::from);
     for protocol in [Protocol::Two, Protocol::Three] {
         let mut written = Vec::new();
         reply.encode(protocol, &mut written);
         assert!(written.ends_with(b"\r\n"));
     }
-    let changes = view.into_changes();
+    let changes = snapshot.into_changes();
     for (key, value, _) in changes.puts {
         value.into_iter().for_each(|value| drop(keys.insert(key.clone(), value.to_vec())));
     }

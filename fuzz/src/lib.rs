@@ -1,4 +1,7 @@
-//! Code that the targets share: the methods of etcd's API, with the messages that clients send them.
+//! Code that the targets share: the methods of etcd's API, with the messages that clients send them, and
+//! an engine for scripts.
+
+pub mod scripts;
 
 use std::fmt::Debug;
 

@@ -1,0 +1,32 @@
+//! Reads any bytes as a program, as its result, and as its log entry. Decoded input survives a round trip.
+#![no_main]
+
+use bytes::Bytes;
+use keyspace::{
+    Command,
+    codec::{decode_command, encode_command},
+    program::origin_in,
+};
+use redis::{Program, ProgramResult};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    if let Ok(program) = Program::decode(Bytes::copy_from_slice(input)) {
+        assert_eq!(Program::decode(program.encode().into()).as_ref(), Ok(&program));
+        std::hint::black_box((
+            program.validate().is_ok(),
+            program.may_write(),
+            program.keys().count(),
+            program.as_wait(),
+        ));
+    }
+    if let Ok(result) = ProgramResult::decode(Bytes::copy_from_slice(input)) {
+        assert_eq!(ProgramResult::decode(result.encode().into()).as_ref(), Ok(&result));
+        std::hint::black_box(result.wait.map(|wait| (wait.keys().len(), wait.rivals())));
+    }
+    std::hint::black_box(origin_in(input));
+    if let Ok(command @ Command::Program(entry)) = &decode_command(input) {
+        let encoded = encode_command(command);
+        assert_eq!(decode_command(&encoded).as_ref(), Ok(command));
+        assert_eq!(origin_in(&encoded), entry.origin);
+    }
+});
