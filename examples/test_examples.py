@@ -12,6 +12,7 @@ import pytest
 
 EXAMPLES = {
     "feed": "--without-token",
+    "jobs": "--on-redis",
     "lock": "--without-fencing",
     "quotes": "--without-recheck",
     "payments": "--without-keys",

@@ -1,0 +1,107 @@
+"""Quorate and Redis under the same fault: the leader loses its links to the other nodes, and is killed soon after.
+
+The application has one address. It leads to the current leader, as a load balancer would.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+
+from cluster import free_base, wait_until
+from relays import Relay, Relays
+from servers import Servers
+
+HOST = "127.0.0.1"
+# Distance of the Redis port from the HTTP port in `quorate dev`.
+REDIS_PORT_OFFSET = 300
+# Time between the loss of the leader's links and its death.
+ISOLATED_SECONDS = 0.3
+
+# The address for the application, and a function that causes one failover.
+Store = tuple[tuple[str, int], Callable[[], None]]
+
+
+def ask(address: tuple[str, int], command: str) -> str:
+    """Returns the encoded reply to a command; an empty text if the server cannot be reached."""
+    with contextlib.suppress(OSError), socket.create_connection(address, timeout=10) as connection:
+        connection.sendall(f"{command}\r\n".encode())
+        with connection.makefile("rb") as replies:
+            line = replies.readline()
+            return (replies.read(int(line[1:])) if line.startswith(b"$") else line).decode().strip()
+    return ""
+
+
+def _relay(relays: Relays, port: int) -> Relay:
+    relay = Relay(relays, (HOST, port))
+    asyncio.run_coroutine_threadsafe(relay.listen(), relays.loop).result()
+    return relay
+
+
+@contextlib.contextmanager
+def quorate(binary: str, nodes: int, folder: str) -> Iterator[Store]:
+    """A cluster with the default contract."""
+    relays, base = Relays(), free_base(nodes) + REDIS_PORT_OFFSET
+
+    def listener(node: int) -> str:
+        return f'[redis]\nlisten = "{HOST}:{base + node}"'
+
+    with Servers(binary, folder, nodes, relays=relays, extra=listener) as servers:
+        front = _relay(relays, base + servers.start().wait_ready().wait_leader())
+
+        def fail_over() -> None:
+            leader = servers.wait_leader()
+            relays.split([leader])
+            time.sleep(ISOLATED_SECONDS)
+            servers.kill(leader)
+            relays.heal()
+            front.target = HOST, base + servers.wait_leader()
+            servers.start(leader).wait_ready()
+
+        yield (HOST, front.port), fail_over
+
+
+class _RedisServer:
+    """A redis-server that syncs each write to its disk before it replies."""
+
+    def __init__(self, folder: str, running: contextlib.ExitStack) -> None:
+        self.port: int = free_base(1)
+        command = ["redis-server", "--bind", HOST, "--port", str(self.port), "--dir", tempfile.mkdtemp(dir=folder)]
+        command += ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync", "no"]
+        self.process = running.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+        running.callback(self.process.kill)
+        wait_until("redis-server answers", lambda: self.ask("PING") == "+PONG")
+
+    def ask(self, command: str) -> str:
+        return ask((HOST, self.port), command)
+
+    def follow(self, link: Relay) -> None:
+        self.ask(f"REPLICAOF {HOST} {link.port}")
+        wait_until("the replica has all data", lambda: "master_link_status:up" in self.ask("INFO replication"))
+
+
+@contextlib.contextmanager
+def redis(folder: str) -> Iterator[Store]:
+    """A primary and a replica. A failover promotes the replica, as Sentinel does, and adds a new replica."""
+    relays = Relays()
+    with contextlib.ExitStack() as running:
+        primary, replica = _RedisServer(folder, running), _RedisServer(folder, running)
+        front, link = _relay(relays, primary.port), _relay(relays, primary.port)
+        replica.follow(link)
+
+        def fail_over() -> None:
+            nonlocal primary, replica, link
+            link.silent = True
+            time.sleep(ISOLATED_SECONDS)
+            primary.process.kill()
+            replica.ask("REPLICAOF NO ONE")
+            front.target = HOST, replica.port
+            primary, replica, link = replica, _RedisServer(folder, running), _relay(relays, replica.port)
+            replica.follow(link)
+
+        yield (HOST, front.port), fail_over
