@@ -148,6 +148,12 @@ pub(super) fn leased() -> Problem {
     Problem::not_applied(ErrorCode::NoQuorum, message, WITH_A_MAJORITY)
 }
 
+pub(super) fn has_record() -> Problem {
+    let message =
+        "no majority can be reached, and a Redis key with an expiry or pages cannot be written provisionally";
+    Problem::not_applied(ErrorCode::NoQuorum, message, WITH_A_MAJORITY)
+}
+
 pub(super) fn not_reserved(node: NodeId, available: u64, amount: u64) -> Problem {
     let message = match available {
         0 => format!("node {node} has nothing reserved of this counter"),

@@ -5,6 +5,7 @@
 
 use keyspace::{
     Command, Effect, IdempotencyKey, Outcome,
+    program::{self, KeyRecord},
     provisional::{
         Base, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, ReservationSpend, Write, key_of,
     },
@@ -150,6 +151,8 @@ impl Fallback {
                 (Some(ReservationSpend { disk: holder.disk, amount }), Some((amount, available - amount)));
         } else if committed.is_some_and(|row| row.lease.is_some()) {
             return Ok(Admission::Refused(refusals::leased()));
+        } else if program::record(host.store, group, key)? != KeyRecord::default() {
+            return Ok(Admission::Refused(refusals::has_record()));
         } else {
             let view = self.view(host);
             let old = view.get(group, key)?.map(|row| row.value);

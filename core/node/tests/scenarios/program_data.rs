@@ -9,6 +9,7 @@ use super::catalog::changes;
 use crate::cluster::{
     Cluster, get,
     programs::{run, three},
+    put,
 };
 
 #[test]
@@ -66,6 +67,24 @@ fn a_program_beyond_the_quota_has_no_effect() {
         assert_eq!((problem.code, problem.applied), (ErrorCode::QuotaExceeded, Applied::NotApplied));
     }
     assert_eq!(cluster.redis(follower, "RPUSH q a"), ":1");
+}
+
+#[test]
+fn a_degraded_node_writes_no_key_with_a_deadline_or_pages() {
+    let (mut cluster, leader, [at, _]) = three(Limits::default());
+    let to = ContractChange::But(changes(r#"{"on_partition": "degrade", "degrade_after_ms": 3000}"#));
+    cluster.call(leader, Op::Catalog(CatalogOp::Alter { to, version: None })).expect("it is valid");
+    cluster.redis(at, "SET lock a EX 100; RPUSH q a; SET plain a");
+    cluster.isolate(at);
+    cluster.run_ms(5_000);
+    let errors = ["lock", "q", "plain"].map(|key| {
+        let mut request = Request::new("default", put(key, "b"));
+        request.options.may_degrade = true;
+        let token = cluster.ask_request(at, request, 500);
+        cluster.run_ms(500);
+        cluster.answer(at, token).expect("it has ended").as_ref().err().map(|problem| problem.code)
+    });
+    assert_eq!(errors, [Some(ErrorCode::NoQuorum), Some(ErrorCode::NoQuorum), None]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Programs run in the event loop, whose driver skips the ticks that a long round has missed. Each tick therefore grants
 //! only its own length of work, and a long program is followed by as many ticks without programs. Heartbeats leave in
-//! those ticks, so no number of slow programs causes an election.
+//! those ticks, so many slow programs delay a heartbeat no longer than one does.
 
 use types::GroupId;
 

@@ -32,7 +32,7 @@ use crate::{
 /// Longest result that an entry holds: enough for the longest element of a queue.
 const LOGGED_RESULT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Estimated work of applying one change to the pending rows, and later to the store.
-const CHANGE_US: u64 = 4;
+const CHANGE_US: u64 = 8;
 
 /// The programs that have run in one turn.
 #[derive(Default)]
