@@ -11,8 +11,10 @@ local coroutine, redis, tostring = coroutine, redis, tostring
 local READ_ONLY = "Attempt to modify a readonly table"
 -- Differences of two such positions fit into C's int (CVE-2025-46817).
 local POSITION_MAX = 2 ^ 30 - 1
--- Shorter strings and shifts cost less than a charge does.
-local FREE_BYTES, FREE_SHIFTS = 1024, 32
+-- Less work is left to the next hook.
+local FREE_BYTES, FREE_ITEMS, FREE_ARGUMENTS = 1024, 32, 2
+-- An item of `table.concat` may be a number that must be formatted.
+local JOINED_ITEM_INSTRUCTIONS = 32
 -- A new coroutine runs this many instructions before its first hook.
 local COROUTINE_INSTRUCTIONS = 100
 
@@ -122,7 +124,7 @@ end
 local function charge_shifts(t, position)
   if type(t) ~= "table" or not tonumber(position) then return end
   if is_far(position) then error("position out of bounds") end
-  if #t - position > FREE_SHIFTS then charge(#t - position) end
+  if #t - position > FREE_ITEMS then charge(#t - position) end
 end
 
 function table.insert(t, ...)
@@ -166,6 +168,7 @@ end
 
 -- Strings
 
+local char, max, min = string.char, math.max, math.min
 local format, lower, reverse, upper = string.format, string.lower, string.reverse, string.upper
 
 local function charged(text)
@@ -173,8 +176,27 @@ local function charged(text)
   return text
 end
 
-function table.concat(...) return charged(concat(...)) end
-function string.format(...) return charged(format(...)) end
+-- Returns the arguments of a function that may read each of them as a number.
+local function parsed(...)
+  if select("#", ...) > FREE_ARGUMENTS then
+    for _, value in next, { ... } do
+      if type(value) == "string" and #value > FREE_BYTES then charge(#value) end
+    end
+  end
+  return ...
+end
+
+function table.concat(t, separator, first, last)
+  if is_far(first) or is_far(last) then error("position out of bounds") end
+  local count = type(t) == "table" and (tonumber(last) or #t) - (tonumber(first) or 1) or 0
+  if count > FREE_ITEMS then charge(count * JOINED_ITEM_INSTRUCTIONS) end
+  return charged(concat(t, separator, first, last))
+end
+
+function math.max(...) return max(parsed(...)) end
+function math.min(...) return min(parsed(...)) end
+function string.char(...) return char(parsed(...)) end
+function string.format(...) return charged(format(parsed(...))) end
 function string.lower(...) return charged(lower(...)) end
 function string.reverse(...) return charged(reverse(...)) end
 function string.upper(...) return charged(upper(...)) end
