@@ -88,6 +88,7 @@ impl<'k> Members<'k> {
 
     /// The value of a member.
     pub fn get(&self, view: &mut View<'_>, name: &[u8]) -> Result<Option<Bytes>, Failure> {
+        view.charge_bytes(name.len())?;
         match &self.form {
             Form::Whole(whole) => Step::CopyMember.charge(view, 1).map(|()| whole.get(name)),
             Form::Paged(collection) => {
@@ -172,12 +173,15 @@ impl<'k> Members<'k> {
 
     /// All members, in the order of their names.
     pub fn all(&self, view: &mut View<'_>) -> Result<Vec<Member>, Failure> {
-        if let Form::Whole(_) = self.form {
-            return self.unordered(view);
-        }
+        let is_sorted = matches!(self.form, Form::Whole(_));
         // The sort is charged first, so that a key which is far too large is rejected without reading it.
-        Step::SortMember.charge(view, self.len())?;
+        Step::SortMember.charge(view, if is_sorted { 0 } else { self.len() })?;
         let mut members = self.unordered(view)?;
+        // Comparisons of names cost time also when the view has loaded the names before.
+        view.charge_bytes(members.iter().map(|(name, _)| name.len()).sum())?;
+        if is_sorted {
+            return Ok(members);
+        }
         members.sort_by_cached_key(|(name, _)| leading_bytes(name));
         for tied in members.chunk_by_mut(|one, other| leading_bytes(&one.0) == leading_bytes(&other.0)) {
             tied.sort_unstable_by(|one, other| one.0.cmp(&other.0));

@@ -114,7 +114,7 @@ fn spans(kind: CollectionKind, encoded: &[u8]) -> Option<Vec<MemberSpan>> {
         let bytes = u32::from_le_bytes(*encoded.get(at..)?.first_chunk()?);
         fixed(at + LENGTH_BYTES, bytes as usize)
     };
-    let (mut spans, mut at) = (Vec::with_capacity(encoded.len() / 16), WHOLE_HEADER_BYTES);
+    let (mut spans, mut at) = (Vec::with_capacity(encoded.len().min(1_024) / 16), WHOLE_HEADER_BYTES);
     while at < encoded.len() {
         let name = prefixed(at)?;
         let value = match kind {

@@ -21,7 +21,7 @@ impl Step {
     /// Counts this step `count` times.
     pub fn charge(self, view: &mut View<'_>, count: u64) -> Result<(), Failure> {
         let step_ns: u64 = match self {
-            Step::SkipMember => 8,
+            Step::SkipMember => 20,
             Step::TakeMember => 100,
             Step::CopyMember => 350,
             Step::SortMember | Step::SearchPage => 650,

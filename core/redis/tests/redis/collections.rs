@@ -203,3 +203,17 @@ fn removing_most_of_a_sorted_set_costs_only_the_rest() {
         format!("*2 {first} {last} 9 :100")
     );
 }
+
+#[test]
+fn long_names_in_repeated_inputs_count_as_work() {
+    for pages_all in [false, true] {
+        let mut shard = filled(100, pages_all);
+        shard.send(format!("sadd s {}", "x".repeat(1_000_000)));
+        for command in ["sinter", "sunion"] {
+            assert!(
+                shard.send(repeated(command, 300, |_| "s".into())).contains("the work exceeds"),
+                "{command}"
+            );
+        }
+    }
+}
