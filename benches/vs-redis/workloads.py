@@ -1,0 +1,271 @@
+#!/usr/bin/env python3
+"""Measures counters, expiry, collections and job queues on one Redis server and on three Quorate nodes.
+
+Prints rates and CPU times as a Markdown table, which benches/vs-redis/README.md explains. Only one system runs at a
+time. Ends only processes that it started, by pid.
+"""
+
+import argparse
+import atexit
+import csv
+import ctypes.util
+import os
+import selectors
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from functools import cache, partial
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.insert(0, os.path.join(HERE, ".."))
+sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process"))
+sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process", "redis_clients"))
+
+from rounds import alternate
+
+import harness
+import programs
+from cluster import Cluster, cpu_seconds
+from redis_server import find
+from resp import Connection, Error
+from vs_redis import KEYS, REDIS_PORT_OFFSET, VALUE_BYTES, Redis, redis_version, sync_ms
+
+CLIENTS = 50
+VALUE = "x" * VALUE_BYTES
+# redis-benchmark replaces this word by a random number of 12 digits.
+RANDOM = "__rand_int__"
+FILL_BATCH = 1_000
+# Time beyond the planned duration after which a load has failed.
+GRACE_SECONDS = 20
+REDIS, NEW, OLD = "Redis", "Quorate", "old Quorate"
+BASE = "`SET`"
+
+
+class LoadError(Exception):
+    """A load ended with an error reply, or lost a job."""
+
+
+@dataclass(frozen=True)
+class Servers:
+    """A running system."""
+
+    # Returns the ports of the Redis API, with the leader's port first.
+    ports: Callable[[], list[int]]
+    pids: list[int]
+    # Gives pages to large collections from now on, if the system has that setting.
+    enable_pages: Callable[[], object] = lambda: None
+
+
+@dataclass(frozen=True)
+class Result:
+    per_second: float
+    cpu_us: float
+
+
+Workload = Callable[[Servers, float], Result]
+
+
+@contextmanager
+def running(system: str, options: argparse.Namespace, folder: str) -> Iterator[Servers]:
+    if system == REDIS:
+        redis = Redis("always")
+        try:
+            redis.start(folder)
+            # A rewrite runs in a child process, whose CPU time would not be counted.
+            with closing(Connection(redis.port)) as connection:
+                checked(connection.one("CONFIG", "SET", "auto-aof-rewrite-percentage", 0))
+            yield Servers(lambda: [redis.port], redis.pids())
+        finally:
+            redis.stop()
+        return
+    with Cluster(os.path.abspath(options.old if system == OLD else options.binary), folder) as cluster:
+
+        def ports() -> list[int]:
+            leader = cluster.leader_node()
+            return [cluster.base + REDIS_PORT_OFFSET + (leader + step) % cluster.nodes for step in range(cluster.nodes)]
+
+        pids = list(cluster.start().pids.values())
+        yield Servers(ports, pids, partial(cluster.cli, "keyspace", "alter", "default", "--collections", "paged"))
+
+
+def checked(reply: object) -> object:
+    if isinstance(reply, Error):
+        raise LoadError(reply)
+    return reply
+
+
+def output(command: list[object], seconds: float) -> str:
+    ran = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=seconds + GRACE_SECONDS)
+    if ran.returncode != 0:
+        raise LoadError(ran.stderr.strip())
+    return ran.stdout
+
+
+def repeat(command: str, numbers: int, servers: Servers, seconds: float) -> Result:
+    """Sends a command with random numbers below `numbers`. Short runs find the count that takes the planned time."""
+    benchmark = [find("redis-benchmark"), "-p", servers.ports()[0], "--csv", "-c", CLIENTS, "-r", numbers]
+    requests = CLIENTS
+    while True:
+        before = cpu_seconds(servers.pids)
+        *_, row = csv.reader(output([*benchmark, "-n", requests, *command.split()], seconds).splitlines())
+        rate = float(row[1])
+        if requests / rate >= seconds * 0.6:
+            return Result(rate, (cpu_seconds(servers.pids) - before) / requests * 1e6)
+        requests = int(rate * seconds) if requests / rate >= seconds / 20 else requests * 4
+
+
+@cache
+def names(size: int) -> list[str]:
+    """Returns the names of members. In the order of Quorate's pages, a batch changes few pages, which saves time."""
+    names = [f"member:{number:012}" for number in range(size)]
+    if library := ctypes.util.find_library("xxhash"):
+        xxh3 = ctypes.CDLL(library).XXH3_64bits
+        xxh3.argtypes, xxh3.restype = (ctypes.c_char_p, ctypes.c_size_t), ctypes.c_uint64
+        names.sort(key=lambda name: xxh3(name.encode(), len(name)))
+    return names
+
+
+def collection(command: str, size: int, servers: Servers, seconds: float, *, is_paged: bool = True) -> Result:
+    """Fills a key, and then pushes to it, or gives random members new values."""
+    member = {"LPUSH": VALUE, "HSET": "{name} {number}", "ZADD": "{number} {name}"}[command].format
+    key = f"{command}:{size}:{is_paged}"
+    if is_paged:
+        servers.enable_pages()
+    with closing(Connection(servers.ports()[0])) as connection:
+        for first in range(0, size, FILL_BATCH):
+            batch = enumerate(names(size)[first : first + FILL_BATCH], first)
+            members = " ".join(member(name=name, number=f"{number:012}") for number, name in batch)
+            checked(connection.one(command, key, *members.split()))
+    return repeat(f"{command} {key} " + member(name=f"member:{RANDOM}", number=RANDOM), size, servers, seconds)
+
+
+def blocked_workers(servers: Servers, seconds: float) -> Result:
+    """Workers on all nodes wait in `BRPOP`. Producers push only while there are fewer jobs than workers."""
+    ports = servers.ports()
+    with ExitStack() as stack, selectors.DefaultSelector() as selector:
+        connections = [stack.enter_context(closing(Connection(ports[at % len(ports)]))) for at in range(2 * CLIENTS)]
+        workers, idle_producers = set(connections[:CLIENTS]), connections[CLIENTS:]
+        for connection in connections:
+            selector.register(connection.socket, selectors.EVENT_READ, connection)
+        for worker in workers:
+            worker.send(("BRPOP", "jobs", 0))
+        pushed, popped, before, started = 0, 0, cpu_seconds(servers.pids), time.monotonic()
+        while (elapsed := time.monotonic() - started) < seconds or popped < pushed:
+            while elapsed < seconds and idle_producers and pushed - popped < CLIENTS:
+                idle_producers.pop(0).send(("LPUSH", "jobs", VALUE))
+                pushed += 1
+            if not (ready := selector.select(GRACE_SECONDS)):
+                raise LoadError(f"{pushed - popped} jobs reached no worker")
+            for key, _ in ready:
+                checked(key.data.read())
+                if key.data in workers:
+                    popped += 1
+                    key.data.send(("BRPOP", "jobs", 0))
+                else:
+                    idle_producers.append(key.data)
+        return Result(popped / elapsed, (cpu_seconds(servers.pids) - before) / popped * 1e6)
+
+
+@cache
+def bullmq_program() -> list[str]:
+    """Installs BullMQ once for all systems and rounds."""
+    folder = tempfile.TemporaryDirectory(prefix="quorate-bullmq-")
+    atexit.register(folder.cleanup)
+    return programs.javascript(os.path.join(HERE, "bullmq"), os.path.join(folder.name, "bullmq"))
+
+
+def bullmq(servers: Servers, seconds: float) -> Result:
+    """The producer is connected to the leader, and the worker to a follower."""
+    program, ports, before = bullmq_program(), servers.ports(), cpu_seconds(servers.pids)
+    jobs, elapsed = map(float, output([*program, seconds, CLIENTS, ports[0], ports[-1]], seconds).split())
+    return Result(jobs / elapsed, (cpu_seconds(servers.pids) - before) / jobs * 1e6)
+
+
+def workloads(system: str, members: int) -> dict[str, Workload]:
+    """Returns the workloads that a system supports. Those with the default contract come first."""
+    rows: dict[str, Workload] = {
+        BASE: partial(repeat, f"SET key:{RANDOM} {VALUE}", KEYS),
+        "`INCR`, one key": partial(repeat, "INCR counter", KEYS),
+        "`SET EX`": partial(repeat, f"SET session:{RANDOM} {VALUE} EX 3600", KEYS),
+    }
+    if system != OLD:
+        rows |= {f"one list, {CLIENTS} blocked workers": blocked_workers, "BullMQ": bullmq}
+    rows["`HSET`, 10,000 members, whole"] = partial(collection, "HSET", 10_000, is_paged=False)
+    if system != OLD:
+        commands = ("LPUSH", "HSET", "ZADD")
+        for command, size in [("HSET", 10_000), *((command, size) for size in (100, members) for command in commands)]:
+            rows[f"`{command}`, {size:,} members"] = partial(collection, command, size)
+    return rows
+
+
+def measure(options: argparse.Namespace, system: str) -> dict[str, Result | None]:
+    """Runs the workloads on a new system. A workload that fails has no result."""
+    results: dict[str, Result | None] = {}
+    with (
+        tempfile.TemporaryDirectory(prefix="quorate-vs-redis-", dir=options.folder) as folder,
+        running(system, options, folder) as servers,
+    ):
+        for name, workload in workloads(system, options.members).items():
+            if name != BASE and not any(word in name for word in options.only):
+                continue
+            started = time.monotonic()
+            try:
+                results[name] = result = workload(servers, options.seconds)
+                outcome = f"{result.per_second:,.0f}/s, {result.cpu_us:,.0f} µs"
+            except (LoadError, OSError, subprocess.TimeoutExpired) as error:
+                results[name], outcome = None, f"failed: {error}"
+            print(f"{system}, {name}: {outcome} (took {time.monotonic() - started:.0f} s)", file=sys.stderr)
+    return results
+
+
+def median(rounds: list[dict[str, Result | None]], name: str) -> Result | None:
+    results = [result for results in rounds if (result := results.get(name))]
+    if len(results) < len(rounds):
+        return None
+    rate = statistics.median(result.per_second for result in results)
+    return Result(rate, statistics.median(result.cpu_us for result in results))
+
+
+def table(runs: dict[str, list[dict[str, Result | None]]]) -> str:
+    head = [text for system in runs for text in (f"{system}, 1/s", "CPU µs")]
+    head += ["rate / Redis", f"rate / {BASE}", f"CPU / {BASE}"]
+    rows = [["workload", *head], ["---", *["---:"] * len(head)]]
+    for name in runs[NEW][0]:
+        row = [name]
+        for rounds in runs.values():
+            result, missing = median(rounds, name), "failed" if name in rounds[0] else ""
+            row += [f"{result.per_second:,.0f}", f"{result.cpu_us:,.0f}"] if result else [missing, ""]
+        own, redis, base = median(runs[NEW], name), median(runs[REDIS], name), median(runs[NEW], BASE)
+        row += [f"{own.per_second / other.per_second:.2f}" if own and other else "" for other in (redis, base)]
+        rows.append([*row, f"{own.cpu_us / base.cpu_us:.2f}" if own and base else ""])
+    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary")
+    parser.add_argument("--old", help="a binary of release 0.2.0, which is measured too")
+    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--seconds", type=float, default=2.5, help="of each measurement")
+    parser.add_argument("--members", type=int, default=1_000_000, help="of the large collections")
+    parser.add_argument("--only", nargs="+", default=[""], metavar="WORD", help="run SET and the rows with such a word")
+    parser.add_argument("--folder", help="where the data lives [default: a temporary folder]")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory(dir=options.folder) as folder:
+        sync = sync_ms(folder)
+    runs = alternate([REDIS, NEW, *([OLD] if options.old else [])], options.rounds, partial(measure, options))
+    print(f"{redis_version()}, {os.cpu_count()} processors, {CLIENTS} clients. A sync of one page took {sync:.2f} ms.")
+    print(f"\n{table(runs)}")
+    return 0 if all(all(results.values()) for results in runs[NEW]) else 1
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except harness.NotRun as reason:
+        print(f"not run: {reason}")
