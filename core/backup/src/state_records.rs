@@ -1,7 +1,7 @@
 //! The records of section kinds 20 to 29: provisional writes with their outcomes, reservations, the lists that wait for
 //! an operator, and users. Fields are only ever added, and field numbers are never reused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 
@@ -81,8 +81,12 @@ pub struct PendingWrite {
 }
 
 /// End of a shard's provisional writes and reservations.
-#[derive(Clone, Copy, PartialEq, Message)]
-pub struct ProvisionalEnd {}
+#[derive(Clone, PartialEq, Message)]
+pub struct ProvisionalEnd {
+    /// The disks whose pending writes were read, as in [`Reservation::disk`]. Other disks may have further spends.
+    #[prost(uint64, repeated, tag = "1")]
+    pub disks: Vec<u64>,
+}
 
 /// An item of a leaderless shard's list of superseded writes.
 #[derive(Clone, PartialEq, Message)]
@@ -193,7 +197,7 @@ impl StateCounts {
                 self.reserved = self.reserved.saturating_add(reservation.remaining);
             }),
             Kind::Pending => each(section, |PendingWrite { .. }| self.pending_writes += 1),
-            Kind::ProvisionalEnd => section.record().map(|ProvisionalEnd {}| ()),
+            Kind::ProvisionalEnd => section.record().map(|ProvisionalEnd { .. }| ()),
             Kind::Superseded => each(section, |Superseded { .. }| self.superseded_writes += 1),
             _ => Ok(()),
         }
@@ -242,16 +246,19 @@ impl ClusterCounts {
 pub struct PendingWrites {
     writes: BTreeMap<(u64, u64, u64), Vec<u8>>,
     reconciled: BTreeMap<u64, u64>,
+    /// See [`ProvisionalEnd::disks`].
+    pub disks: BTreeSet<u64>,
 }
 
 impl PendingWrites {
-    /// Adds a section of pending writes or of writers. Other sections are ignored.
+    /// Adds a section of pending writes or of writers, or their end. Other sections are ignored.
     ///
     /// # Errors
     /// If its records cannot be read.
     pub fn add(&mut self, section: &Section) -> Result<(), SectionError> {
         match section.kind() {
             Kind::Pending => each(section, |write| self.push(write)),
+            Kind::ProvisionalEnd => each(section, |ProvisionalEnd { disks }| self.disks.extend(disks)),
             Kind::Writers => each(section, |Writer { writer, reconciled }| {
                 self.reconciled.insert(writer, reconciled);
             }),
@@ -264,7 +271,7 @@ impl PendingWrites {
         self.writes.insert((time, writer, number), write);
     }
 
-    /// The writes that have no outcome according to the writers, causes first.
+    /// The writes that have no outcome according to the writers, causes first, and then their end.
     pub fn into_sections(self) -> Vec<Section> {
         let (mut sections, mut filling, mut records) = (Vec::new(), SectionBuilder::new(Kind::Pending), 0);
         for ((time, writer, number), write) in self.writes {
@@ -278,6 +285,8 @@ impl PendingWrites {
             }
         }
         sections.extend(filling.finish());
+        let disks = self.disks.into_iter().collect();
+        sections.push(Section::of(Kind::ProvisionalEnd, &ProvisionalEnd { disks }));
         sections
     }
 }
@@ -301,7 +310,7 @@ mod tests {
         for section in [pending(9, 7, 2), pending(1, 7, 1), pending(5, 8, 1), writers, pending(9, 7, 2)] {
             all.add(&section).unwrap();
         }
-        let [section] = &all.into_sections()[..] else { panic!("two writes fill one section") };
+        let [section, _end] = &all.into_sections()[..] else { panic!("two writes fill one section") };
         let times: Vec<u64> = section.records::<PendingWrite>().map(|write| write.unwrap().time).collect();
         assert_eq!(times, [5, 9]);
     }
@@ -313,7 +322,7 @@ mod tests {
         counts.add(&Section::of(Kind::ProvisionalStart, &ProvisionalStart::default())).unwrap();
         counts.add(&pending(1, 7, 1)).unwrap();
         assert!(counts.is_open());
-        counts.add(&Section::of(Kind::ProvisionalEnd, &ProvisionalEnd {})).unwrap();
+        counts.add(&Section::of(Kind::ProvisionalEnd, &ProvisionalEnd::default())).unwrap();
         assert!(counts.add(&pending(2, 7, 2)).is_err());
         assert_eq!((counts.pending_writes, counts.is_open()), (1, false));
     }

@@ -140,10 +140,11 @@ async fn read_pending(state: RequestState, uri: Uri, headers: HeaderMap) -> Resu
         let ReplyBody::Lookup(answer) = node.request(request, time_limit).await?.body else {
             return Err(unexpected().into());
         };
-        let LookupAnswer::Pending { writes, more } = *answer else { return Err(unexpected().into()) };
+        let LookupAnswer::Pending { writes, more, disk } = *answer else { return Err(unexpected().into()) };
         writes.iter().for_each(|write| pending.push(pending_write(write)));
         after = writes.last().filter(|_| more).map(|write| write.id);
         if after.is_none() {
+            pending.disks.extend(disk);
             return Ok(response(&pending.into_sections()));
         }
     }

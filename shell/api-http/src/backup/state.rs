@@ -4,8 +4,7 @@
 use backup::{
     Kind, Section, SectionBuilder,
     state_records::{
-        Decision, PendingWrite, PendingWrites, ProvisionalEnd, ProvisionalStart, Reservation, Superseded,
-        Writer,
+        Decision, PendingWrite, PendingWrites, ProvisionalStart, Reservation, Superseded, Writer,
     },
 };
 use futures_util::future::try_join_all;
@@ -15,7 +14,10 @@ use keyspace::{
         self, Holder, ProvisionalCommand, Records, RestoreStep, SavedDecision, SavedReservation, Write,
     },
 };
-use node::{backup::ShardView, degrade::stored_writes};
+use node::{
+    backup::ShardView,
+    degrade::{stored_disk, stored_writes},
+};
 use prost::Message;
 use types::{
     Contract, NodeId, Problem,
@@ -62,8 +64,8 @@ fn export_provisional(view: &ShardView, emit: Emit<'_>) -> Result<(), ExportErro
             pending.push(pending_write(write));
         }
     }
-    pending.into_sections().into_iter().try_for_each(&mut *emit)?;
-    emit(Section::of(Kind::ProvisionalEnd, &ProvisionalEnd {}))
+    pending.disks.extend(stored_disk(&view.rows, view.group)?);
+    pending.into_sections().into_iter().try_for_each(emit)
 }
 
 fn export_decisions(records: Records<'_>, emit: Emit<'_>) -> Result<(), ExportError> {

@@ -79,7 +79,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let (mut page, mut bytes, mut next, mut receipts) = (Vec::new(), 0, None, Vec::new());
     for shard in first..shards {
         let (answer, receipt) = call.look_up(Lookup::Pending { shard, after: after.take() }).await?;
-        let LookupAnswer::Pending { writes, more } = answer else { return Err(unexpected().into()) };
+        let LookupAnswer::Pending { writes, more, .. } = answer else { return Err(unexpected().into()) };
         receipts.push(receipt);
         bytes += writes.iter().map(|write| write.encode().len()).sum::<usize>();
         page.extend(writes);

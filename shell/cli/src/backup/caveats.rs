@@ -14,10 +14,6 @@ use crate::{
 pub const CLUSTER_STATE: &str = "cluster_state";
 /// The data outside of keyspaces, for messages.
 pub const CLUSTER_STATE_NOUNS: &str = "the cluster's users, roles, protections, Kafka users and lost writes";
-/// The kind of omission for the provisional writes of nodes that did not send them.
-const PENDING_WRITE: &str = "pending_write";
-/// The name in such an omission that stands for any node.
-const UNKNOWN_NODES: &str = "unknown nodes";
 
 /// An omission whose items were not counted. `keyspace` is empty for data of the whole cluster.
 pub fn uncounted(keyspace: &str, kind: &str) -> Omission {
@@ -32,20 +28,9 @@ pub fn named(keyspace: &str, kind: &str, names: &[String]) -> Option<Omission> {
 
 /// An omission of the provisional writes of these nodes, and perhaps of unknown nodes; `None` without any node.
 pub fn pending_writes(keyspace: &str, nodes: &[u64], has_unknown_nodes: bool) -> Option<Omission> {
-    let mut names: Vec<String> = nodes.iter().copied().map(node_name).collect();
-    names.extend(has_unknown_nodes.then(|| UNKNOWN_NODES.to_owned()));
-    (!names.is_empty()).then(|| Omission { names, ..uncounted(keyspace, PENDING_WRITE) })
-}
-
-/// Whether the omissions include a node's provisional writes to a keyspace.
-pub fn lacks_pending_writes(omissions: &[Omission], keyspace: &str, node: u64) -> bool {
-    let omitted = omissions.iter().filter(|found| found.keyspace == keyspace && found.kind == PENDING_WRITE);
-    omitted.flat_map(|found| &found.names).any(|name| name == UNKNOWN_NODES || *name == node_name(node))
-}
-
-/// A node's name in an omission. Part of the backup's format.
-fn node_name(node: u64) -> String {
-    format!("node {node}")
+    let mut names: Vec<String> = nodes.iter().map(|node| format!("node {node}")).collect();
+    names.extend(has_unknown_nodes.then(|| "unknown nodes".to_owned()));
+    (!names.is_empty()).then(|| Omission { names, ..uncounted(keyspace, "pending_write") })
 }
 
 /// A shard that was read without a majority.
@@ -159,14 +144,5 @@ mod tests {
         let pending = pending_writes("stock", &[2], false).unwrap();
         assert_eq!(described(&pending), "any pending writes of keyspace stock on node 2");
         assert!(named("shop", "stream", &[]).is_none());
-    }
-
-    #[test]
-    fn unknown_nodes_stand_for_every_node() {
-        let omissions =
-            [("stock", false), ("seats", true)].map(|(name, any)| pending_writes(name, &[2], any).unwrap());
-        let asked = [("stock", 2), ("stock", 1), ("seats", 1), ("other", 2)];
-        let lacks = asked.map(|(keyspace, node)| lacks_pending_writes(&omissions, keyspace, node));
-        assert_eq!(lacks, [true, false, true, false]);
     }
 }

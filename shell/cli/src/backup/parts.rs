@@ -376,9 +376,8 @@ impl ShardCopier {
                 (Kind::Writers, _) => pending.add(&found.section).map(|()| None)?,
                 (Kind::Pending, _) => pending.add(&found.section).map(|()| Some(Vec::new()))?,
                 (Kind::ProvisionalEnd, _) => {
-                    let mut sections = mem::take(&mut pending).into_sections();
-                    sections.push(found.section.clone());
-                    Some(sections)
+                    pending.add(&found.section)?;
+                    Some(mem::take(&mut pending).into_sections())
                 }
                 _ => None,
             };

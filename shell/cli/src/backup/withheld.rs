@@ -4,26 +4,29 @@
 //! then be too high. Such a reservation is therefore restored only with the amount that the backup's pending spends and
 //! releases take. The rest stays subtracted from the counter, until an operator returns it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use backup::{
-    KeyspaceContent, Kind, Omission, Section, SectionBuilder,
-    state_records::{PendingWrite, Reservation},
+    KeyspaceContent, Kind, Section, SectionBuilder,
+    state_records::{PendingWrite, ProvisionalEnd, Reservation},
 };
 use keyspace::provisional::Write;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
-use types::contract::OnPartition;
 
-use super::caveats;
 use crate::tree::keys::readable;
 
 /// Bytes of a key that are escaped in a command. The shell and the parser of options interpret no other byte.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b':').remove(b'-');
 
-/// The sum of a keyspace's pending spends and releases for each reservation: by counter, node and disk.
+/// A keyspace's pending spends and releases.
 #[derive(Default)]
-pub struct PendingDraws(BTreeMap<(Vec<u8>, u64, u64), u64>);
+pub struct PendingDraws {
+    /// The sum for each reservation: by counter, node and disk.
+    sums: BTreeMap<(Vec<u8>, u64, u64), u64>,
+    /// The disks whose pending writes the backup has. A disk has another random number in each shard.
+    disks: BTreeSet<u64>,
+}
 
 /// The part of a reservation that did not return to its counter.
 pub struct WithheldAmount {
@@ -40,26 +43,32 @@ impl PendingDraws {
         let records = section.records::<PendingWrite>().flatten();
         for write in records.filter_map(|pending| Write::decode(&pending.write).ok()) {
             if let Some(draw) = write.draw {
-                let sum = self.0.entry((write.key().to_vec(), write.id.node.0, draw.disk)).or_default();
+                let sum = self.sums.entry((write.key().to_vec(), write.id.node.0, draw.disk)).or_default();
                 *sum = sum.saturating_add(draw.amount);
             }
         }
     }
 
+    /// Adds the section that ends a shard's pending writes.
+    pub fn add_disks(&mut self, section: &Section) {
+        self.disks.extend(section.records::<ProvisionalEnd>().flatten().flat_map(|end| end.disks));
+    }
+
     /// Splits a section of reservations into the sections to restore, and the amounts to withhold from `keyspace`.
-    /// `has_spends` says whether the backup has all spends of a node.
+    /// `has_reconciled` says whether the backup has all reconciled spends of a node.
     pub fn split(
         &self,
         section: &Section,
         keyspace: &str,
-        has_spends: impl Fn(u64) -> bool,
+        has_reconciled: impl Fn(u64) -> bool,
     ) -> (Vec<Section>, Vec<WithheldAmount>) {
         let (mut filling, mut sections, mut withheld) =
             (SectionBuilder::new(Kind::Reservations), Vec::new(), Vec::new());
         for mut reservation in section.records::<Reservation>().flatten() {
             let (key, node) = (reservation.key.clone(), reservation.node);
-            let drawn = self.0.get(&(key.clone(), node, reservation.disk)).copied().unwrap_or(0);
-            if drawn < reservation.remaining && !has_spends(node) {
+            let drawn = self.sums.get(&(key.clone(), node, reservation.disk)).copied().unwrap_or(0);
+            let has_spends = self.disks.contains(&reservation.disk) && has_reconciled(node);
+            if drawn < reservation.remaining && !has_spends {
                 let amount = reservation.remaining - drawn;
                 withheld.push(WithheldAmount { keyspace: keyspace.to_owned(), key, node, amount });
                 reservation.remaining = drawn;
@@ -73,13 +82,9 @@ impl PendingDraws {
     }
 }
 
-/// Whether a backup has all spends that a node had made in a shard.
-pub fn has_spends(omissions: &[Omission], content: &KeyspaceContent, shard: u32, node: u64) -> bool {
-    let Some(copy) = content.shards.iter().find(|copy| copy.shard == shard) else { return false };
-    // Other nodes are asked for their pending writes only while the keyspace can degrade. A copy without a majority may
-    // also lack spends that are reconciled, and so no longer pending.
-    let has_other_nodes = copy.local.is_none() && content.contract.on_partition == OnPartition::Degrade;
-    copy.node == node || has_other_nodes && !caveats::lacks_pending_writes(omissions, &content.name, node)
+/// Whether a shard's copy has all spends that are no longer pending on a node. A copy without a majority may lack some.
+pub fn has_reconciled_spends(content: &KeyspaceContent, shard: u32, node: u64) -> bool {
+    content.shards.iter().any(|copy| copy.shard == shard && (copy.local.is_none() || copy.node == node))
 }
 
 impl WithheldAmount {

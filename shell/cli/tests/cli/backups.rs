@@ -78,10 +78,12 @@ async fn a_reservation_of_a_node_that_the_backup_missed_does_not_return_by_itsel
     cluster.kill(&[2]).await;
     cluster.endpoints.truncate(2);
     cluster.run(0, "backup running.qbk --keyspace stock").await;
+    cluster.run(0, "node remove 2 --lost --below-three --accept-data-loss --wait").await;
+    cluster.run(0, "backup lost.qbk --keyspace stock").await;
     cluster.kill(&[0, 1]).await;
     cluster.run(0, "backup stopped.qbk --keyspace stock --data-dir node-0").await;
     let (new, _) = Cluster::single(2);
-    for name in ["running", "stopped"] {
+    for name in ["running", "lost", "stopped"] {
         let file = format!("{name}.qbk");
         std::fs::copy(cluster.path(&file), new.path(&file)).unwrap();
         let restored = new.json(0, &format!("restore {file} --keyspace stock --as {name}")).await;
