@@ -11,12 +11,15 @@ use crate::strict::{whole_pairs, wholes};
 pub struct PlanRequest {
     /// Nodes that are down. Their disks are intact.
     #[serde(default, deserialize_with = "wholes", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(inner(range(max = u64::MAX)))]
     pub lose: Vec<u64>,
     /// Nodes that are lost with their disks.
     #[serde(default, deserialize_with = "wholes", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(inner(range(max = u64::MAX)))]
     pub destroy: Vec<u64>,
     /// Pairs of nodes that cannot communicate.
     #[serde(default, deserialize_with = "whole_pairs", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(inner(inner(range(max = u64::MAX))))]
     pub cut: Vec<[u64; 2]>,
     /// Predicts only this keyspace, but every operation. Otherwise the prediction has each keyspace's default
     /// operations.
