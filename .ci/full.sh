@@ -2,7 +2,7 @@
 
 # These steps measure time or use all processors. The full tier runs them last, with nothing beside them.
 on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join large_backup revocation
-    access_bugs large_ui fuzz)
+    access_bugs queues large_ui fuzz)
 
 # The commits of the releases 0.1.0 and 0.2.0.
 releases=(b7708da 66cad2e)
@@ -46,6 +46,7 @@ step_sim() {
     target/sim/sim --scenarios verify/sim/scenarios/fast --seeds 0..2000 --require-marks verify/sim/marks/fast.txt
     target/sim/sim --scenarios verify/sim/scenarios/degrade --seeds 0..2000 --require-marks verify/sim/marks/degrade.txt
     target/sim/sim --scenarios verify/sim/scenarios/streams --seeds 0..2000 --require-marks verify/sim/marks/streams.txt
+    target/sim/sim --scenarios verify/sim/scenarios/redis --seeds 0..2000 --require-marks verify/sim/marks/redis.txt
     target/sim/sim --scenarios verify/sim/scenarios/threads --seeds 0..200 --require-marks verify/sim/marks/threads.txt
     target/sim/sim --scenarios verify/sim/scenarios/topology --seeds 0..2000 \
         --require-marks verify/sim/marks/topology.txt
@@ -56,7 +57,7 @@ step_search() {
     sim_tests --test planted --no-run
     # The same commit always gets the same seeds.
     local first=$((2000 + 0x$(git rev-parse --short=7 HEAD)))
-    for scenarios in fast degrade streams threads topology; do
+    for scenarios in fast degrade streams redis threads topology; do
         timeout 300 target/sim/sim --scenarios "verify/sim/scenarios/$scenarios" --seeds "$first..$((first + 30))" \
             --known 0 || echo "the search in $scenarios from seed $first did not finish"
     done
@@ -114,7 +115,7 @@ step_operations() {
     process backup --golden core/backup/testdata/golden.qbk
 }
 
-step examples "the examples, while nodes are killed" quorate python-client pytest
+step examples "the examples, while nodes are killed" quorate python-client pytest npm redis-server
 step_examples() {
     python_tests ../../examples
 }
@@ -138,6 +139,18 @@ step_etcd_diff() {
 step redis "random commands on Redis and on Quorate, tools, client libraries" quorate redis-server redis-cli npm
 step_redis() {
     each process redis_clients/{differential,clients}
+}
+
+step libraries "Celery, RQ, Sidekiq, BullMQ, redis-py's lock and limits" quorate npm sidekiq
+step_libraries() {
+    process redis_clients/libraries/libraries
+}
+
+step queues "blocked Redis clients, runaway scripts and expiry, also during failovers and other faults" \
+    quorate faketime mount
+step_queues() {
+    process redis_clients/queues
+    "$quorate" chaos run redis --minutes 0.5 --report target/chaos-redis.html
 }
 
 step streams "streams: catching up, repair, retention, compaction, power cuts" quorate python-client
@@ -308,7 +321,7 @@ step_large_join() {
 }
 
 step backups "consumers continue after a restore; S3, damaged backups, users, the last node, rewinds" \
-    quorate python-client kafka-libraries etcdctl rclone mount zstd
+    quorate python-client kafka-libraries etcd etcdctl rclone mount zstd
 step_backups() {
     provide_release "$fixed_release"
     with_old_release backups/backups

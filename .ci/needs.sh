@@ -20,6 +20,7 @@ declare -A debian=(
     [prometheus]="prometheus"
     [redis-cli]="redis-tools"
     [redis-server]="redis-server"
+    [sidekiq]="ruby-sidekiq"
     [tclsh]="tcl"
     [zstd]="zstd"
     [/usr/share/gocode/src/github.com/Shopify/sarama]="golang-github-shopify-sarama-dev"
