@@ -172,12 +172,24 @@ impl Connection {
             if let Err(problem) = wake {
                 return Ok(Ending::Reply(Failure::from(&problem).into()));
             }
+            if stream.is_paused() {
+                return Ok(Ending::Reply(Failure::from(&too_much_input()).into()));
+            }
             if self.attempt(waiter.wait.arguments.clone(), Some(waiter.ticket)).await.is_none() {
                 return Ok(Ending::Ran);
             }
             woken.set(waiter.woken());
         }
     }
+}
+
+/// The error instead of a pop for a client that may be gone.
+fn too_much_input() -> Problem {
+    Problem::not_applied(
+        ErrorCode::Overloaded,
+        "the node's memory for requests that wait behind other commands is full",
+        "retry, and send less data while a command blocks",
+    )
 }
 
 fn reply_to(way: Unblock) -> Reply {

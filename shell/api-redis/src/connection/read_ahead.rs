@@ -82,6 +82,11 @@ impl<S: AsyncRead + Unpin> ReadAhead<S> {
         .await;
     }
 
+    /// Whether reading has paused at a limit, so that the end of the connection would go unnoticed.
+    pub(super) fn is_paused(&self) -> bool {
+        self.entering.is_some() || self.chunks.len() == CONNECTION_BYTES_MAX / CHUNK_BYTES
+    }
+
     fn store_input(&mut self, context: &mut Context<'_>) {
         while self.end.is_none() && self.poll_room(context).is_ready() {
             let chunk = self.chunks.back_mut().expect("there is room");
