@@ -36,7 +36,11 @@ impl Door {
                 Err(problem) if part.len() > 1 && concerns_one(&problem) => {
                     one_by_one_until = done.replies.len() + part.len();
                 }
-                Err(problem) => done.append(failed(part, &problem)),
+                Err(problem) => {
+                    let retried = Box::pin(self.run_refused(seen, part, &WatchedKeys::new(), problem)).await;
+                    let retried = retried.and_then(|results| results.ok_or_else(unexpected));
+                    done.append(retried.unwrap_or_else(|problem| failed(part, &problem)));
+                }
             }
         }
         done

@@ -3,7 +3,7 @@
 //! | keyspace | way |
 //! |---|---|
 //! | Raft, from cluster version 8 on | a [program](super::programs) |
-//! | Raft at an earlier version, and Paxos | an [optimistic transaction](super::optimistic) |
+//! | Raft at an earlier version or beyond the limits of a program, and Paxos | an [optimistic transaction](super::optimistic) |
 //! | leaderless | [separate operations](super::leaderless) |
 
 use std::time::Duration;
@@ -101,7 +101,30 @@ impl Door {
                 done => return Ok(done?.map(|done| self.publish_queued(asked, done))),
             }
         }
-        self.run_transaction(seen, protocol, asked, watched).await
+        match self.run_transaction(seen, protocol, asked, watched).await {
+            Err(problem) => Box::pin(self.run_refused(seen, asked, watched, problem)).await,
+            done => done,
+        }
+    }
+
+    /// Runs commands that exceed a limit of programs as an optimistic transaction, outside the event loop. Release 0.2.0
+    /// had no such limits. Returns the refusal if the commands or their keys need a program.
+    pub(super) async fn run_refused(
+        &self,
+        KeyspaceSession { keyspace, session }: KeyspaceSession<'_>,
+        asked: &[ParsedCommand],
+        watched: &WatchedKeys,
+        refusal: Problem,
+    ) -> Result<Option<CommandResults>, Problem> {
+        let is_beyond_limit =
+            |problem: &Problem| problem.code == ErrorCode::InvalidArgument && problem.retry_safe();
+        if !is_beyond_limit(&refusal) || asked.iter().any(ParsedCommand::needs_program) {
+            return Err(refusal);
+        }
+        match self.run_together(keyspace, asked, watched, session, Turns::Wanted, TRIES_MAX).await {
+            Err(problem) if needs_programs(&problem) || is_beyond_limit(&problem) => Err(refusal),
+            done => Ok(done?.map(|done| self.publish_queued(asked, done))),
+        }
     }
 
     fn publish_queued(&self, asked: &[ParsedCommand], mut done: CommandResults) -> CommandResults {

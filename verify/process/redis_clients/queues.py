@@ -201,6 +201,33 @@ def advice(nodes: Nodes) -> str:
     return "the status recommends pages until the contract has them, and a copy of a head is a string"
 
 
+def beyond_limits(nodes: Nodes) -> str:
+    client = nodes.redis(None, nodes.followers()[0])
+    equal(client.all(["SADD", "set", *range(20_000)], ["SET", "other", 1, "EX", 600]), [20_000, "OK"])
+    union = ["SUNIONSTORE", "union", *["set"] * 40]
+    equal(client.one(*union), 20_000)
+    equal(client.all(["MULTI"], ["INCR", "runs"], union, ["EXEC"])[-1], [1, 20_000])
+    # Only a program can read a key with a deadline.
+    equal(client.one("EXPIRE", "set", 600), 1)
+    fails(client.one(*union), "the work exceeds the limit")
+
+    # Behind this much input, the node would not notice the end of the connection.
+    worker = nodes.worker(0, "BLPOP", "jobs", 0)
+    worker.send(*[["ECHO", b"x" * 2**20]] * 64)
+    wait_until("the node has read the input", lambda: unread_bytes(worker) < 2**15)
+    equal(client.one("RPUSH", "jobs", "job"), 1)
+    fails(worker.read(), "OVERLOADED")
+    equal(client.one("LLEN", "jobs"), 1)
+    return "large commands of release 0.2.0 run outside the leader, and a client that may be gone pops nothing"
+
+
+def unread_bytes(connection: Connection) -> int:
+    """The bytes in the kernel's queues at both ends of a connection."""
+    port = f":{connection.socket.getsockname()[1]:04X}"
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return sum(int(queue, 16) for row in rows if port in row[1] + row[2] for queue in row[4].split(":"))
+
+
 def on_nodes(check: Callable[[Nodes], str]) -> harness.Part:
     def part(options: Namespace, folder: str, _dice: Random) -> str:
         with Nodes(options.binary, folder) as nodes:
@@ -210,5 +237,5 @@ def on_nodes(check: Callable[[Nodes], str]) -> harness.Part:
 
 
 if __name__ == "__main__":
-    checks = [order, endings, failover, runaways, script_cache, shards, advice]
+    checks = [order, endings, failover, runaways, script_cache, shards, advice, beyond_limits]
     harness.main_of_parts("queues", __doc__, {check.__name__.replace("_", "-"): on_nodes(check) for check in checks})

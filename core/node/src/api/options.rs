@@ -30,8 +30,8 @@ pub struct Options {
     pub reconcile: Option<Reconcile>,
     /// Other leases of the shard that [share](crate::shared_keep_alives) this keep-alive. Other requests ignore them.
     pub also_renew: Vec<LeaseId>,
-    /// Whether a query is refused with `UNSUPPORTED_VERSION` if its shard has deadlines or paged collections. A node that
-    /// has not learned of cluster version 8 yet would misread such keys.
+    /// Whether a query of [`redis::reading`] is refused with `UNSUPPORTED_VERSION` if one of its keys has a deadline or
+    /// pages. Only a program reads such keys correctly.
     pub refuses_records: bool,
 }
 

@@ -76,6 +76,10 @@ fn run_all(
         match view.take_fault() {
             Ok(()) => replies.push(reply.encoded(program.protocol)),
             Err(fault) if program.is_atomic || matches!(fault, Fault::Store(_)) => return Err(fault),
+            // The sender may have another way to run the command.
+            Err(fault @ Fault::Refused(_)) if position == 0 && program.scripts.is_empty() => {
+                return Err(fault);
+            }
             Err(fault) => {
                 view.roll_back(start);
                 if position == 0 || matches!(fault, Fault::Stopped(_)) {

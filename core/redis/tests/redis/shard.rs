@@ -147,9 +147,12 @@ impl Shard {
         execution.result.map(|result| ProgramResult::decode(result.encode().into()).unwrap())
     }
 
-    /// The lines of a program's replies, without the lengths of strings.
+    /// The lines of a program's replies or of its refusal, without the lengths of strings.
     pub fn replies(&mut self, program: &Program) -> String {
-        let text = String::from_utf8_lossy(&self.run(program).unwrap().replies.concat()).into_owned();
+        let text = match self.run(program) {
+            Ok(result) => String::from_utf8_lossy(&result.replies.concat()).into_owned(),
+            Err(problem) => format!("-{}", Failure::from(&problem)),
+        };
         text.lines().filter(|line| !line.starts_with('$') || *line == "$-1").collect::<Vec<_>>().join(" ")
     }
 

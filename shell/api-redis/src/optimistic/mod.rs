@@ -1,4 +1,4 @@
-//! Commands as optimistic transactions, for keyspaces without programs: before cluster version 8, and with Paxos.
+//! Commands as optimistic transactions: before cluster version 8, with Paxos, and beyond the limits of a program.
 //!
 //! The node reads the keys that the commands name, runs the commands, and commits their changes if none of these keys
 //! changed meanwhile. Pipelined commands run together, as one transaction.

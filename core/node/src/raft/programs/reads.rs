@@ -6,14 +6,17 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use keyspace::program;
+use keyspace::{
+    KeyRange, Query, TxnOp,
+    program::{self, KeyRecord},
+};
 use redis::{Context, Wait};
 use storage::{ReadRows, StoreError};
 use types::{ErrorCode, GroupId, LeaseId, Now, Problem, contract::Collections};
 
 use crate::{
     api::{
-        ReplyBody, Request,
+        Op, ReplyBody, Request,
         redis::{RedisAnswer, RedisOp},
     },
     directory::Directory,
@@ -104,21 +107,44 @@ impl Replicas<'_> {
     }
 }
 
-/// The refusal of a query whose sender would misread the shard's deadlines or paged collections.
+/// The refusal of a query whose sender would misread a key with a deadline or pages.
 pub(in crate::raft) fn refuse_records(
     rows: &dyn ReadRows,
     group: GroupId,
     request: &Request,
 ) -> Result<Option<Problem>, StoreError> {
-    if !request.options.refuses_records {
-        return Ok(None);
-    }
-    let totals = program::totals(rows, group)?;
-    Ok((totals.deadlines + totals.collections > 0).then(|| {
+    let is_refused = match &request.op {
+        _ if !request.options.refuses_records => false,
+        Op::Query(Query::Get { key }) => has_record(rows, group, key)?,
+        Op::Query(Query::Txn(txn)) => reads_record(rows, group, &txn.then)?,
+        _ => true,
+    };
+    Ok(is_refused.then(|| {
         Problem::not_applied(
             ErrorCode::UnsupportedVersion,
             "the keyspace has data of cluster version 8, and this node has not learned of that version yet",
             "retry in a moment, or use another node",
         )
     }))
+}
+
+/// Whether operations of [`redis::reading`] read a key with a record. Each of their ranges is one key.
+fn reads_record(rows: &dyn ReadRows, group: GroupId, ops: &[TxnOp]) -> Result<bool, StoreError> {
+    for op in ops {
+        let is_found = match op {
+            TxnOp::Get { key } | TxnOp::Range { range: KeyRange { start: key, .. }, .. } => {
+                has_record(rows, group, key)?
+            }
+            TxnOp::Txn(txn) => reads_record(rows, group, &txn.then)?,
+            _ => true,
+        };
+        if is_found {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn has_record(rows: &dyn ReadRows, group: GroupId, key: &[u8]) -> Result<bool, StoreError> {
+    Ok(program::record(rows, group, key)? != KeyRecord::default())
 }
