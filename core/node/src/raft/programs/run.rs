@@ -67,6 +67,7 @@ impl RaftGroups {
         while let Some(&id) = group.programs.queue.front()
             && batch.bytes < PROPOSE_BYTES_MAX
             && group.pace.has_room_for_keys(batch.bytes)
+            && has_memory(host, group)
         {
             if !self.budget.admit(host.config, group.id) {
                 types::mark!("program_postponed");
@@ -268,7 +269,15 @@ fn origin(
     Ok(Some(Origin { node: peer.from, boot: peer.boot, number: peer.id, result }))
 }
 
-/// The command of an entry, if the keyspace, the memory and the disks accept it.
+/// Whether memory has room for another batch. A short command can rewrite a long value, and Redis' clients do not retry.
+/// Programs therefore wait below the limits at which writes are refused.
+fn has_memory(host: &Host<'_>, group: &Group) -> bool {
+    let (limits, unapplied) = (&host.config.limits, group.raft.unapplied_bytes());
+    unapplied <= limits.unapplied_bytes_max / 2
+        && host.store.memtable_bytes() + unapplied < 2 * limits.overlay_bytes - limits.overlay_bytes / 4
+}
+
+/// The command of an entry, if the keyspace and the disks accept it.
 fn checked(
     host: &Host<'_>,
     group: &Group,
@@ -276,10 +285,7 @@ fn checked(
     entry: ProgramEntry,
 ) -> Result<Command, Problem> {
     let command = Command::Program(entry);
-    let memory_full =
-        || problems::overloaded("applied writes in memory", 2 * host.config.limits.overlay_bytes);
     refuse_command(host.directory.contract_of(request).values, &command)
         .or_else(|| host.refuse_for_space(group.id, group.raft.members(), &command))
-        .or_else(|| host.is_memory_full().then(memory_full))
         .map_or(Ok(command), Err)
 }
