@@ -39,7 +39,7 @@ class Measurement(NamedTuple):
     report: Any
 
 
-def measure(cluster: BackupCluster, line: str, growth_mib_max: int = NODE_GROWTH_MIB_MAX) -> Measurement:
+def measure(cluster: BackupCluster, line: str) -> Measurement:
     """Runs a command, and checks the peak memory of the command and of the node."""
     node, output, peaks = cluster.processes[0].pid, cluster.cli.folder / "output", [0]
     os.sync()
@@ -58,7 +58,7 @@ def measure(cluster: BackupCluster, line: str, growth_mib_max: int = NODE_GROWTH
         assert process.returncode == 0, f"{line}: {process.communicate()[1]}"
     seconds, peak = time.monotonic() - began, memory_mib(node, "VmHWM")
     print(f"  {line}: {seconds:.1f} s; command {max(peaks)} MiB, node from {before} to {peak} MiB", flush=True)
-    assert max(peaks) <= CLI_MIB_MAX and peak - before <= growth_mib_max, f"{line} needs too much memory"
+    assert max(peaks) <= CLI_MIB_MAX and peak - before <= NODE_GROWTH_MIB_MAX, f"{line} needs too much memory"
     return Measurement(seconds, last_object(output.read_text()))
 
 
@@ -100,7 +100,7 @@ def backup(options: argparse.Namespace, folder: str, dice: Random) -> str:
     shutil.rmtree(old.folder)
 
     with BackupCluster(options.binary, folder, "new") as new:
-        restore = measure(new, "restore --from repository", options.restore_mib)
+        restore = measure(new, "restore --from repository")
         assert new.keys() == keys, "the restored keys differ"
         with Path(folder, "values").open("w+b") as values:
             with new.cli.started("stream read large --values", values) as process:
@@ -128,8 +128,6 @@ def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--gib", type=float, default=GIB_MIN, help=f"size of the stream [{GIB_MIN}]")
     parser.add_argument("--keys", type=int, default=50_000, help="number of keys [50000]")
-    growth = f"memory that the restore may add to its node [{NODE_GROWTH_MIB_MAX}]"
-    parser.add_argument("--restore-mib", type=int, default=NODE_GROWTH_MIB_MAX, help=growth)
 
 
 if __name__ == "__main__":
