@@ -2,11 +2,14 @@
 //!
 //! Lua's hook counts instructions. Library functions run no instructions, so they charge their work themselves, in
 //! units of one instruction.
+//!
+//! One instruction can pass a whole string, and no string is larger than Lua's memory. The hook's period therefore
+//! shrinks as the memory grows. The memory cannot double unnoticed, since a check follows each cycle of the collector.
 
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -15,12 +18,10 @@ use mlua::{Error, HookTriggers, Lua, Result, Value, VmState};
 use redis::{Failure, Stopped};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Instructions between two checks of the limits.
-const PERIOD: u32 = 100;
-/// The period once a script has a large string or table, on which one instruction can take milliseconds.
-const SHORT_PERIOD: u32 = 8;
-/// Size of a string, or growth of the memory between two checks, that counts as large.
-const LARGE_BYTES: usize = 1 << 20;
+/// Most instructions between two checks of the limits.
+const PERIOD_MAX: u32 = 100;
+/// Most bytes that the instructions of one period can pass, unless the period is 1.
+const PERIOD_BYTES: usize = 24 << 20;
 /// Copied bytes that count as one instruction. The instruction limit thus also bounds buffers outside Lua's memory.
 const BYTES_PER_INSTRUCTION: usize = 8;
 /// Instructions that count for a value which enters or leaves Lua.
@@ -55,6 +56,8 @@ pub(crate) struct Budget {
     spent: AtomicU64,
     /// Value of `spent` at the next check of the limits.
     check_at: AtomicU64,
+    /// Instructions between two calls of the hook.
+    period: AtomicU32,
     marks: Mutex<Marks>,
     /// Never reset, because the state of a stopped script is discarded.
     stopped: OnceLock<Failure>,
@@ -66,9 +69,7 @@ struct Marks {
     /// Monotonic time and CPU time at the start of the run.
     started: Option<(Instant, Duration)>,
     bytes_max: usize,
-    checked_bytes: usize,
     collected_bytes: usize,
-    has_short_period: bool,
 }
 
 impl Marks {
@@ -104,8 +105,8 @@ pub(crate) fn stop_failure(reason: &str) -> Failure {
 
 impl Budget {
     pub(crate) fn new(limits: Limits) -> Arc<Budget> {
-        let (spent, check_at, marks, stopped) = Default::default();
-        Arc::new(Budget { limits, spent, check_at, marks, stopped })
+        let (spent, check_at, period, marks, stopped) = Default::default();
+        Arc::new(Budget { limits, spent, check_at, period, marks, stopped })
     }
 
     /// Stops the script, and returns the error that unwinds it. The first reason stays.
@@ -144,18 +145,34 @@ impl Vm<'_> {
     pub(crate) fn start(self) -> Result<()> {
         let (limits, used) = (self.budget.limits, self.lua.used_memory());
         self.budget.spent.store(0, Relaxed);
-        self.budget.check_at.store(PERIOD.into(), Relaxed);
+        self.budget.check_at.store(PERIOD_MAX.into(), Relaxed);
         *lock(&self.budget.marks) = Marks {
             started: limits.cpu_time.map(|_| (Instant::now(), cpu_time())),
             bytes_max: used.saturating_add(limits.memory_bytes),
-            checked_bytes: used,
             collected_bytes: used,
-            has_short_period: false,
         };
-        self.set_hook(PERIOD)
+        self.set_hook(self.period())
+    }
+
+    /// The period for the present memory. Without a limit of time, it does not depend on the memory's varying size.
+    fn period(self) -> u32 {
+        let used = self.budget.limits.cpu_time.map_or(1, |_| self.lua.used_memory().max(1));
+        (PERIOD_BYTES / used).clamp(1, PERIOD_MAX as usize) as u32
+    }
+
+    /// Makes the next instruction check the limits, and set the running coroutine's period. The collector calls this
+    /// function anywhere, also during a check.
+    pub(crate) fn request_check(self) -> Result<()> {
+        if self.budget.limits.cpu_time.is_none() || self.budget.stopped.get().is_some() {
+            return Ok(());
+        }
+        // The instructions since the last call of the hook would be lost.
+        self.budget.spent.fetch_add(self.budget.period.load(Relaxed).into(), Relaxed);
+        self.set_hook(1)
     }
 
     fn set_hook(self, period: u32) -> Result<()> {
+        self.budget.period.store(period, Relaxed);
         let budget = Arc::clone(self.budget);
         self.lua.set_global_hook(HookTriggers::new().every_nth_instruction(period), move |lua, _| {
             budget.check_at.store(0, Relaxed);
@@ -199,9 +216,6 @@ impl Vm<'_> {
         if bytes > self.budget.limits.memory_bytes {
             return Err(self.budget.stop_for_memory());
         }
-        if bytes >= LARGE_BYTES {
-            self.shorten_period(&mut lock(&self.budget.marks))?;
-        }
         self.charge(bytes.div_ceil(BYTES_PER_INSTRUCTION) as u64)
     }
 
@@ -220,13 +234,6 @@ impl Vm<'_> {
         self.charge_bytes(bytes.len())?;
         out.extend_from_slice(bytes);
         Ok(())
-    }
-
-    fn shorten_period(self, marks: &mut Marks) -> Result<()> {
-        if marks.started.is_none() || std::mem::replace(&mut marks.has_short_period, true) {
-            return Ok(());
-        }
-        self.set_hook(SHORT_PERIOD)
     }
 
     /// Checks the limits after work that no instruction counts.
@@ -253,10 +260,7 @@ impl Vm<'_> {
             return Err(budget.stop(stop_failure(&reason)));
         }
         let mut used = self.lua.used_memory();
-        if used >= marks.checked_bytes + LARGE_BYTES {
-            self.shorten_period(&mut marks)?;
-        }
-        // The collector of Lua 5.1 falls behind long strings, and does not run when an allocation fails.
+        // The collector of Lua 5.1 waits until the memory has doubled, and does not run when an allocation fails.
         if used > marks.collected_bytes + limits.memory_bytes / 4 {
             self.lua.gc_collect()?;
             used = self.lua.used_memory();
@@ -265,8 +269,10 @@ impl Vm<'_> {
         if used > marks.bytes_max {
             return Err(budget.stop_for_memory());
         }
-        marks.checked_bytes = used;
-        budget.check_at.store(spent.saturating_add(4 * u64::from(PERIOD)), Relaxed);
+        if self.period() != budget.period.load(Relaxed) {
+            self.set_hook(self.period())?;
+        }
+        budget.check_at.store(spent.saturating_add(4 * u64::from(PERIOD_MAX)), Relaxed);
         Ok(())
     }
 }

@@ -11,10 +11,13 @@ use crate::{Limits, budget::stop_failure, sandbox::Sandbox, source::Source};
 /// Bounds of the cache, which is emptied when it is full.
 const CACHED_SCRIPTS_MAX: usize = 1_024;
 const CACHED_TEXT_BYTES_MAX: usize = 4 << 20;
+/// Most garbage that a run leaves behind. More would shorten the hook's period for later runs.
+const GARBAGE_BYTES_MAX: usize = 1 << 20;
 /// Estimated microseconds to create a state, and to start a run.
 const STATE_WORK: u64 = 400;
 const RUN_WORK: u64 = 5;
 const COMPILED_BYTES_PER_MICROSECOND: usize = 20;
+const COLLECTED_BYTES_PER_MICROSECOND: usize = 2_000;
 
 /// Runs scripts. The first script creates the Lua state, so an unused engine costs nothing.
 #[derive(Default)]
@@ -48,9 +51,16 @@ impl Scripts for Engine {
                 State { sandbox, cache: HashMap::new(), cached_text_bytes: 0 }
             }
         };
+        let bytes_before = state.sandbox.vm().lua.used_memory();
         // A stopped script may have been interrupted anywhere, so its state is dropped.
         let reply = state.run(&call, commands, &mut self.work)?;
-        if state.sandbox.vm().lua.used_memory() <= self.limits.memory_bytes {
+        let lua = state.sandbox.vm().lua;
+        let garbage_bytes = lua.used_memory().saturating_sub(bytes_before);
+        if garbage_bytes > GARBAGE_BYTES_MAX {
+            self.work += (garbage_bytes / COLLECTED_BYTES_PER_MICROSECOND) as u64;
+            lua.gc_collect().map_err(stopped)?;
+        }
+        if lua.used_memory() <= self.limits.memory_bytes {
             self.state = Some(state);
         }
         Ok(reply)

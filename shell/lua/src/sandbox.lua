@@ -3,6 +3,7 @@
 -- Scripts see only the names that are listed here. Each table that outlives a run is behind a read-only proxy. Lua's
 -- hook does not run inside C functions, so the guards below charge the work of those that can take long.
 
+local request_check = ...
 local caught, charge, charge_bytes, line = host.caught, host.charge, host.charge_bytes, host.line
 local error, next, pcall, rawget, rawset, select = error, next, pcall, rawget, rawset, select
 local setmetatable, tonumber, type, unpack, xpcall = setmetatable, tonumber, type, unpack, xpcall
@@ -24,6 +25,22 @@ for _, name in ipairs({
   "tostring", "type",
 }) do
   globals[name] = _G[name]
+end
+
+-- The hook's period follows the memory. The collector runs whole cycles, and each cycle finalizes one sentinel.
+
+collectgarbage("setstepmul", 0)
+local newproxy, prototype = newproxy, newproxy(true)
+getmetatable(prototype).__gc = function()
+  newproxy(prototype)
+  if rawget(globals, "KEYS") then request_check() end
+end
+newproxy(prototype)
+
+-- Each coroutine has its own period, and the memory may have grown while another coroutine ran.
+local function switched(...)
+  request_check()
+  return ...
 end
 
 -- Read-only tables
@@ -85,15 +102,19 @@ function globals.xpcall(body, handler)
   return handled(handler, pcall(body))
 end
 
-local create, resume = coroutine.create, coroutine.resume
+local create, resume, yield = coroutine.create, coroutine.resume, coroutine.yield
 
 function coroutine.create(body)
   charge(COROUTINE_INSTRUCTIONS)
-  return create(body)
+  return create(type(body) == "function" and function(...) return body(switched(...)) end or body)
+end
+
+function coroutine.yield(...)
+  return switched(yield(...))
 end
 
 function coroutine.resume(...)
-  return checked(resume(...))
+  return checked(switched(resume(...)))
 end
 
 local function raised(succeeded, ...)
@@ -103,7 +124,7 @@ end
 
 function coroutine.wrap(body)
   local thread = coroutine.create(body)
-  return function(...) return raised(resume(thread, ...)) end
+  return function(...) return raised(switched(resume(thread, ...))) end
 end
 
 -- Tables

@@ -33,7 +33,12 @@ impl Sandbox {
         host.define("charge_bytes", |vm, arguments| vm.charge_bytes(arguments.number(1)? as usize))?;
         host.define("caught", |vm, arguments| vm.caught(arguments.get(1).cloned().unwrap_or(Value::Nil)))?;
         host.define("line", |vm, _| Ok(vm.line()))?;
-        let (environment, enter) = lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call(())?;
+        // Unlike the functions of a library, this function must not check the limits itself.
+        let accounts = Arc::clone(&budget);
+        let request_check =
+            lua.create_function(move |lua, ()| Vm { lua, budget: &accounts }.request_check())?;
+        let (environment, enter) =
+            lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call(request_check)?;
         lua.gc_restart();
         Ok(Sandbox { environment, enter, budget, lua })
     }

@@ -44,6 +44,40 @@ fn cpu_time_is_limited_and_reported() {
 }
 
 #[test]
+fn frequent_collections_and_coroutine_switches_do_not_postpone_the_checks() {
+    let limits =
+        Limits { instructions: 100_000, cpu_time: Some(Duration::from_secs(100)), ..Limits::default() };
+    let scripts = [
+        "local s = ('x'):rep(2e5) for i = 1, 1e5 do local longer = s .. i end",
+        "local step = coroutine.wrap(function() while true do coroutine.yield() end end) for i = 1, 1e5 do step() end",
+    ];
+    assert_all_contain(limits, "more than 100000 instructions", &scripts);
+}
+
+#[test]
+fn instructions_on_huge_strings_do_not_outlast_the_time_limit() {
+    let limits =
+        Limits { instructions: u64::MAX, cpu_time: Some(Duration::from_millis(10)), ..Limits::default() };
+    // Lua compares zeros one by one. The string has 8 MiB after fewer instructions than the hook's longest period.
+    let grow = format!("local s = ('\\0'):rep(2^11) for _ = 1, 3 do s = s{} end", " .. s".repeat(15));
+    let compare = "if s < s then end ".repeat(100);
+    for script in [
+        format!("{grow} {compare}"),
+        format!("local s = coroutine.wrap(function() {grow} return s end)() {compare}"),
+        format!("local later = coroutine.wrap(function(s) {compare} end) {grow} later(s)"),
+        format!(
+            "local later = coroutine.wrap(function() local s = coroutine.yield() {compare} end) later() {grow} later(s)"
+        ),
+    ] {
+        let mut engine = Engine::new(limits);
+        run(&mut engine, &format!("{grow} if s < s then end"));
+        let one_comparison = engine.take_work();
+        assert!(run(&mut engine, &script).contains("was stopped"), "{script}");
+        assert!(engine.take_work() < 20_000 + 10 * one_comparison, "{script}");
+    }
+}
+
+#[test]
 fn memory_is_limited_and_garbage_is_collected() {
     let limits = Limits { instructions: u64::MAX, memory_bytes: 1 << 20, ..LIMITS };
     let scripts = [
