@@ -31,6 +31,21 @@ fn a_program_sees_uncommitted_entries_and_its_answer_waits_for_them() {
 }
 
 #[test]
+fn programs_behind_a_large_entry_wait_until_it_is_applied() {
+    let (mut cluster, leader, [one, two]) = three(Limits::default());
+    cluster.slow.extend([leader, one, two]);
+    let mset = (0..5_000).fold("MSET".to_owned(), |text, key| format!("{text} {key} 5"));
+    let tokens = [&mset[..], "INCR 7"].map(|text| cluster.ask(leader, run(text), 5_000));
+    cluster.run_ms(100);
+    assert_eq!(cluster.redis_status(leader).programs, 1);
+    cluster.slow.clear();
+    cluster.run_ms(100);
+    let answers = tokens.map(|token| cluster.answer(leader, token).expect("it is committed").clone());
+    assert_eq!(answers.each_ref().map(replies), ["+OK", ":6"]);
+    assert_eq!(answers.map(|answer| answer.expect("it succeeded").receipt.revision), [Some(1), Some(2)]);
+}
+
+#[test]
 fn the_programs_of_a_deposed_leader_run_again_on_the_new_state() {
     let (mut cluster, old, [one, _]) = three(Limits::default());
     cluster.isolate(old);

@@ -22,9 +22,9 @@ use crate::{
 pub(crate) struct HeldAnswer {
     /// `None` once it is released.
     pub answer: Option<RedisAnswer>,
-    /// The program's entry, or else the last entry that it saw.
+    /// For a program without an entry, the last entry that it saw.
     pub position: LogPosition,
-    /// The revision after that entry.
+    /// The revision after that entry, or after the program's own entry once that is applied.
     pub revision: u64,
 }
 
@@ -100,6 +100,9 @@ impl RaftGroups {
         id: u64,
         outcome: Outcome,
     ) -> Result<ReplyBody, Problem> {
+        if let Some(held) = self.requests.get_mut(id).and_then(|taken| taken.held.as_mut()) {
+            held.revision = outcome.revision();
+        }
         match self.release_answer(id) {
             Some(body) => refusal(&outcome).map_or(Ok(body), Err),
             None => Ok(ReplyBody::Outcome(outcome)),

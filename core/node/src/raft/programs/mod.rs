@@ -57,6 +57,8 @@ pub(crate) struct Programs {
     postponed_ms: Option<u64>,
     /// Rows of the log's unapplied entries, as far as a program has needed them.
     pending: Pending,
+    /// Index of the last entry that was too large for the pending rows. Work at the log's end waits until it is applied.
+    large_index: u64,
     /// Confirmed programs without changes that wait for the entries which they saw.
     unchanged: Vec<ConfirmedReads>,
     pub(super) waiters: Waiters,
@@ -123,6 +125,10 @@ impl Group {
         Some(clock_ms)
     }
 
+    fn awaits_large_entry(&self) -> bool {
+        self.raft.applied_index() < self.programs.large_index
+    }
+
     /// Applies the log's remaining entries to the pending rows. All of them are of this leader's term.
     fn reach_log_end(&mut self, host: &Host<'_>) -> Result<(), Fatal> {
         let mut rows = self.programs.pending.over(host.store);
@@ -154,7 +160,7 @@ impl RaftGroups {
     pub(super) fn serve_programs(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         let postponed_ms = group.programs.postponed_ms.take();
         let Some(clock_ms) = group.deadline_clock_ms(host) else { return Ok(()) };
-        if group.differs().is_some() {
+        if group.differs().is_some() || group.awaits_large_entry() {
             return Ok(());
         }
         group.programs.pending.release(group.raft.applied_index());
@@ -162,7 +168,7 @@ impl RaftGroups {
             group.clean_up(host, clock_ms)?;
             self.run_programs(host, group, clock_ms, postponed_ms)?;
         }
-        self.wake_waiters(host, group, clock_ms)
+        if group.awaits_large_entry() { Ok(()) } else { self.wake_waiters(host, group, clock_ms) }
     }
 
     /// Grants programs the time of a tick.

@@ -33,6 +33,9 @@ use crate::{
 const LOGGED_RESULT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Estimated work of applying one change to the pending rows, and later to the store.
 const CHANGE_US: u64 = 8;
+/// Most changes of an entry that is applied to the pending rows. Applying more twice would delay heartbeats, so later
+/// programs wait for the store instead.
+const PENDING_CHANGES_MAX: usize = 4_096;
 
 /// The programs that have run in one turn.
 #[derive(Default)]
@@ -45,6 +48,8 @@ struct Batch {
     unchanged: Vec<u64>,
     /// Whether an entry has a time mark.
     is_marked: bool,
+    /// Whether the last entry is too large for the pending rows.
+    is_large: bool,
 }
 
 /// The result and the changes of a program, or its refusal.
@@ -66,6 +71,7 @@ impl RaftGroups {
             (ShardContext::new(host.directory, host.now, group, clock_ms), Batch::default());
         while let Some(&id) = group.programs.queue.front()
             && batch.bytes < PROPOSE_BYTES_MAX
+            && !batch.is_large
             && group.pace.has_room_for_keys(batch.bytes)
             && has_memory(host, group)
         {
@@ -121,10 +127,12 @@ impl RaftGroups {
             // A read, or a command that still waits, is safe to repeat.
             let peer = peer.filter(|_| result.wait.is_none() && program.may_write());
             let index = group.raft.last_index() + batch.entries.len() as u64 + 1;
+            let is_large = changes.len() > PENDING_CHANGES_MAX;
             let command = origin(host, peer, &result)
                 .and_then(|origin| checked(host, group, &request, ProgramEntry { index, changes, origin }));
             match command {
                 Ok(command) => {
+                    batch.is_large = is_large;
                     batch.add(host, group, (id, &request), LogPosition { index, term }, &command)?
                 }
                 Err(problem) => return Ok(Err(problem)),
@@ -191,6 +199,9 @@ impl RaftGroups {
                 if batch.is_marked {
                     group.marked = Some((proposed.term, host.now));
                 }
+                if batch.is_large {
+                    group.programs.large_index = group.raft.last_index();
+                }
                 for (index, id) in (proposed.first_index..).zip(batch.changed) {
                     group.proposed.insert((index, proposed.term), id);
                     self.requests.place(id, Stage::Proposed(index));
@@ -221,7 +232,7 @@ impl RaftGroups {
 }
 
 impl Batch {
-    /// Adds a request's entry, and applies it to the pending rows.
+    /// Adds a request's entry, and applies it to the pending rows unless it is large.
     fn add(
         &mut self,
         host: &Host<'_>,
@@ -240,8 +251,10 @@ impl Batch {
         };
         // The log cache counts only the length of an entry, and a copy has no spare capacity.
         let entry = Bytes::copy_from_slice(&encode_entry(&terms, command));
-        keyspace::apply(&mut group.programs.pending.over(host.store), group.id, position, &entry)
-            .map_err(|error| fatal(group.id, position.index, error))?;
+        if !self.is_large {
+            keyspace::apply(&mut group.programs.pending.over(host.store), group.id, position, &entry)
+                .map_err(|error| fatal(group.id, position.index, error))?;
+        }
         self.is_marked |= terms.mark_ms.is_some();
         self.bytes += entry.len();
         self.entries.push(entry);
