@@ -9,7 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 
-use crate::value::{CollectionKind, RAW, Value, WHOLE_HEADER_BYTES};
+use crate::{
+    collection::score_value,
+    value::{CollectionKind, RAW, Value, WHOLE_HEADER_BYTES},
+    whole::Whole,
+};
 
 /// Beginning of the values of hashes, sets and sorted sets. No text begins so, since it is not valid UTF-8.
 pub const MARK: &[u8; 8] = b"\xffqredis\x01";
@@ -87,13 +91,18 @@ impl Content {
 
 impl From<Content> for Value {
     fn from(content: Content) -> Value {
-        let kind = match content {
+        let (kind, members) = match content {
             Content::String(bytes) => return Value::String(bytes),
-            Content::Hash(_) => CollectionKind::Hash,
-            Content::Set(_) => CollectionKind::Set,
-            Content::SortedSet(_) => CollectionKind::SortedSet,
+            Content::Hash(fields) => (CollectionKind::Hash, fields.into_iter().collect()),
+            Content::Set(names) => {
+                (CollectionKind::Set, names.into_iter().map(|name| (name, Bytes::new())).collect())
+            }
+            Content::SortedSet(scored) => (
+                CollectionKind::SortedSet,
+                scored.into_iter().map(|(name, score)| (name, score_value(score))).collect(),
+            ),
         };
-        Value::Whole(kind, content.into_value())
+        Value::Whole(Whole::of(kind, members).into())
     }
 }
 
@@ -161,14 +170,17 @@ mod tests {
     proptest! {
         #[test]
         fn content_round_trips(content in content()) {
-            prop_assert_eq!(Value::of(content.clone().into_value()), Value::from(content.clone()));
+            for value in [Value::of(content.clone().into_value()), Value::from(content.clone())] {
+                prop_assert_eq!((value.type_name(), value.stored()), (content.kind(), content.clone().into_value()));
+            }
             prop_assert_eq!(Content::of(content.clone().into_value()), content);
         }
 
         #[test]
         fn a_value_of_others_is_a_string_or_one_of_ours(letter in any::<u8>(), rest in bytes(), cut in 0_usize..9) {
             let value = Bytes::from([&MARK[..cut.min(8)], &[letter], &rest[..]].concat());
-            prop_assert_eq!(Value::of(value.clone()), Value::from(Content::of(value.clone())));
+            let (parsed, content) = (Value::of(value.clone()), Content::of(value.clone()));
+            prop_assert_eq!((parsed.type_name(), parsed.stored()), (content.kind(), content.into_value()));
             match Content::of(value.clone()) {
                 Content::String(string) => prop_assert!(string == value || letter == RAW),
                 ours => prop_assert_eq!(ours.into_value(), value),

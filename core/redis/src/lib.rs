@@ -30,6 +30,7 @@ mod strings;
 mod tree;
 mod value;
 mod view;
+mod whole;
 
 pub use command::{COMMANDS, Command, Kind, Run, ServerCommand, find};
 pub use content::{Content, MARK};

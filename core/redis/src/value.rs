@@ -3,9 +3,11 @@
 //! [`crate::content`] has the encoding of strings and whole collections. The value of a collection with pages is a
 //! head: [`MARK`], `p`, the letter of its type, and the number of members (64 bits, little-endian).
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use crate::MARK;
+use crate::{MARK, whole::Whole};
 
 /// Length of the mark and the letter before the members of a whole collection.
 pub(crate) const WHOLE_HEADER_BYTES: usize = MARK.len() + 1;
@@ -47,28 +49,25 @@ pub(crate) struct Head {
 }
 
 /// The value of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Value {
     String(Bytes),
-    /// A hash, set or sorted set in one value: its valid encoding, with the header.
-    Whole(CollectionKind, Bytes),
+    /// A hash, set or sorted set in one value.
+    Whole(Arc<Whole>),
     Paged(Head),
 }
 
 impl Value {
     /// The value of a key without pages. Invalid bytes after the mark are a string that another API wrote.
     pub(crate) fn of(stored: Bytes) -> Value {
-        let kind = match stored.strip_prefix(MARK) {
+        let whole = match stored.strip_prefix(MARK) {
             Some([RAW, ..]) => return Value::String(stored.slice(WHOLE_HEADER_BYTES..)),
-            Some([letter, members @ ..]) => {
-                CollectionKind::of_letter(*letter).filter(|kind| last_member(*kind, members).is_some())
+            Some([letter, ..]) => {
+                CollectionKind::of_letter(*letter).and_then(|kind| Whole::parse(kind, stored.clone()))
             }
             _ => None,
         };
-        match kind {
-            Some(kind) => Value::Whole(kind, stored),
-            None => Value::String(stored),
-        }
+        whole.map_or(Value::String(stored), |whole| Value::Whole(Arc::new(whole)))
     }
 
     /// The value of a key whose record names this collection; `None` if it is not a head.
@@ -82,7 +81,8 @@ impl Value {
     pub(crate) fn stored(&self) -> Bytes {
         match self {
             Value::String(bytes) if bytes.starts_with(MARK) => [&MARK[..], &[RAW], bytes].concat().into(),
-            Value::String(bytes) | Value::Whole(_, bytes) => bytes.clone(),
+            Value::String(bytes) => bytes.clone(),
+            Value::Whole(whole) => whole.encode(),
             Value::Paged(head) => {
                 [&MARK[..], &[HEAD, head.kind.letter()], &head.count.to_le_bytes()].concat().into()
             }
@@ -93,7 +93,8 @@ impl Value {
     pub(crate) fn stored_bytes(&self) -> usize {
         match self {
             Value::String(bytes) if bytes.starts_with(MARK) => WHOLE_HEADER_BYTES + bytes.len(),
-            Value::String(bytes) | Value::Whole(_, bytes) => bytes.len(),
+            Value::String(bytes) => bytes.len(),
+            Value::Whole(whole) => whole.encoded_bytes(),
             Value::Paged(_) => WHOLE_HEADER_BYTES + 1 + size_of::<u64>(),
         }
     }
@@ -105,7 +106,11 @@ impl Value {
 
     /// Redis' name of the type.
     pub(crate) fn type_name(&self) -> &'static str {
-        let (Value::Whole(kind, _) | Value::Paged(Head { kind, .. })) = self else { return "string" };
+        let kind = match self {
+            Value::String(_) => return "string",
+            Value::Whole(whole) => whole.kind,
+            Value::Paged(head) => head.kind,
+        };
         match kind {
             CollectionKind::Hash => "hash",
             CollectionKind::Set => "set",
@@ -119,7 +124,7 @@ impl Value {
     pub(crate) fn is_empty(&self) -> bool {
         match self {
             Value::String(_) => false,
-            Value::Whole(_, bytes) => bytes.len() <= WHOLE_HEADER_BYTES,
+            Value::Whole(whole) => whole.len() == 0,
             Value::Paged(head) => head.count == 0 && head.kind != CollectionKind::Stream,
         }
     }
@@ -128,26 +133,4 @@ impl Value {
 /// Whether a stored value has the form of a head, so that the key's members are not in the value.
 pub fn is_head(value: &[u8]) -> bool {
     Value::of_head(value, 0).is_some()
-}
-
-/// The last member of a whole collection. `None` unless the members are valid, in order, distinct, and at least one.
-fn last_member(kind: CollectionKind, mut rest: &[u8]) -> Option<&[u8]> {
-    fn field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-        let (length, rest) = bytes.split_first_chunk()?;
-        rest.split_at_checked(u32::from_le_bytes(*length) as usize)
-    }
-    let mut last = None;
-    while !rest.is_empty() {
-        let (member, after) = field(rest).filter(|(member, _)| last < Some(*member))?;
-        last = Some(member);
-        rest = match kind {
-            CollectionKind::Set => after,
-            CollectionKind::Hash => field(after)?.1,
-            CollectionKind::SortedSet => {
-                after.split_first_chunk().filter(|(score, _)| !f64::from_be_bytes(**score).is_nan())?.1
-            }
-            CollectionKind::List | CollectionKind::Stream => return None,
-        };
-    }
-    last
 }

@@ -16,12 +16,8 @@ use tokio::{sync::Semaphore, time::Instant};
 use types::{ErrorCode, Problem, SessionToken, versions};
 
 use super::{
-    channels::Channels,
-    clients::Clients,
-    connection::ReadAheadMemory,
-    cursors::Cursors,
-    optimistic::{Expiries, Places},
-    scripts::ScriptCache,
+    channels::Channels, clients::Clients, connection::ReadAheadMemory, cursors::Cursors,
+    optimistic::Expiries, scripts::ScriptCache, turns::Places,
 };
 
 /// Time limit of a command. Commands that cannot run are rejected earlier.
@@ -38,6 +34,8 @@ pub struct RedisOptions {
     pub may_degrade: bool,
     /// Whether clients may send scripts.
     pub allows_scripts: bool,
+    /// Whether commands give keys a lease instead of a deadline.
+    pub expires_by_leases: bool,
 }
 
 /// A keyspace, with the session of the client that uses it.
@@ -63,6 +61,7 @@ pub(crate) struct RedisApi {
     databases: BTreeMap<u32, String>,
     may_degrade: bool,
     allows_scripts: bool,
+    expires_by_leases: bool,
     scripts: Mutex<ScriptCache>,
     compilations: Semaphore,
     clients: Arc<Clients>,
@@ -78,13 +77,14 @@ pub(crate) struct RedisApi {
 
 impl RedisApi {
     pub(super) fn new(gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> RedisApi {
-        let RedisOptions { databases, may_degrade, allows_scripts } = options;
+        let RedisOptions { databases, may_degrade, allows_scripts, expires_by_leases } = options;
         let cursors = Cursors::new(gateway.node_id());
         RedisApi {
             gateway,
             databases,
             may_degrade,
             allows_scripts,
+            expires_by_leases,
             scripts: Mutex::default(),
             compilations: Semaphore::new(COMPILATIONS_MAX),
             clients: Arc::default(),
@@ -163,6 +163,10 @@ impl Door {
 
     pub(super) fn allows_scripts(&self) -> bool {
         self.api.allows_scripts
+    }
+
+    pub(super) fn expires_by_leases(&self) -> bool {
+        self.api.expires_by_leases
     }
 
     pub(super) fn script_cache(&self) -> &Mutex<ScriptCache> {

@@ -23,6 +23,7 @@ mod server;
 mod session;
 mod subscriptions;
 mod transaction;
+mod turns;
 mod wait;
 mod walk;
 

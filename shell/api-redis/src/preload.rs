@@ -1,4 +1,4 @@
-//! Runs commands at this node, on keys that were read in advance. Such commands see neither pages nor deadlines.
+//! Runs commands at this node, on keys that were read in advance. Such commands see no pages.
 
 use bytes::Bytes;
 use keyspace::{QueryAnswer, TxnOutcome, TxnRefusal};

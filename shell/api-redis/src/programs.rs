@@ -15,6 +15,7 @@ use super::{
     batch::{CommandResults, ParsedCommand, concerns_one, failed},
     door::{KeyspaceSession, TIME_LIMIT, unexpected},
     transaction::WatchedKeys,
+    turns::Turns,
 };
 
 impl Door {
@@ -25,6 +26,7 @@ impl Door {
         protocol: Protocol,
         shards: u32,
         asked: &[ParsedCommand],
+        turns: Turns,
     ) -> CommandResults {
         let (mut done, mut one_by_one_until) = (CommandResults::default(), 0);
         while let rest @ [_, ..] = &asked[done.replies.len()..] {
@@ -37,7 +39,8 @@ impl Door {
                     one_by_one_until = done.replies.len() + part.len();
                 }
                 Err(problem) => {
-                    let retried = Box::pin(self.run_refused(seen, part, &WatchedKeys::new(), problem)).await;
+                    let retried =
+                        Box::pin(self.run_refused(seen, part, &WatchedKeys::new(), turns, problem)).await;
                     let retried = retried.and_then(|results| results.ok_or_else(unexpected));
                     done.append(retried.unwrap_or_else(|problem| failed(part, &problem)));
                 }

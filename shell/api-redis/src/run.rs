@@ -3,7 +3,8 @@
 //! | keyspace | way |
 //! |---|---|
 //! | Raft, from cluster version 8 on | a [program](super::programs) |
-//! | Raft at an earlier version or beyond the limits of a program, and Paxos | an [optimistic transaction](super::optimistic) |
+//! | Raft at an earlier version, and Paxos | an [optimistic transaction](super::optimistic) |
+//! | Raft, for a command of release 0.2.0 that exceeds a program's limits or must grant a lease | the same |
 //! | leaderless | [separate operations](super::leaderless) |
 
 use std::time::Duration;
@@ -16,8 +17,9 @@ use super::{
     Door,
     batch::{CommandResults, ParsedCommand, failed},
     door::KeyspaceSession,
-    optimistic::{TRIES_MAX, Turns, needs_programs},
+    optimistic::{TRIES_MAX, needs_programs},
     transaction::WatchedKeys,
+    turns::{Turns, key_of_turn},
 };
 
 /// Longest wait for a catalog that this node is known to lack.
@@ -37,46 +39,73 @@ impl Door {
         if asked.iter().all(ParsedCommand::is_local) {
             return self.run_locally(asked).unwrap_or_else(|problem| failed(asked, &problem));
         }
-        match self.shards_with_programs(seen.keyspace) {
-            Some(shards) => self.run_pipeline(seen, protocol, shards, asked).await,
-            // Boxed, so that the future of a connection stays small.
-            None => Box::pin(self.run_without_programs(seen, protocol, asked)).await,
+        match key_of_turn(asked).filter(|_| self.leaderless_contract(seen.keyspace).is_none()) {
+            Some(key) => self.run_in_turn(seen, protocol, key, asked).await,
+            None => self.run_now(seen, protocol, asked, Turns::Wanted).await,
         }
     }
 
-    /// Changes to programs as soon as they become possible.
-    async fn run_without_programs(
+    /// Runs commands without waiting for other commands to join them.
+    pub(super) async fn run_now(
+        &self,
+        seen: KeyspaceSession<'_>,
+        protocol: Protocol,
+        asked: &[ParsedCommand],
+        turns: Turns,
+    ) -> CommandResults {
+        match self
+            .shards_with_programs(seen.keyspace)
+            .filter(|_| !asked.iter().any(|one| self.needs_lease(one)))
+        {
+            Some(shards) => self.run_pipeline(seen, protocol, shards, asked, turns).await,
+            // Boxed, so that the future of a connection stays small.
+            None => Box::pin(self.run_in_parts(seen, protocol, asked, turns)).await,
+        }
+    }
+
+    /// Chooses the way for each part of a pipeline, and changes to programs as soon as they become possible.
+    async fn run_in_parts(
         &self,
         KeyspaceSession { keyspace, session }: KeyspaceSession<'_>,
         protocol: Protocol,
         asked: &[ParsedCommand],
+        turns: Turns,
     ) -> CommandResults {
         if let Some(contract) = self.leaderless_contract(keyspace) {
             return self.run_leaderless(keyspace, &contract, asked, session).await;
         }
         self.await_version(keyspace, asked.iter().any(ParsedCommand::needs_program)).await;
         let mut done = CommandResults::default();
-        while let rest @ [_, ..] = &asked[done.replies.len()..] {
+        while let rest @ [first, ..] = &asked[done.replies.len()..] {
             let seen = KeyspaceSession { keyspace, session: done.seen(session) };
-            let optimistic = &rest[..rest.iter().take_while(|one| !one.needs_program()).count()];
-            let part = match self.shards_with_programs(keyspace) {
-                Some(shards) => self.run_pipeline(seen, protocol, shards, rest).await,
-                // The node rejects the command with the reason.
-                None if optimistic.is_empty() => self.run_pipeline(seen, protocol, 1, &rest[..1]).await,
-                None => {
-                    let part = self.run_optimistically(keyspace, optimistic, seen.session).await;
-                    if part.replies.is_empty()
-                        && let Err(problem) = self.catch_up(keyspace).await
-                    {
-                        failed(rest, &problem)
-                    } else {
-                        part
+            let shards = self.shards_with_programs(keyspace);
+            let alike = rest.iter().take_while(|one| one.needs_program() == first.needs_program()).count();
+            let (mut part, mut results) = (&rest[..alike], CommandResults::default());
+            if !first.needs_program() && (shards.is_none() || part.iter().any(|one| self.needs_lease(one))) {
+                results = self.run_optimistically(keyspace, part, seen.session, turns).await;
+                part = &rest[..1];
+            }
+            if results.replies.is_empty() {
+                results = match shards {
+                    Some(shards) => self.run_pipeline(seen, protocol, shards, part, turns).await,
+                    // The node rejects the command with the reason.
+                    None if first.needs_program() => {
+                        self.run_pipeline(seen, protocol, 1, &rest[..1], turns).await
                     }
-                }
-            };
-            done.append(part);
+                    None => self
+                        .catch_up(keyspace)
+                        .await
+                        .map_or_else(|problem| failed(rest, &problem), |()| results),
+                };
+            }
+            done.append(results);
         }
         done
+    }
+
+    /// Whether the command may set an expiry, and this node's expiries are leases. A program grants no lease.
+    fn needs_lease(&self, asked: &ParsedCommand) -> bool {
+        self.expires_by_leases() && asked.command.sets_expiry && asked.decides()
     }
 
     /// Runs all commands at one moment or none, and then sends their messages. `None`: a watched key has changed.
@@ -93,7 +122,8 @@ impl Door {
         let KeyspaceSession { keyspace, session } = seen;
         let needs_program = asked.iter().any(ParsedCommand::needs_program);
         self.await_version(keyspace, needs_program).await;
-        if !needs_program && self.shards_with_programs(keyspace).is_none() {
+        let needs_lease = asked.iter().any(|one| self.needs_lease(one));
+        if !needs_program && (needs_lease || self.shards_with_programs(keyspace).is_none()) {
             match Box::pin(self.run_together(keyspace, asked, watched, session, Turns::Wanted, TRIES_MAX))
                 .await
             {
@@ -102,7 +132,7 @@ impl Door {
             }
         }
         match self.run_transaction(seen, protocol, asked, watched).await {
-            Err(problem) => Box::pin(self.run_refused(seen, asked, watched, problem)).await,
+            Err(problem) => Box::pin(self.run_refused(seen, asked, watched, Turns::Wanted, problem)).await,
             done => done,
         }
     }
@@ -114,6 +144,7 @@ impl Door {
         KeyspaceSession { keyspace, session }: KeyspaceSession<'_>,
         asked: &[ParsedCommand],
         watched: &WatchedKeys,
+        turns: Turns,
         refusal: Problem,
     ) -> Result<Option<CommandResults>, Problem> {
         let is_beyond_limit =
@@ -121,7 +152,7 @@ impl Door {
         if !is_beyond_limit(&refusal) || asked.iter().any(ParsedCommand::needs_program) {
             return Err(refusal);
         }
-        match self.run_together(keyspace, asked, watched, session, Turns::Wanted, TRIES_MAX).await {
+        match self.run_together(keyspace, asked, watched, session, turns, TRIES_MAX).await {
             Err(problem) if needs_programs(&problem) || is_beyond_limit(&problem) => Err(refusal),
             done => Ok(done?.map(|done| self.publish_queued(asked, done))),
         }
@@ -136,7 +167,7 @@ impl Door {
     }
 
     /// The number of shards of a keyspace that runs programs. The node awaits or rejects an unknown keyspace.
-    fn shards_with_programs(&self, keyspace: &str) -> Option<u32> {
+    pub(super) fn shards_with_programs(&self, keyspace: &str) -> Option<u32> {
         let view = self.gateway().view().ok().filter(|view| view.cluster_version() >= versions::EIGHTH)?;
         let contract = view.contract(keyspace).unwrap_or_default();
         (contract.replication == Replication::Raft).then_some(contract.shards)

@@ -133,6 +133,7 @@ pub async fn run(
             databases: redis.keyspaces()?,
             may_degrade: redis.provisional,
             allows_scripts: redis.scripts,
+            expires_by_leases: redis.expiry_leases,
         };
         apis.push(api_redis::serve(port, gateway.clone(), options, channels.clone()));
     }

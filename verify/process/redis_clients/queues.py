@@ -32,6 +32,8 @@ RUNAWAYS = [
     "while true do pcall(function() while true do end end) end",
     "while true do redis.call('INCR', 'effect') end",
     "local text = 'x' while true do text = text .. text end",
+    "local text = ('\\0'):rep(2^11) for _ = 1, 12 do text = text .. text end while text <= text do end",
+    "local text = ('x'):rep(2e5) while true do local longer = text .. 'x' .. #text end",
     "return string.find(string.rep('a', 300), string.rep('a*', 20) .. 'b')",
 ]
 
@@ -207,8 +209,17 @@ def beyond_limits(nodes: Nodes) -> str:
     union = ["SUNIONSTORE", "union", *["set"] * 40]
     equal(client.one(*union), 20_000)
     equal(client.all(["MULTI"], ["INCR", "runs"], union, ["EXEC"])[-1], [1, 20_000])
-    # Only a program can read a key with a deadline.
-    equal(client.one("EXPIRE", "set", 600), 1)
+    # A changed key keeps its deadline, a copy gets the same remaining time, and a due key is missing.
+    equal(client.all(["EXPIRE", "set", 600], ["EXPIRE", "runs", 600], ["SET", "due", 1, "PX", 1]), [1, 1, "OK"])
+    ends_ms = client.one("PEXPIRETIME", "runs")
+    changes = [["INCR", "runs"], ["COPY", "other", "copy"], ["PERSIST", "other"], ["TTL", "set"], union]
+    runs, copied, persisted, left_s, members = client.all(["MULTI"], *changes, ["EXEC"])[-1]
+    equal([runs, copied, persisted, 500 < left_s <= 600, members], [2, 1, 1, True, 20_000])
+    equal(client.all(["PEXPIRETIME", "runs"], ["TTL", "other"], ["TTL", "union"]), [ends_ms, -1, -1])
+    assert 500 < client.one("TTL", "copy") <= 600
+    equal(client.all(["MULTI"], ["INCR", "due"], union, ["EXEC"])[-1], [1, 20_000])
+    # Only a program can read pages, which no program of release 0.2.0 meets.
+    equal(client.one("EVAL", "return redis.call('SADD', 'set', 'more')", 0), 1)
     fails(client.one(*union), "the work exceeds the limit")
 
     # Behind this much input, the node would not notice the end of the connection.

@@ -3,42 +3,37 @@
 //! A command opens the key, works on single members, and saves the key. Only [`Members::save`] and
 //! [`Members::store`] decide whether a whole value gets pages.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{
-    Collection,
-    scores::{Scored, score_item},
-    whole::Whole,
-    work::Step,
-};
+use super::{Collection, scores::score_item, work::Step};
 use crate::{
     Failure,
     tree::{DAMAGED, Item},
     value::{CollectionKind, Value},
     view::{Expiry, View},
+    whole::{Member, Whole},
 };
 
 /// The tree of all members, by the hash of their names.
 pub(super) const BY_NAME: u64 = 0;
 /// The second tree of a sorted set, by score and name.
 pub(super) const BY_SCORE: u64 = 1;
-
-/// A name with its value. The value is empty in a set, and a [`super::score_value`] in a sorted set.
-pub(crate) type Member = (Bytes, Bytes);
+/// Most edits that a whole value keeps between commands. Each change clones them, and merging passes all members.
+const EDITS_MAX: usize = 256;
 
 /// An open key. A key that does not exist has no members.
 pub(crate) struct Members<'k> {
     key: &'k Bytes,
     pub(super) kind: CollectionKind,
     pub(super) form: Form,
-    /// The members of a whole sorted set by score, once they were needed.
-    pub(super) by_score: Option<Vec<Scored>>,
     pub(super) is_changed: bool,
 }
 
 pub(super) enum Form {
-    Whole(Whole),
+    Whole(Arc<Whole>),
     Paged(Collection),
 }
 
@@ -50,16 +45,12 @@ pub(super) fn name_hash(name: &[u8]) -> u64 {
 impl<'k> Members<'k> {
     pub fn open(view: &mut View<'_>, key: &'k Bytes, kind: CollectionKind) -> Result<Members<'k>, Failure> {
         let form = match view.value(key)? {
-            None => Form::Whole(Whole::empty(kind)),
-            Some(Value::Whole(found, encoded)) if found == kind => {
-                let whole = Whole::parse(kind, encoded)?;
-                Step::SkipMember.charge(view, whole.len())?;
-                Form::Whole(whole)
-            }
+            None => Form::Whole(Whole::empty(kind).into()),
+            Some(Value::Whole(whole)) if whole.kind == kind => Form::Whole(whole),
             Some(Value::Paged(head)) if head.kind == kind => Form::Paged(Collection::of(head)),
             Some(_) => return Err(Failure::WRONG_TYPE),
         };
-        Ok(Members { key, kind, form, by_score: None, is_changed: false })
+        Ok(Members { key, kind, form, is_changed: false })
     }
 
     /// Replaces any value and expiry of a key by distinct members. No members delete the key.
@@ -74,7 +65,7 @@ impl<'k> Members<'k> {
             return Ok(());
         }
         Step::SortMember.charge(view, members.len() as u64)?;
-        let value = stored_value(view, kind, &Whole::of(kind, members))?;
+        let value = stored_value(view, Whole::of(kind, members).into())?;
         view.set(key, value, Expiry::Never);
         Ok(())
     }
@@ -103,11 +94,8 @@ impl<'k> Members<'k> {
 
     /// Sets a member, and returns whether it is new. Only a set stays unchanged when a member is set to its value.
     pub fn put(&mut self, view: &mut View<'_>, name: &Bytes, value: Bytes) -> Result<bool, Failure> {
-        self.by_score = None;
         let is_new = match &mut self.form {
-            Form::Whole(whole) => {
-                Step::SortMember.charge(view, 1).map(|()| whole.set(name, Some(value)).is_none())?
-            }
+            Form::Whole(whole) => edit(view, whole, name, Some(value))?.is_none(),
             Form::Paged(collection) => {
                 let item = name_item((name.clone(), value));
                 let old = collection.tree(BY_NAME).put(view, &item)?;
@@ -131,14 +119,10 @@ impl<'k> Members<'k> {
         view: &mut View<'_>,
         names: impl IntoIterator<Item = &'n Bytes>,
     ) -> Result<u64, Failure> {
-        self.by_score = None;
         let before = self.len();
         for name in names {
             match &mut self.form {
-                Form::Whole(whole) => {
-                    Step::SortMember.charge(view, 1)?;
-                    whole.set(name, None);
-                }
+                Form::Whole(whole) => drop(edit(view, whole, name, None)?),
                 Form::Paged(collection) => {
                     let Some(old) = collection.tree(BY_NAME).delete(view, name_hash(name), name)? else {
                         continue;
@@ -157,13 +141,15 @@ impl<'k> Members<'k> {
     /// Removes all members without reading them.
     pub fn clear(&mut self) {
         self.is_changed |= self.len() > 0;
-        (self.form, self.by_score) = (Form::Whole(Whole::empty(self.kind)), None);
+        self.form = Form::Whole(Whole::empty(self.kind).into());
     }
 
     /// All members, in the order in which they are stored.
     pub(super) fn unordered(&self, view: &mut View<'_>) -> Result<Vec<Member>, Failure> {
         match &self.form {
-            Form::Whole(whole) => Step::TakeMember.charge(view, whole.len()).and_then(|()| whole.members()),
+            Form::Whole(whole) => Step::TakeMember
+                .charge(view, whole.len() + whole.edit_count() as u64)
+                .map(|()| whole.members()),
             Form::Paged(collection) => {
                 let items = collection.tree(BY_NAME).range(view, 0..u64::MAX, false)?;
                 Ok(items.into_iter().map(|item| (item.name, item.value)).collect())
@@ -195,7 +181,7 @@ impl<'k> Members<'k> {
             _ if !self.is_changed => Ok(()),
             Form::Paged(collection) => collection.save(view, self.key),
             Form::Whole(whole) => {
-                let value = stored_value(view, self.kind, &whole)?;
+                let value = stored_value(view, whole)?;
                 view.update(self.key, value);
                 Ok(())
             }
@@ -220,13 +206,31 @@ fn delete_score(view: &mut View<'_>, collection: Collection, item: &Item) -> Res
     collection.tree(BY_SCORE).delete_all(view, &[score_item(&item.name, &item.value)?.key()])
 }
 
-/// The value for a key: the encoded members, or the head of new pages.
-fn stored_value(view: &mut View<'_>, kind: CollectionKind, whole: &Whole) -> Result<Value, Failure> {
-    let encoded = whole.encode();
-    if whole.len() == 0 || !view.should_page(encoded.len()) {
-        return Ok(Value::Whole(kind, encoded));
+/// Sets or removes a member of a whole value, and returns its previous value. The view's copy stays unchanged.
+fn edit(
+    view: &mut View<'_>,
+    whole: &mut Arc<Whole>,
+    name: &Bytes,
+    value: Option<Bytes>,
+) -> Result<Option<Bytes>, Failure> {
+    if Arc::get_mut(whole).is_none() {
+        Step::SkipMember.charge(view, whole.edit_count() as u64)?;
     }
-    Ok(Value::Paged(build(view, kind, Whole::parse(kind, encoded)?.members()?)?.head()))
+    Step::SortMember.charge(view, 1)?;
+    Ok(Arc::make_mut(whole).set(name, value))
+}
+
+/// The value for a key: the members, or the head of new pages.
+fn stored_value(view: &mut View<'_>, whole: Arc<Whole>) -> Result<Value, Failure> {
+    if view.should_page(whole.encoded_bytes()) {
+        return Ok(Value::Paged(build(view, whole.kind, whole.members())?.head()));
+    }
+    if whole.edit_count() <= EDITS_MAX || whole.len() == 0 {
+        return Ok(Value::Whole(whole));
+    }
+    view.charge_bytes(whole.encoded_bytes())?;
+    Step::SkipMember.charge(view, whole.len())?;
+    Ok(Value::of(whole.encode()))
 }
 
 /// A new paged collection of distinct members.

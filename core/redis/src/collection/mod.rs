@@ -4,20 +4,18 @@ mod combine;
 mod members;
 mod sample;
 mod scores;
-mod scratch;
-mod whole;
 mod work;
 
 use bytes::Bytes;
 use keyspace::program::PageId;
 
 pub(crate) use combine::{SetOperation, count_common};
-pub(crate) use members::{Member, Members};
+pub(crate) use members::Members;
 pub(crate) use sample::{random_members, scan};
-pub(crate) use scores::{Scored, score_of, score_value, sort_by_score};
-pub(crate) use scratch::ScratchPages;
-use work::Step;
+pub(crate) use scores::{score_of, score_value, sort_by_score};
+pub(crate) use work::Step;
 
+pub(crate) use crate::whole::{Member, Scored};
 use crate::{
     Failure,
     tree::{COUNTER_PAGE, Item, Pages, Tree},

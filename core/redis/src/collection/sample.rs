@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{
-    members::{BY_NAME, Form, Member, Members},
+    Member,
+    members::{BY_NAME, Form, Members},
     score_of, score_value,
     work::Step,
 };
@@ -68,7 +69,7 @@ fn random_ranks(view: &mut View<'_>, length: u64, count: i64) -> Result<Vec<usiz
 
 /// `HSCAN`, `SSCAN` or `ZSCAN`: `key cursor [MATCH pattern] [COUNT count]`. A whole value is returned at once.
 pub(crate) fn scan(view: &mut View<'_>, arguments: &[Bytes], kind: CollectionKind) -> Answer {
-    let mut members = Members::open(view, &arguments[1], kind)?;
+    let members = Members::open(view, &arguments[1], kind)?;
     let cursor = std::str::from_utf8(&arguments[2]).ok().and_then(|text| text.parse::<u64>().ok());
     let cursor = cursor.ok_or(Failure::known("ERR invalid cursor"))?;
     let (mut pattern, mut count) = (None, SCANNED_DEFAULT);
@@ -82,7 +83,7 @@ pub(crate) fn scan(view: &mut View<'_>, arguments: &[Bytes], kind: CollectionKin
             _ => return Err(Failure::SYNTAX),
         }
     }
-    let (visited, next) = scan_step(view, &mut members, cursor, count.min(SCANNED_MAX))?;
+    let (visited, next) = scan_step(view, &members, cursor, count.min(SCANNED_MAX))?;
     let mut found = Vec::new();
     for (name, value) in visited {
         if let Some(pattern) = pattern
@@ -103,7 +104,7 @@ pub(crate) fn scan(view: &mut View<'_>, arguments: &[Bytes], kind: CollectionKin
 /// The members from a cursor on, and the next cursor. A step never ends between members with the same hash.
 fn scan_step(
     view: &mut View<'_>,
-    members: &mut Members<'_>,
+    members: &Members<'_>,
     cursor: u64,
     count: usize,
 ) -> Result<(Vec<Member>, u64), Failure> {

@@ -1,6 +1,6 @@
 //! The order of a sorted set's members: by score, then by name.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
@@ -12,14 +12,12 @@ use crate::{
     Failure,
     tree::{DAMAGED, Item},
     view::View,
+    whole::{Scored, Whole},
 };
 
 const SIGN: u64 = 1 << 63;
 /// Most remaining members for which a removal builds new pages, instead of deleting each removed member.
 const REBUILT_MAX: u64 = 4_096;
-
-/// A member of a sorted set with its score.
-pub(crate) type Scored = (Bytes, f64);
 
 /// The value of a member with this score.
 pub(crate) fn score_value(score: f64) -> Bytes {
@@ -60,33 +58,38 @@ impl Members<'_> {
     }
 
     /// Number of members before the place of this score and name.
-    pub fn rank(&mut self, view: &mut View<'_>, score: f64, name: &[u8]) -> Result<u64, Failure> {
+    pub fn rank(&self, view: &mut View<'_>, score: f64, name: &[u8]) -> Result<u64, Failure> {
         let number = ordinal(score);
-        if let Form::Paged(collection) = self.form {
-            return collection.tree(BY_SCORE).rank(view, number, name);
+        match &self.form {
+            Form::Paged(collection) => collection.tree(BY_SCORE).rank(view, number, name),
+            Form::Whole(whole) => {
+                let members = self.sorted_whole(view, whole)?;
+                Ok(members.partition_point(|other| (ordinal(other.1), &other.0[..]) < (number, name)) as u64)
+            }
         }
-        let members = self.sorted_whole(view)?;
-        Ok(members.partition_point(|other| (ordinal(other.1), &other.0[..]) < (number, name)) as u64)
     }
 
     /// The members at those ranks that exist.
     pub fn by_rank(
-        &mut self,
+        &self,
         view: &mut View<'_>,
         ranks: Range<u64>,
         is_reverse: bool,
     ) -> Result<Vec<Scored>, Failure> {
-        if let Form::Paged(collection) = self.form {
-            return Ok(collection
+        match &self.form {
+            Form::Paged(collection) => Ok(collection
                 .tree(BY_SCORE)
                 .range(view, ranks, is_reverse)?
                 .into_iter()
                 .map(scored)
-                .collect());
+                .collect()),
+            Form::Whole(whole) => {
+                let ranks = ranks.start as usize..ranks.end.min(self.len()) as usize;
+                let members = self.sorted_whole(view, whole)?.get(ranks).unwrap_or_default();
+                Step::TakeMember.charge(view, members.len() as u64)?;
+                Ok(if is_reverse { members.iter().rev().cloned().collect() } else { members.to_vec() })
+            }
         }
-        let ranks = ranks.start as usize..ranks.end.min(self.len()) as usize;
-        let members = self.sorted_whole(view)?.get(ranks).unwrap_or_default().iter().cloned();
-        Ok(if is_reverse { members.rev().collect() } else { members.collect() })
     }
 
     /// Removes the members at these ranks, which must exist.
@@ -122,11 +125,13 @@ impl Members<'_> {
         Ok(())
     }
 
-    fn sorted_whole(&mut self, view: &mut View<'_>) -> Result<&[Scored], Failure> {
-        if self.by_score.is_none() {
-            let members = self.all(view)?.into_iter().map(|(name, value)| Ok((name, score_of(&value)?)));
-            sort_by_score(view, self.by_score.insert(members.collect::<Result<_, Failure>>()?))?;
+    fn sorted_whole<'w>(&self, view: &mut View<'_>, whole: &'w Whole) -> Result<&'w [Scored], Failure> {
+        if let Some(sorted) = whole.by_score.get() {
+            return Step::SearchPage.charge(view, 1).map(|()| &sorted[..]);
         }
-        Ok(self.by_score.as_deref().unwrap_or_default())
+        let members = self.all(view)?.into_iter().map(|(name, value)| Ok((name, score_of(&value)?)));
+        let mut members = members.collect::<Result<Vec<_>, Failure>>()?;
+        sort_by_score(view, &mut members)?;
+        Ok(whole.by_score.get_or_init(|| Arc::from(members)))
     }
 }

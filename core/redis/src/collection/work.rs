@@ -4,8 +4,8 @@ use crate::{Failure, view::View};
 
 /// A step whose time the view does not count by itself.
 #[derive(Clone, Copy)]
-pub(super) enum Step {
-    /// Finding the end of a member in a whole value.
+pub(crate) enum Step {
+    /// Finding the end of a member in a whole value, or cloning an edit of that value.
     SkipMember,
     /// Taking a member from a whole value or a list in memory.
     TakeMember,

@@ -78,6 +78,8 @@ pub struct Command {
     pub group: &'static str,
     /// Whether it needs the remaining times of its keys.
     pub asks_times: bool,
+    /// Whether it can give its key an expiry.
+    pub sets_expiry: bool,
     /// Number of arguments up to which the command sets its keys without reading them.
     pub blind_up_to: usize,
     /// Whether it reads the values of its keys, not only whether they exist.
@@ -135,6 +137,7 @@ impl Command {
             destination: None,
             group,
             asks_times: false,
+            sets_expiry: false,
             blind_up_to: 0,
             reads_values: true,
             needs_program: false,
@@ -169,6 +172,10 @@ impl Command {
 
     const fn asks_times(self) -> Command {
         Command { asks_times: true, ..self }
+    }
+
+    const fn sets_expiry(self) -> Command {
+        Command { sets_expiry: true, ..self.writes() }
     }
 
     const fn counted_at(self, argument: usize) -> Command {

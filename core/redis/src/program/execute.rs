@@ -11,13 +11,12 @@ use types::{ErrorCode, Problem};
 use super::{Context, Execution, Program, ProgramResult, Scripts, command_of, script, wait::WAIT_KEYS_MAX};
 use crate::{
     Answer, Failure, KEYS_MAX, Reply, View,
-    collection::ScratchPages,
     view::{Caller, Fault, Savepoint, too_large},
 };
 
 /// Work in microseconds after which a pipeline stops, so that other clients are served.
 const PIPELINE_WORK: u64 = 10_000;
-/// Size of changes and replies after which a pipeline stops.
+/// Size of the replies, and of the changes after the first command's, at which a pipeline stops.
 const PIPELINE_BYTES: usize = 1024 * 1024;
 /// Largest size of a program's replies. A reply can repeat a value many times.
 const REPLIES_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -55,23 +54,23 @@ fn run_all(
     view.take_fault()?;
     let commands = if watch_failed { &[] } else { &program.commands[..] };
     let (mut replies, mut reply_bytes) = (Vec::new(), 0);
-    let (mut changes, mut scratch) = (None, ScratchPages::plan(program));
+    let (mut changes, mut first_bytes) = (None, None);
     for (position, arguments) in commands.iter().enumerate() {
         let start = view.begin();
-        let reply = run_one(view, program, scripts.as_deref_mut(), &mut scratch, start, arguments)
-            .unwrap_or_else(Reply::from);
+        let reply =
+            run_one(view, program, scripts.as_deref_mut(), start, arguments).unwrap_or_else(Reply::from);
         let bytes = reply.bytes();
         reply_bytes += bytes;
         if reply_bytes > REPLIES_BYTES_MAX {
             view.refuse(too_large(format!("the replies have more than {REPLIES_BYTES_MAX} bytes together")));
         }
         let is_within_limits = view.charge_bytes(bytes).is_ok();
-        let is_full = view.work() >= PIPELINE_WORK || view.written_bytes() + reply_bytes >= PIPELINE_BYTES;
+        // Further changes of a long value add nothing to its entry.
+        let added_bytes = view.written_bytes() - *first_bytes.get_or_insert(view.written_bytes());
+        let is_full = view.work() >= PIPELINE_WORK || added_bytes + reply_bytes >= PIPELINE_BYTES;
         let is_last = position + 1 == commands.len() || (is_full && !program.is_atomic);
         if is_last && is_within_limits {
-            view.caller = Caller::Batch;
-            let finished = scratch.finish(view).map_err(|failure| too_large(failure.to_string()));
-            changes = finished.and_then(|()| view.changes()).map_err(|problem| view.refuse(problem)).ok();
+            changes = view.changes().map_err(|problem| view.refuse(problem)).ok();
         }
         match view.take_fault() {
             Ok(()) => replies.push(reply.encoded(program.protocol)),
@@ -101,7 +100,6 @@ fn run_one(
     view: &mut View<'_>,
     program: &Program,
     scripts: Option<&mut (dyn Scripts + '_)>,
-    scratch: &mut ScratchPages<'_>,
     start: Savepoint,
     arguments: &[Bytes],
 ) -> Answer {
@@ -124,6 +122,5 @@ fn run_one(
     if let Some(empty) = command.keys_of(arguments).find(|key| key.is_empty()) {
         view.check_key(empty).map_err(|problem| view.refuse(problem))?;
     }
-    scratch.prepare(view, command, arguments)?;
     view.attempt(start, command.in_program().ok_or(UNKNOWN)?, arguments)
 }

@@ -175,7 +175,7 @@ pub(super) fn zrevrank(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
 }
 
 fn rank(view: &mut View<'_>, arguments: &[Bytes], is_reverse: bool) -> Answer {
-    let mut members = open(view, &arguments[1])?;
+    let members = open(view, &arguments[1])?;
     let Some(score) = members.score(view, &arguments[2])? else { return Ok(Reply::Null) };
     let before = members.rank(view, score, &arguments[2])?;
     let rank = if is_reverse { members.len().saturating_sub(before + 1) } else { before };

@@ -98,7 +98,7 @@ impl RangeRequest {
             false => (&bounds[0], &bounds[1]),
         };
         // An invalid bound is reported before a wrong type.
-        let mut members;
+        let members;
         let selection = match self.by {
             RangeKind::Rank => {
                 let (start, end) = (whole(least)?, whole(most)?);
@@ -111,13 +111,12 @@ impl RangeRequest {
             RangeKind::Score => {
                 let bounds = scores(least, most)?;
                 members = open(view, key)?;
-                select_scores(view, &mut members, bounds)?
+                select_scores(view, &members, bounds)?
             }
             RangeKind::Member => {
                 let bounds = names(least, most)?;
                 members = open(view, key)?;
-                bounds
-                    .map_or(Ok(Selection::Ranks(0..0)), |bounds| select_names(view, &mut members, bounds))?
+                bounds.map_or(Ok(Selection::Ranks(0..0)), |bounds| select_names(view, &members, bounds))?
             }
         };
         Ok((members, selection))
@@ -125,7 +124,7 @@ impl RangeRequest {
 
     /// The selected members within the limit, in the requested order.
     fn of(&self, view: &mut View<'_>, key: &Bytes, bounds: &[Bytes]) -> Result<Vec<Scored>, Failure> {
-        let (mut members, selection) = self.select(view, key, bounds)?;
+        let (members, selection) = self.select(view, key, bounds)?;
         let (offset, count) = self.limit.unwrap_or((0, -1));
         let offset = u64::try_from(offset).unwrap_or(u64::MAX).min(selection.len());
         let count = u64::try_from(count).unwrap_or(u64::MAX).min(selection.len() - offset);
@@ -194,7 +193,7 @@ fn ranks_between<T>(
 
 fn select_scores(
     view: &mut View<'_>,
-    members: &mut Members<'_>,
+    members: &Members<'_>,
     bounds: Bounds<f64>,
 ) -> Result<Selection, Failure> {
     ranks_between(bounds, members.len(), |score, includes| match (score, includes) {
@@ -207,7 +206,7 @@ fn select_scores(
 
 fn select_names(
     view: &mut View<'_>,
-    members: &mut Members<'_>,
+    members: &Members<'_>,
     bounds: Bounds<Bytes>,
 ) -> Result<Selection, Failure> {
     let length = members.len();

@@ -61,8 +61,8 @@ impl View<'_> {
     /// Size of the rewritten collections that would have pages with `collections = paged`.
     pub(crate) fn whole_bytes(&self) -> u64 {
         let size = |slot: &KeySlot| match slot.now.as_ref()?.value.as_ref()? {
-            Value::Whole(_, bytes) if slot.value_changed && bytes.len() > WHOLE_BYTES_MAX => {
-                Some(bytes.len() as u64)
+            Value::Whole(whole) if slot.value_changed && whole.encoded_bytes() > WHOLE_BYTES_MAX => {
+                Some(whole.encoded_bytes() as u64)
             }
             _ => None,
         };

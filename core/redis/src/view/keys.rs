@@ -20,7 +20,7 @@ use super::{
     journal::SavedSlot,
     too_large,
 };
-use crate::{Context, Failure, Value, glob, is_head, tree::DAMAGED, value::CollectionKind};
+use crate::{Context, Failure, Value, collection::Step, glob, is_head, tree::DAMAGED};
 
 /// Estimated time to handle a key, without the store's time. That time counts only in scripts: other commands name
 /// their keys, and may name [`crate::KEYS_MAX`] of them.
@@ -41,6 +41,8 @@ pub(super) struct StoredKey {
     pub revision: u64,
     pub lease: Option<LeaseId>,
     pub value_bytes: u64,
+    /// In a snapshot, the remaining time of the key's deadline.
+    pub deadline: Option<Expiry>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -65,6 +67,12 @@ impl KeyState {
 impl KeySlot {
     pub fn existed(&self) -> bool {
         self.stored.is_some_and(|stored| stored.revision > 0)
+    }
+
+    /// Size of the value that the commands have written so far.
+    fn new_bytes(&self) -> usize {
+        let value = self.now.as_ref().and_then(|state| state.value.as_ref());
+        value.filter(|_| self.value_changed).map_or(0, Value::stored_bytes)
     }
 }
 
@@ -131,7 +139,10 @@ impl<'a> View<'a> {
                 "the value has {bytes} bytes, and the limit is {VALUE_BYTES_MAX}"
             )));
         }
-        let Some(slot) = self.change(key, bytes) else { return };
+        // A whole collection is encoded once, after the last command.
+        let counted =
+            self.keys.get(key).filter(|_| matches!(value, Value::Whole(_))).map_or(0, KeySlot::new_bytes);
+        let Some(slot) = self.change(key, bytes.saturating_sub(counted)) else { return };
         let collection = value.collection();
         let is_gone = value.is_empty() || expiry == Expiry::In(0);
         slot.now = (!is_gone).then_some(KeyState { value: Some(value), collection, expiry });
@@ -142,22 +153,6 @@ impl<'a> View<'a> {
     pub(crate) fn update(&mut self, key: &Bytes, value: Value) {
         let expiry = self.expiry(key).unwrap_or(Expiry::Never);
         self.set(key, value, expiry);
-    }
-
-    /// Replaces a loaded value by another form of the same members. The key does not count as changed.
-    pub(crate) fn change_form(&mut self, key: &Bytes, value: Value) {
-        if let Some(state) = self.keys.get_mut(key).and_then(|slot| slot.now.as_mut()) {
-            (state.collection, state.value) = (value.collection(), Some(value));
-        }
-    }
-
-    /// The loaded keys that have these collections, each with its type and whether its value was changed.
-    pub(crate) fn owners(&self, collections: &BTreeSet<u64>) -> Vec<(Bytes, CollectionKind, bool)> {
-        let owner = |(key, slot): (&Bytes, &KeySlot)| {
-            let Value::Paged(head) = slot.now.as_ref()?.value.as_ref()? else { return None };
-            collections.contains(&head.collection).then(|| (key.clone(), head.kind, slot.value_changed))
-        };
-        self.keys.iter().filter_map(owner).collect()
     }
 
     /// Sets the expiry of a key, if it exists.
@@ -269,7 +264,7 @@ impl<'a> View<'a> {
         let expiry = deadline.map(Expiry::At).or(bound).unwrap_or(Expiry::Never);
         let is_due = deadline.is_some_and(|deadline| deadline.clock_ms <= clock_ms);
         Ok(KeySlot {
-            stored: Some(StoredKey { revision, lease, value_bytes }),
+            stored: Some(StoredKey { revision, lease, value_bytes, deadline: None }),
             now: (!is_due).then_some(KeyState { value, collection, expiry }),
             changed: is_due,
             ..KeySlot::default()
@@ -278,9 +273,13 @@ impl<'a> View<'a> {
 
     fn parse(&mut self, value: Vec<u8>, collection: Option<u64>) -> Result<Value, Failure> {
         self.count_read(value.len())?;
-        match collection {
-            Some(collection) => Value::of_head(&value, collection).ok_or(DAMAGED),
-            None => Ok(Value::of(value.into())),
+        if let Some(collection) = collection {
+            return Value::of_head(&value, collection).ok_or(DAMAGED);
         }
+        let value = Value::of(value.into());
+        if let Value::Whole(whole) = &value {
+            Step::SkipMember.charge(self, whole.len())?;
+        }
+        Ok(value)
     }
 }

@@ -23,7 +23,6 @@ pub(crate) use budget::{Fault, too_large};
 pub use changes::ENTRY_BYTES_MAX;
 pub use expiry::{Expiry, reported_ms};
 pub(crate) use journal::Savepoint;
-pub(crate) use pages::WHOLE_BYTES_MAX;
 pub use snapshot::{Changes, KeySnapshot};
 
 use crate::{Context, Protocol, Wait};

@@ -14,7 +14,7 @@ use super::{
 use crate::{Context, Failure};
 
 /// Size up to which a hash, set or sorted set always stays one value.
-pub(crate) const WHOLE_BYTES_MAX: usize = 2 * 1024;
+pub(super) const WHOLE_BYTES_MAX: usize = 2 * 1024;
 /// Estimated time to search or rewrite a loaded page.
 const PAGE_NS: u64 = 300;
 

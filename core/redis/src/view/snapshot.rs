@@ -4,8 +4,8 @@
 //! changes at once if none of the keys read has changed since. Otherwise the commands run again on the new values.
 //! So every command, and every sequence of commands, is one linearizable step.
 //!
-//! Snapshots serve the cases in which no leader runs programs: before cluster version 8, in leaderless keyspaces, and
-//! for degraded reads.
+//! Snapshots serve the cases in which no leader runs a program: before cluster version 8, in keyspaces without a leader,
+//! for degraded reads, and beyond the limits of a program.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,8 +37,8 @@ pub struct KeySnapshot {
 pub struct Changes {
     /// Revisions that the keys must still have; 0 means that the key must not exist.
     pub unchanged: Vec<(Bytes, u64)>,
-    /// Keys to set, with a new value or with their current one (`None`).
-    pub puts: Vec<(Bytes, Option<Bytes>, Expiry)>,
+    /// Keys to set, each with its value and its expiry. `None` keeps the current value or deadline.
+    pub puts: Vec<(Bytes, Option<Bytes>, Option<Expiry>)>,
     /// Keys to delete.
     pub deletes: Vec<Bytes>,
     /// Leases that none of these keys has any more.
@@ -53,12 +53,13 @@ impl KeySnapshot {
         KeySnapshot { now_ms, dice: seed, ..KeySnapshot::default() }
     }
 
-    /// Adds a key as it was read, with the remaining time of its lease if that was read.
+    /// Adds a key as it was read, with the remaining time of its lease or deadline if that was read.
     pub fn read(&mut self, key: Bytes, row: Option<Row>, left_ms: Option<u64>) {
         let (revision, lease) = row.as_ref().map_or((0, None), |row| (row.mod_revision, row.lease));
-        let expiry = lease.map_or(Expiry::Never, |lease| Expiry::Bound(lease, left_ms));
+        let deadline = left_ms.filter(|_| lease.is_none()).map(|left_ms| Expiry::In(left_ms.max(1)));
+        let expiry = lease.map(|lease| Expiry::Bound(lease, left_ms)).or(deadline).unwrap_or(Expiry::Never);
         let now = row.map(|row| KeyState::of_row(row.value.into(), expiry));
-        let stored = Some(StoredKey { revision, lease, ..StoredKey::default() });
+        let stored = Some(StoredKey { revision, lease, deadline, value_bytes: 0 });
         self.slots.insert(key, KeySlot { stored, now, ..KeySlot::default() });
     }
 
@@ -117,7 +118,7 @@ impl KeySnapshot {
                 _ if !slot.changed => {}
                 Some(held) => {
                     let value = held.value.as_ref().filter(|_| slot.value_changed).map(Value::stored);
-                    changes.puts.push((key, value, held.expiry));
+                    changes.puts.push((key, value, expiry.filter(|_| expiry != before.deadline)));
                 }
                 // The key was created and removed again, so nothing changes.
                 None if before.revision == 0 => {}
@@ -146,7 +147,7 @@ impl Changes {
     /// Keys that need a lease of their own, with its time to live in milliseconds.
     pub fn wanted_leases(&self) -> impl Iterator<Item = (&Bytes, u64)> {
         self.puts.iter().filter_map(|(key, _, expiry)| match expiry {
-            Expiry::In(ttl_ms) => Some((key, *ttl_ms)),
+            Some(Expiry::In(ttl_ms)) => Some((key, *ttl_ms)),
             _ => None,
         })
     }
@@ -156,7 +157,7 @@ impl Changes {
     /// early acknowledgement only for those.
     pub fn command(&self, granted: &[LeaseId]) -> Command {
         match (&self.unchanged[..], &self.puts[..], &self.deletes[..]) {
-            ([], [(key, Some(value), Expiry::Never)], []) => {
+            ([], [(key, Some(value), Some(Expiry::Never))], []) => {
                 let (key, value) = (key.to_vec(), value.to_vec());
                 Command::Put { key, value, expect: Expect::Anything, lease: None }
             }
@@ -169,11 +170,12 @@ impl Changes {
         let puts = self.puts.iter().map(|(key, value, expiry)| TxnOp::Put {
             key: key.to_vec(),
             value: value.as_ref().map_or(PutValue::Keep, |value| PutValue::Given(value.to_vec())),
-            lease: PutLease::Given(match expiry {
-                Expiry::Never | Expiry::At(_) => None,
-                Expiry::Bound(lease, _) => Some(*lease),
-                Expiry::In(_) => granted.next(),
-            }),
+            lease: match expiry {
+                None => PutLease::Keep,
+                Some(Expiry::Never | Expiry::At(_)) => PutLease::Given(None),
+                Some(Expiry::Bound(lease, _)) => PutLease::Given(Some(*lease)),
+                Some(Expiry::In(_)) => PutLease::Given(granted.next()),
+            },
             prev: false,
         });
         let deletes = self.deletes.iter().map(|key| TxnOp::delete(Keys::One(key.to_vec())));

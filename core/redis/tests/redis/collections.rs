@@ -7,7 +7,7 @@ use redis::{Context, is_head};
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
 use types::{GroupId, limits::VALUE_BYTES_MAX};
 
-use crate::shard::{Shard, pipeline, repeated};
+use crate::shard::{Shard, pipeline, repeated, transaction};
 
 /// Commands in which `M` stands for a member, `N` for a small integer, and `S` for a score.
 const TEMPLATES: &str = "hset h M N M M; hsetnx h M N; hdel h M M M; hmget h M M; hincrby h M N; hlen h; \
@@ -57,6 +57,16 @@ proptest! {
         let all = "hgetall h; smembers s; smembers t; zrange z 0 -1 withscores; zunion 2 z y withscores";
         for command in commands.iter().map(String::as_str).chain([all]) {
             prop_assert_eq!(whole.send(command), paged.send(command), "{}", command);
+        }
+    }
+
+    #[test]
+    fn commands_that_share_a_parsed_value_act_as_they_do_alone(commands in prop::collection::vec(command(), 1..400)) {
+        let (mut alone, mut together) = (filled(300, false), filled(300, false));
+        let replies = Vec::from_iter(commands.iter().map(|command| alone.send(command)));
+        prop_assert_eq!(replies.join(" "), together.replies(&transaction(commands.join(";"))));
+        for key in ["h", "s", "t", "y", "z"] {
+            prop_assert_eq!(alone.row(key).map(|row| row.value), together.row(key).map(|row| row.value), "{}", key);
         }
     }
 }

@@ -96,6 +96,16 @@ fn a_long_transaction_leaves_a_collection_whole() {
 }
 
 #[test]
+fn a_pipeline_rewrites_a_whole_collection_once() {
+    let mut shard = Shard::new();
+    shard.send(repeated("hset h", 10_000, |n| format!("f{n} {n:064}")));
+    let commands = repeated("", 250, |n| format!("hset h f{n} {:064};", n + 1)) + "hlen h";
+    assert_eq!(shard.send(commands), ":0 ".repeat(250) + ":10000");
+    assert!(shard.entry_bytes < shard.row("h").unwrap().value.len() + 100);
+    assert_eq!(shard.send("hget h f249; hget h f250"), format!("{0:064} {0:064}", 250));
+}
+
+#[test]
 fn a_watch_sees_a_change_of_a_member() {
     let mut shard = Shard::new();
     shard.send("rpush a 1");

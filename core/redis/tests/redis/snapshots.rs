@@ -51,7 +51,7 @@ impl Store {
         }
         let mut granted = granted.into_iter();
         for (key, value, expiry) in changes.puts {
-            let lease = match expiry {
+            let lease = match expiry.expect("no key has a deadline") {
                 Expiry::Never | Expiry::At(_) => None,
                 Expiry::Bound(lease, _) => Some(lease),
                 Expiry::In(_) => granted.next(),

@@ -1,10 +1,10 @@
-//! Commands as optimistic transactions: before cluster version 8, with Paxos, and beyond the limits of a program.
+//! Commands as optimistic transactions, in the [cases](super::run) that programs do not cover.
 //!
 //! The node reads the keys that the commands name, runs the commands, and commits their changes if none of these keys
 //! changed meanwhile. Pipelined commands run together, as one transaction.
 
+mod deadlines;
 mod expiry;
-mod turns;
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,6 @@ use tokio::time::{Instant, timeout_at};
 use types::{ErrorCode, LeaseId, Problem, Receipt, SessionToken};
 
 pub(super) use expiry::Expiries;
-pub(super) use turns::Places;
 
 use super::{
     Door,
@@ -24,6 +23,7 @@ use super::{
     door::{TIME_LIMIT, unexpected},
     preload::{Read, run_on},
     transaction::WatchedKeys,
+    turns::{Turns, missed_turn},
 };
 use expiry::freed;
 
@@ -33,33 +33,10 @@ pub(super) const TRIES_MAX: usize = 64;
 /// Attempts to run commands together that [conflict less often alone](has_needless_condition).
 const TRIES_BEFORE_SPLIT: usize = 3;
 
-/// Whether commands already hold the per-key locks (turns) of their keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turns {
-    /// The commands must still acquire the turns.
-    Wanted,
-    /// The commands hold the turns.
-    Held,
-}
-
 impl Door {
-    /// Runs commands in order, and stops before a command that [needs programs](needs_programs).
+    /// Runs commands in order: together if possible, otherwise one by one. Stops before a command that
+    /// [needs programs](needs_programs).
     pub(super) async fn run_optimistically(
-        &self,
-        keyspace: &str,
-        asked: &[ParsedCommand],
-        seen: &SessionToken,
-    ) -> CommandResults {
-        if asked.iter().any(ParsedCommand::decides)
-            && let Some(done) = self.run_in_turn(keyspace, asked, seen).await
-        {
-            return done;
-        }
-        self.run_now(keyspace, asked, seen, Turns::Wanted).await
-    }
-
-    /// Runs commands in order: together if possible, otherwise one by one.
-    async fn run_now(
         &self,
         keyspace: &str,
         asked: &[ParsedCommand],
@@ -76,8 +53,11 @@ impl Door {
         };
         match self.run_alone(keyspace, asked, seen, turns, tries).await {
             Ok(done) => done,
-            Err(problem) if needs_programs(&problem) => CommandResults::default(),
-            Err(problem) if asked.len() > 1 && concerns_one(&problem) || is_out_of_tries(&problem) => {
+            Err(problem) if asked.len() == 1 && needs_programs(&problem) => CommandResults::default(),
+            Err(problem)
+                if asked.len() > 1 && (concerns_one(&problem) || needs_programs(&problem))
+                    || is_out_of_tries(&problem) =>
+            {
                 let mut all = CommandResults::default();
                 for one in asked.chunks(1) {
                     match self.run_alone(keyspace, one, all.seen(seen), turns, TRIES_MAX).await {
@@ -124,15 +104,16 @@ impl Door {
         self.check_count(keys.len(), writes)?;
         let _turns = if writes && turns == Turns::Wanted && !keys.is_empty() {
             let entering = self.places().enter(keyspace, keys.keys().copied());
-            Some(timeout_at(deadline, entering).await.map_err(|_| contended())?)
+            Some(timeout_at(deadline, entering).await.map_err(|_| missed_turn())?)
         } else {
             None
         };
         let keys: Vec<KeyRead> =
             keys.into_iter().map(|(key, value)| KeyRead { key: key.clone(), value }).collect();
-        let asks_times = asked.iter().any(|asked| asked.command.asks_times);
         for _ in 0..tries {
-            let (mut view, read) = self.view(keyspace, &keys, asks_times, seen, deadline).await?;
+            let Some((mut view, read)) = self.view(keyspace, &keys, asked, seen, deadline).await? else {
+                continue;
+            };
             if watched.iter().any(|(key, revision)| view.revision(key) != *revision) {
                 return Ok(None);
             }
@@ -172,40 +153,45 @@ impl Door {
         Err(contended())
     }
 
-    /// Reads the keys for a view.
+    /// Reads the keys for a view; `None` if one of them has changed meanwhile.
     async fn view(
         &self,
         keyspace: &str,
         keys: &[KeyRead],
-        asks_times: bool,
+        asked: &[ParsedCommand],
         seen: &SessionToken,
         deadline: Instant,
-    ) -> Result<(KeySnapshot, Option<Read>), Problem> {
-        let seed = fastrand::u64(..);
-        loop {
-            let now_ms = self.now_ms();
-            let mut view = KeySnapshot::new(now_ms, seed);
-            if keys.is_empty() {
-                return Ok((view, None));
-            }
-            let options = Options { session: seen.clone(), refuses_records: true, ..Options::default() };
-            let mut read = self.read(keyspace, keys, options, deadline).await?;
-            let mut gone = false;
-            for (KeyRead { key, .. }, row) in keys.iter().zip(std::mem::take(&mut read.rows)) {
-                read.revisions.push((key.clone(), row.as_ref().map_or(0, |row| row.mod_revision)));
-                let lease = row.as_ref().and_then(|row| row.lease).filter(|_| asks_times);
-                let left_ms = match lease {
-                    Some(lease) => self.time_left(keyspace, key, lease, now_ms, seen, deadline).await?,
-                    None => None,
-                };
-                gone |= lease.is_some() && left_ms.is_none();
-                view.read(key.clone(), row, left_ms);
-            }
-            // If a lease has ended since, its key was deleted with it, or has another lease now.
-            if !gone {
-                return Ok((view, Some(read)));
-            }
+    ) -> Result<Option<(KeySnapshot, Option<Read>)>, Problem> {
+        let now_ms = self.now_ms();
+        let mut view = KeySnapshot::new(now_ms, fastrand::u64(..));
+        if keys.is_empty() {
+            return Ok(Some((view, None)));
         }
+        let asks_times = asked.iter().any(|asked| asked.command.asks_times);
+        let has_programs = self.shards_with_programs(keyspace).is_some();
+        let options = Options { session: seen.clone(), refuses_records: !has_programs, ..Options::default() };
+        let mut read = self.read(keyspace, keys, options, deadline).await?;
+        let mut deadlines = BTreeMap::new();
+        if has_programs {
+            let uses_times = asks_times || asked.iter().any(|asked| asked.command.writes);
+            let Some(found) = self.read_deadlines(keyspace, keys, &read, uses_times).await? else {
+                return Ok(None);
+            };
+            deadlines = found;
+        }
+        for (KeyRead { key, .. }, row) in keys.iter().zip(std::mem::take(&mut read.rows)) {
+            read.revisions.push((key.clone(), row.as_ref().map_or(0, |row| row.mod_revision)));
+            let left_ms = match row.as_ref().and_then(|row| row.lease).filter(|_| asks_times) {
+                Some(lease) => match self.time_left(keyspace, key, lease, now_ms, seen, deadline).await? {
+                    // The key was deleted with its lease, or has another lease now.
+                    None => return Ok(None),
+                    left_ms => left_ms,
+                },
+                None => deadlines.get(key).copied(),
+            };
+            view.read(key.clone(), row, left_ms);
+        }
+        Ok(Some((view, Some(read))))
     }
 
     /// Checks that the results of several queries were all valid at one moment.
@@ -264,8 +250,8 @@ fn has_needless_condition(asked: &[ParsedCommand]) -> bool {
             .any(|key| keys(ParsedCommand::decides).all(|other| other != key))
 }
 
-/// Whether a replica has refused a read because programs have changed its shard. This path would miss their deadlines
-/// and pages.
+/// Whether commands were refused because only a program can read one of their keys: it has pages, or this node has not
+/// learned of programs yet.
 pub(super) fn needs_programs(problem: &Problem) -> bool {
     problem.code == ErrorCode::UnsupportedVersion && problem.retry_safe()
 }

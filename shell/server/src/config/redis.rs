@@ -31,6 +31,10 @@ pub struct RedisDoor {
     /// so set it to `false` on all nodes to turn scripts off.
     #[serde(default = "scripts_default", skip_serializing_if = "Clone::clone")]
     pub scripts: bool,
+    /// Whether a key's expiry is a lease, as in release 0.2.0. Set it on all nodes if programs read the lease of an
+    /// expiring Redis key through HTTP or etcd. Leases make expiries slower, and limit their number.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expiry_leases: bool,
     /// TLS of the Redis API. Without it, connections are not encrypted.
     pub tls: Option<DoorCertificates>,
 }
@@ -53,6 +57,7 @@ impl RedisDoor {
             login_required: false,
             provisional: false,
             scripts: scripts_default(),
+            expiry_leases: false,
             tls: None,
         }
     }

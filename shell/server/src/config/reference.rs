@@ -131,6 +131,7 @@ fn defaults(name: &str) -> BTreeMap<String, Value> {
             table.insert("login_required".to_owned(), false.into());
             table.insert("provisional".to_owned(), false.into());
             table.insert("scripts".to_owned(), true.into());
+            table.insert("expiry_leases".to_owned(), false.into());
             table
         }
         "DoorCertificates" => {

@@ -39,8 +39,16 @@ const MEMBER: &[&str] = &["node", "peer", "http", "etcd", "kafka", "zone"];
 const DISCOVERY: &[&str] = &["founders", "peer", "http", "etcd", "kafka"];
 const TLS: &[&str] = &["authority", "certificate", "key"];
 const DOOR_TLS: &[&str] = &["certificate", "key", "client_authority", "client_certificates"];
-const REDIS: &[&str] =
-    &["listen", "databases", "password_file", "login_required", "provisional", "scripts", "tls"];
+const REDIS: &[&str] = &[
+    "listen",
+    "databases",
+    "password_file",
+    "login_required",
+    "provisional",
+    "scripts",
+    "expiry_leases",
+    "tls",
+];
 const KAFKA: &[&str] = &[
     "listen",
     "keyspace",

@@ -20,9 +20,12 @@ pub(crate) struct Door {
 
 impl Door {
     pub(crate) async fn open(password: Option<&str>) -> Door {
+        Door::open_with(RedisDoor::new("127.0.0.1:0".to_owned()), password).await
+    }
+
+    async fn open_with(mut redis: RedisDoor, password: Option<&str>) -> Door {
         let directory = tempfile::tempdir().unwrap();
         let mut config = config(&directory.path().join("data"));
-        let mut redis = RedisDoor::new("127.0.0.1:0".to_owned());
         if let Some(password) = password {
             let path = directory.path().join("password");
             std::fs::write(&path, format!("{password}\n")).unwrap();
@@ -33,6 +36,12 @@ impl Door {
         let node = start(config).await.unwrap();
         let address = node.ready.redis.expect("the door is open");
         Door { node, address, _directory: directory }
+    }
+
+    /// The HTTP API's response for a path below the keyspace `default`.
+    async fn get(&self, path: &str) -> reqwest::Response {
+        let url = self.node.url(&format!("/v1/keyspaces/default/{path}"));
+        reqwest::get(url).await.unwrap().error_for_status().unwrap()
     }
 
     /// All replies to this data on a separate connection, which the server or `QUIT` closes.
@@ -103,6 +112,46 @@ async fn concurrent_writers_of_one_key_each_get_their_own_result() {
     counted.sort_unstable();
     assert_eq!(counted, (1..=32).collect::<Vec<u32>>());
     std::sync::Arc::into_inner(door).unwrap().node.stop().await;
+}
+
+#[tokio::test]
+async fn concurrent_writers_of_one_hash_share_entries_and_keep_their_protocols() {
+    let door = Door::open(None).await;
+    let write = async |client: usize| {
+        let hello = format!("HELLO {}\r\n", 2 + client % 2);
+        let said =
+            door.said(&[format!("{hello}HSET h {client} v\r\nHGET h none\r\nQUIT\r\n").as_bytes()]).await;
+        assert!(said.ends_with([":1|$-1|+OK|", ":1|_|+OK|"][client % 2]), "{said}");
+    };
+    join_all((0..100).map(write)).await;
+    assert_eq!(door.said(&[b"HLEN h\r\nQUIT\r\n"]).await, ":100|+OK|");
+    assert!(
+        door.get("keys/h").await.headers()["quorate-version"].to_str().unwrap().parse::<u32>().unwrap() < 100
+    );
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn an_expiry_is_a_lease_only_on_request() {
+    for expiry_leases in [false, true] {
+        let door =
+            Door::open_with(RedisDoor { expiry_leases, ..RedisDoor::new("127.0.0.1:0".to_owned()) }, None)
+                .await;
+        let commands = "RPUSH q 1\r\nEXPIRE q 900\r\nLPUSH q 0\r\nSET a 1 EX 900\r\nINCR a\r\nGETEX q EX 5\r\n\
+                        MULTI\r\nSADD b 1\r\nEXPIRE b 900\r\nEXEC\r\nLLEN q\r\nQUIT\r\n";
+        let wrong = "-WRONGTYPE Operation against a key holding the wrong kind of value";
+        let expected = format!(":1|:1|:2|+OK|:2|{wrong}|+OK|+QUEUED|+QUEUED|*2|:1|:1|:2|+OK|");
+        assert_eq!(door.said(&[commands.as_bytes()]).await, expected);
+        let listed: serde_json::Value = door.get("leases").await.json().await.unwrap();
+        let keys =
+            Vec::from_iter(listed["leases"].as_array().unwrap().iter().map(|lease| lease["keys"].as_u64()));
+        assert_eq!(keys, vec![Some(1); if expiry_leases { 3 } else { 0 }]);
+        for key in ["a", "b", "q"] {
+            let said = door.said(&[format!("TTL {key}\r\nQUIT\r\n").as_bytes()]).await;
+            assert!((600..=900).contains(&said[1..4].parse::<u32>().unwrap()), "{key}: {said}");
+        }
+        door.node.stop().await;
+    }
 }
 
 #[tokio::test]

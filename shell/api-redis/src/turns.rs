@@ -1,9 +1,11 @@
-//! Turns for commands that read and then change the same keys. Without turns, concurrent commands of this node
-//! would each find that the keys had changed, and run again. The connection whose turn it is also runs all other
-//! waiting commands of its login for that key, in one transaction. So a key that many clients change needs no more
-//! commits than a key that few change. Commands of other logins wait for their own turn, since a request has the
-//! permissions, limits and audit records of one caller. Other nodes are not involved; their changes are noticed at the
-//! commit.
+//! Turns for commands that read and then change the same keys.
+//!
+//! The connection whose turn it is also runs all other waiting commands of its login for that key, as one pipeline. A
+//! key that many clients change thus needs no more log entries than a key that few change, which matters most for a
+//! collection that each entry rewrites. Commands of other logins wait for their own turn, since a request has the
+//! permissions, limits and audit records of one caller.
+//!
+//! Turns also keep the optimistic transactions of one node from conflicting with each other.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -15,24 +17,33 @@ use std::{
 
 use bytes::Bytes;
 use gateway::Caller;
+use redis::Protocol;
 use tokio::{
     sync::{self, oneshot},
-    time::{Instant, timeout_at},
+    time::timeout,
 };
-use types::SessionToken;
+use types::{ErrorCode, Problem, SessionToken};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Turns, contended};
 use crate::{
     Door,
     batch::{CommandResults, ParsedCommand, failed},
-    door::{TIME_LIMIT, stopped},
+    door::{KeyspaceSession, TIME_LIMIT, stopped},
 };
 
 /// Maximum number and size of the commands in one turn. They all name one key, so they are within the limits of a
 /// transaction.
 const TURN_COMMANDS_MAX: usize = 256;
 const TURN_BYTES_MAX: usize = 512 * 1024;
+
+/// Whether commands already hold the turns of their keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Turns {
+    /// An optimistic transaction must still acquire the turns.
+    Wanted,
+    /// The commands hold the turns.
+    Held,
+}
 
 /// Table of the per-key locks (places), by the hash of keyspace and key. A place exists only while a task refers to it.
 #[derive(Debug, Default)]
@@ -74,6 +85,7 @@ struct QueuedCommands {
     ticket: u64,
     caller: Caller,
     keyspace: String,
+    protocol: Protocol,
     asked: Vec<ParsedCommand>,
     seen: SessionToken,
     done: oneshot::Sender<CommandResults>,
@@ -84,8 +96,9 @@ impl Place {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the oldest waiting commands of a login and keyspace that fit into one turn; at least one, if there is any.
-    fn next(&self, caller: &Caller, keyspace: &str) -> Vec<QueuedCommands> {
+    /// Takes the oldest waiting commands of a login, keyspace and protocol that fit into one turn; at least one, if there
+    /// is any.
+    fn next(&self, caller: &Caller, keyspace: &str, protocol: Protocol) -> Vec<QueuedCommands> {
         let (mut taken, mut left) = (Vec::new(), VecDeque::new());
         let (mut commands, mut bytes, mut full) = (0, 0, false);
         let mut all = self.waiting();
@@ -93,7 +106,8 @@ impl Place {
             let (more, more_bytes) =
                 (one.asked.len(), one.asked.iter().map(ParsedCommand::bytes).sum::<usize>());
             let fits = commands + more <= TURN_COMMANDS_MAX && bytes + more_bytes <= TURN_BYTES_MAX;
-            let is_own = one.keyspace == keyspace && one.caller.is_same_login(caller);
+            let is_own =
+                one.keyspace == keyspace && one.protocol == protocol && one.caller.is_same_login(caller);
             full |= is_own && !fits && !taken.is_empty();
             if !is_own || full {
                 left.push_back(one);
@@ -133,36 +147,58 @@ impl Places {
     }
 }
 
-/// The key of commands that all name the same one.
-fn only_key(asked: &[ParsedCommand]) -> Option<&Bytes> {
+/// The key in whose turn these commands run: they name no other key, and one of them reads and changes it.
+///
+/// Commands on lists and streams take no turn, since they never rewrite a collection and would only be delayed.
+pub(super) fn key_of_turn(asked: &[ParsedCommand]) -> Option<&Bytes> {
+    if !asked.iter().any(ParsedCommand::decides) || asked.iter().any(ParsedCommand::needs_program) {
+        return None;
+    }
     let mut keys = asked.iter().flat_map(ParsedCommand::keys);
     keys.next().filter(|first| keys.all(|key| key == *first))
 }
 
+/// Error for commands that did not get their turn in time.
+pub(super) fn missed_turn() -> Problem {
+    Problem::not_applied(
+        ErrorCode::DeadlineExceeded,
+        format!("earlier commands on the same key did not end within {} s", TIME_LIMIT.as_secs()),
+        "retry; see `quorate status` if the error persists",
+    )
+}
+
 impl Door {
-    /// Runs commands that change one key in that key's turn, together with other waiting commands.
-    ///
-    /// `None`: the commands name several keys, or none.
+    /// Runs commands in the [turn of their key](key_of_turn), together with other waiting commands.
     pub(super) async fn run_in_turn(
         &self,
-        keyspace: &str,
+        KeyspaceSession { keyspace, session }: KeyspaceSession<'_>,
+        protocol: Protocol,
+        key: &Bytes,
         asked: &[ParsedCommand],
-        seen: &SessionToken,
-    ) -> Option<CommandResults> {
-        let key = only_key(asked)?;
+    ) -> CommandResults {
         let visit = self.places().visit(keyspace, [key].into_iter());
-        let (place, ticket) = (&visit.places[0].1, self.places().tickets.fetch_add(1, Ordering::Relaxed));
-        let (done, mut receiver) = oneshot::channel();
-        let (own, own_seen) = (asked.to_vec(), seen.clone());
+        let place = &visit.places[0].1;
+        // A connection that waits is first in line for the lock, so a free lock means that no commands wait.
+        if let Ok(_turn) = place.turn.try_lock() {
+            return self.run_now(KeyspaceSession { keyspace, session }, protocol, asked, Turns::Held).await;
+        }
+        let (ticket, (done, mut receiver)) =
+            (self.places().tickets.fetch_add(1, Ordering::Relaxed), oneshot::channel());
         place.waiting().push_back(QueuedCommands {
             ticket,
             caller: self.caller().clone(),
             keyspace: keyspace.to_owned(),
-            asked: own,
-            seen: own_seen,
+            protocol,
+            asked: asked.to_vec(),
+            seen: session.clone(),
             done,
         });
-        let Ok(_turn) = timeout_at(Instant::now() + TIME_LIMIT, place.turn.lock()).await else {
+        let turn = tokio::select! {
+            biased;
+            done = &mut receiver => return done.unwrap_or_else(|_| failed(asked, &stopped())),
+            turn = timeout(TIME_LIMIT, place.turn.lock()) => turn,
+        };
+        let Ok(_turn) = turn else {
             let is_left = {
                 let mut waiting = place.waiting();
                 let before = waiting.len();
@@ -170,30 +206,30 @@ impl Door {
                 waiting.len() < before
             };
             if is_left {
-                return Some(failed(asked, &contended()));
+                return failed(asked, &missed_turn());
             }
             // Commands that another task has taken are running, with their own time limit.
-            return Some(receiver.await.unwrap_or_else(|_| failed(asked, &stopped())));
+            return receiver.await.unwrap_or_else(|_| failed(asked, &stopped()));
         };
         loop {
             match receiver.try_recv() {
-                Ok(done) => return Some(done),
-                Err(oneshot::error::TryRecvError::Closed) => return Some(failed(asked, &stopped())),
+                Ok(done) => return done,
+                Err(oneshot::error::TryRecvError::Closed) => return failed(asked, &stopped()),
                 Err(oneshot::error::TryRecvError::Empty) => {}
             }
-            self.take_turn(keyspace, place.next(self.caller(), keyspace)).await;
+            Box::pin(self.take_turn(keyspace, protocol, place.next(self.caller(), keyspace, protocol))).await;
         }
     }
 
     /// Runs commands of several clients together, and reports the outcome to each.
-    async fn take_turn(&self, keyspace: &str, all: Vec<QueuedCommands>) {
-        let mut seen = SessionToken::default();
+    async fn take_turn(&self, keyspace: &str, protocol: Protocol, all: Vec<QueuedCommands>) {
+        let mut session = SessionToken::default();
         for one in &all {
-            seen.join(&one.seen);
+            session.join(&one.seen);
         }
         let asked: Vec<ParsedCommand> = all.iter().flat_map(|one| one.asked.iter().cloned()).collect();
-        let CommandResults { mut replies, receipt } =
-            self.run_now(keyspace, &asked, &seen, Turns::Held).await;
+        let seen = KeyspaceSession { keyspace, session: &session };
+        let CommandResults { mut replies, receipt } = self.run_now(seen, protocol, &asked, Turns::Held).await;
         for one in all {
             let own = replies.drain(..one.asked.len().min(replies.len())).collect();
             // A client that no longer waits needs no reply.
