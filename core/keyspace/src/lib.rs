@@ -3,6 +3,9 @@
 //! Guarantee G-APPLY: two replicas that applied the same entries have the same rows and the same
 //! state hash. Nothing here reads a clock, a random number or anything but its arguments.
 
+#[cfg(all(feature = "planted", not(debug_assertions)))]
+compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
+
 pub mod apply;
 pub mod clock;
 pub mod codec;
