@@ -122,6 +122,8 @@ fn sizes_and_depths_are_limited() {
         ("local function f() string.gsub('a', 'a', f) end f()", "stack overflow"),
         ("unpack({}, -2^31, 2^31 - 1)", "too many results"),
         ("cmsgpack.unpack(('\\160'):rep(9000))", "too many arguments or results"),
+        ("return select('#', pcall(string.byte, ('a'):rep(99), 1, 99))", ":100|"),
+        ("return string.byte(('a'):rep(99), 1, 99)", ":97|"),
         (&many(7_900), "$1|a|"),
         (&many(7_999), "too many arguments or results"),
         (&format!("return a{}", " or a".repeat(2_501)), "the limit is 2500"),
