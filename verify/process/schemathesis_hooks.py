@@ -45,8 +45,11 @@ def filter_case(context, case):
 
 @schemathesis.hook
 def filter_failure(context, failure, case, response):
-    """Expects 403 for a valid request to the keyspace of the audit log, which no schema can express. All other checks
-    apply to that response, and 403 stays a finding for every other keyspace.
+    """Expects two refusals of valid requests, which no schema can express: 403 for the keyspace of the audit log, and
+    400 for an offset beyond that log's end. All other checks apply to these responses, and other refusals are findings.
     """
-    is_denial = isinstance(failure, RejectedPositiveData) and response.status_code == 403
-    return not (is_denial and case.path_parameters.get("keyspace") == SYSTEM_KEYSPACE)
+    if not isinstance(failure, RejectedPositiveData):
+        return True
+    if case.operation.definition.raw.get("operationId") == "readAudit":
+        return not (response.status_code == 400 and "is outside the partition" in response.text)
+    return not (response.status_code == 403 and case.path_parameters.get("keyspace") == SYSTEM_KEYSPACE)
