@@ -16,7 +16,7 @@ use crate::{
     api::{Fatal, NodeConfig, Reply, ReplyBody, Request},
     clock::NodeClock,
     directory::Directory,
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     outbox::Outbox,
     raft::{NextStep, RaftGroups, reads::Replicas},
     request::{Origin, Place, Submission},
@@ -44,7 +44,11 @@ pub(crate) trait RequestPath {
     fn router(&self) -> &Router;
 
     /// Calls the Raft engine, and then carries out its effects.
-    fn with_raft<T>(&mut self, now: Now, call: impl FnOnce(&mut RaftGroups, &mut Host<'_>) -> T) -> T;
+    fn with_raft<T>(
+        &mut self,
+        now: Now,
+        call: impl FnOnce(&mut RaftGroups, &mut EngineContext<'_>) -> T,
+    ) -> T;
 
     /// A timestamp for a receipt, which no other owner issues.
     fn answer_hlc(&mut self) -> Hlc;
@@ -94,7 +98,7 @@ pub(crate) trait RequestPath {
     fn give_to_raft(&mut self, now: Now, id: u64, group: GroupId) -> Result<bool, Fatal> {
         let Some(waiting) = self.router().get(id) else { return Ok(true) };
         let asked = waiting.for_raft();
-        let next = self.with_raft(now, |raft, host| raft.take(host, group, id, &asked))?;
+        let next = self.with_raft(now, |raft, context| raft.take(context, group, id, &asked))?;
         let StepContext { raft, router, outbox, .. } = self.borrowed();
         match next {
             NextStep::Kept => router.place(id, Place::Raft(group)),

@@ -222,7 +222,7 @@ fn message_items(message: &PeerMessage) -> usize {
             | PeerBody::LeaderlessResponse(_)
             | PeerBody::Published(_)
             | PeerBody::Members(_)
-            | PeerBody::Access(_)
+            | PeerBody::Question(_)
             | PeerBody::Compare(_)
             | PeerBody::Block(_)
             | PeerBody::Provisional(_),

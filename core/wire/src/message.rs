@@ -62,9 +62,9 @@ pub enum PeerBody {
     /// A message about the replacement of a member's disk: JSON, which only the server uses.
     #[prost(bytes = "bytes", tag = "20")]
     Members(bytes::Bytes),
-    /// A question or an answer about the users: JSON, which only the server uses. It needs cluster version 7.
+    /// A question about users or status, or its answer: JSON, which only the server uses. It needs cluster version 7.
     #[prost(bytes = "bytes", tag = "21")]
-    Access(bytes::Bytes),
+    Question(bytes::Bytes),
     /// Comparison of the states of a group's replicas.
     #[prost(message, tag = "14")]
     Compare(Compare),

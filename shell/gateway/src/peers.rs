@@ -91,7 +91,7 @@ impl Peers {
         if let Some(handle) = self.handle.get() {
             handle.send(
                 to,
-                vec![PeerMessage { body: Some(PeerBody::Access(bytes.into())), ..Default::default() }],
+                vec![PeerMessage { body: Some(PeerBody::Question(bytes.into())), ..Default::default() }],
             );
         }
     }

@@ -8,7 +8,7 @@
 use keyspace::provisional::ReservationPage;
 
 use super::{Fallback, Replica};
-use crate::{api::Fatal, engine::Host};
+use crate::{api::Fatal, engine::EngineContext};
 
 /// Most reservations of the shard that one call examines.
 const EXAMINED_MAX: usize = 1_024;
@@ -23,30 +23,30 @@ pub(super) struct Releases {
 
 impl Fallback {
     /// Releases some reservations of a leaving node. Returns whether all are released, and no write is pending.
-    pub fn drain(&mut self, host: &mut Host<'_>, replica: &Replica) -> Result<bool, Fatal> {
+    pub fn drain(&mut self, context: &mut EngineContext<'_>, replica: &Replica) -> Result<bool, Fatal> {
         // The replica is back at an earlier state after a restart, and while it installs a snapshot.
         let is_current =
             replica.leader.is_some() && replica.is_sound && self.applied_index == self.highest_index;
         if !self.releases.is_complete && is_current && self.is_leaving() && !replica.has_vote {
-            self.release_page(host)?;
+            self.release_page(context)?;
         }
         Ok(self.releases.is_complete && self.log.len() == 0)
     }
 
-    fn release_page(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        let Some(holder) = self.log.holder(host) else {
+    fn release_page(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
+        let Some(holder) = self.log.holder(context) else {
             self.releases.is_complete = true;
             return Ok(());
         };
         let ReservationPage { reservations, next } =
-            self.records(host).reservations_of(holder.node, &self.releases.from, EXAMINED_MAX)?;
+            self.records(context).reservations_of(holder.node, &self.releases.from, EXAMINED_MAX)?;
         for (key, _) in reservations {
             // The reservation may be released already, or belong to an earlier disk.
-            if self.log.available(host, &key)? == 0 {
+            if self.log.available(context, &key)? == 0 {
                 continue;
             }
             // A limit refuses the release until pending writes are reconciled. The next call repeats this page.
-            if !self.release(host, key)? {
+            if !self.release(context, key)? {
                 return Ok(());
             }
             types::mark!("reservation_released_by_drain");

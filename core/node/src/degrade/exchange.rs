@@ -20,7 +20,7 @@ use wire::{PeerBody, message::ProvisionalSync};
 use super::{Fallback, Replica, log::vector_of};
 use crate::{
     api::{Fatal, space_level::SpaceLevel},
-    engine::Host,
+    engine::EngineContext,
 };
 
 /// Interval at which a peer is asked for its state, in milliseconds.
@@ -64,15 +64,15 @@ impl Exchange {
 }
 
 /// Whether a peer gets copies of pending writes.
-pub(super) fn takes_copies(host: &Host<'_>, replica: &Replica, peer: NodeId) -> bool {
-    let record = host.directory.topology().nodes.get(&peer);
+pub(super) fn takes_copies(context: &EngineContext<'_>, replica: &Replica, peer: NodeId) -> bool {
+    let record = context.directory.topology().nodes.get(&peer);
     replica.leader == Some(peer) || record.is_some_and(|record| record.state == NodeState::Active)
 }
 
 impl Fallback {
     pub(super) fn on_sync(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         replica: &Replica,
         from: NodeId,
         sync: &ProvisionalSync,
@@ -80,7 +80,7 @@ impl Fallback {
         let vectors =
             VersionVector::from_bytes(&sync.durable).ok().zip(VersionVector::from_bytes(&sync.after).ok());
         let Some(((durable, after), writes)) = vectors.zip(decode_batch(&sync.writes, self.shard)) else {
-            host.disconnect(from, "a message with provisional writes cannot be decoded");
+            context.disconnect(from, "a message with provisional writes cannot be decoded");
             return Ok(());
         };
         let peer = self.exchange.peers.entry(from).or_default();
@@ -93,54 +93,64 @@ impl Fallback {
         peer.asked_about = durable;
         let mut last = None;
         if (self.state == Some(NodeState::Active) || replica.facts.role == Role::Leader)
-            && host.room() >= SpaceLevel::Following
-            && !host.is_memory_full()
-            && self.log.knows_all(host, &after)?
+            && context.room() >= SpaceLevel::Following
+            && !context.is_memory_full()
+            && self.log.knows_all(context, &after)?
         {
             for (write, encoded) in writes {
                 last = Some(write.id.dot);
-                if !self.log.knows(host, write.id.dot)? {
+                if !self.log.knows(context, write.id.dot)? {
                     self.view.invalidate(&write);
-                    self.log.append(host, write, encoded.to_vec())?;
+                    self.log.append(context, write, encoded.to_vec())?;
                 }
             }
         }
         match last {
             Some(_) => peer.unacknowledged = last,
-            None => self.respond(host, replica, from)?,
+            None => self.respond(context, replica, from)?,
         }
         Ok(())
     }
 
     /// Sends the acknowledgements, questions and batches that are due.
-    pub(super) fn send_syncs(&mut self, host: &mut Host<'_>, replica: &Replica) -> Result<(), StoreError> {
-        let (durable, directory) = (self.log.durable(), host.directory);
-        for to in directory.topology().peers_of(host.config.node) {
+    pub(super) fn send_syncs(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        replica: &Replica,
+    ) -> Result<(), StoreError> {
+        let (durable, directory) = (self.log.durable(), context.directory);
+        for to in directory.topology().peers_of(context.config.node) {
             let peer = self.exchange.peers.entry(to).or_default();
             if peer
                 .unacknowledged
                 .take_if(|dot| durable.contains(*dot) || self.log.get(*dot).is_none())
                 .is_some()
             {
-                self.respond(host, replica, to)?;
+                self.respond(context, replica, to)?;
             }
-            let has_reason = !durable.is_empty() || self.isolation.is_searching(host.now);
+            let has_reason = !durable.is_empty() || self.isolation.is_searching(context.now);
             if has_reason && replica.leader.is_none_or(|leader| leader == to) {
-                self.ask(host, replica, to, &durable);
+                self.ask(context, replica, to, &durable);
             }
         }
         Ok(())
     }
 
-    fn ask(&mut self, host: &mut Host<'_>, replica: &Replica, to: NodeId, durable: &VersionVector) {
-        let (peer, now_ms) = (self.exchange.peers.entry(to).or_default(), host.now.mono_ms);
+    fn ask(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        replica: &Replica,
+        to: NodeId,
+        durable: &VersionVector,
+    ) {
+        let (peer, now_ms) = (self.exchange.peers.entry(to).or_default(), context.now.mono_ms);
         let is_over = |(last, resend_ms): &mut (Dot, u64)| {
             peer.durable.contains(*last) || self.log.get(*last).is_none() || now_ms >= *resend_ms
         };
         peer.in_flight.take_if(is_over);
         let mut writes = Vec::new();
-        let has_room = host.peer_room(to) >= SpaceLevel::Following && takes_copies(host, replica, to);
-        if peer.in_flight.is_none() && has_room && self.isolation.reaches(host.now, to) {
+        let has_room = context.peer_room(to) >= SpaceLevel::Following && takes_copies(context, replica, to);
+        if peer.in_flight.is_none() && has_room && self.isolation.reaches(context.now, to) {
             for (write, _) in self.log.beyond(&peer.durable, BATCH_WRITES_MAX) {
                 let encoded = write.encode();
                 writes.extend((encoded.len() as u32).to_le_bytes());
@@ -163,17 +173,22 @@ impl Fallback {
             after: after.to_bytes().into(),
             writes: writes.into(),
         };
-        host.send(self.group, to, PeerBody::Provisional(sync));
+        context.send(self.group, to, PeerBody::Provisional(sync));
     }
 
-    fn respond(&self, host: &mut Host<'_>, replica: &Replica, to: NodeId) -> Result<(), StoreError> {
+    fn respond(
+        &self,
+        context: &mut EngineContext<'_>,
+        replica: &Replica,
+        to: NodeId,
+    ) -> Result<(), StoreError> {
         let mut dots: Vec<Dot> = self.log.durable().dots().collect();
         for Dot { actor, .. } in self.exchange.peers[&to].asked_about.dots() {
-            dots.push(Dot { actor, counter: self.records(host).reconciled(actor)? });
+            dots.push(Dot { actor, counter: self.records(context).reconciled(actor)? });
         }
         let durable = vector_of(dots.into_iter()).to_bytes().into();
         let sync = ProvisionalSync { has_leader: replica.leader.is_some(), durable, ..Default::default() };
-        host.send(self.group, to, PeerBody::Provisional(sync));
+        context.send(self.group, to, PeerBody::Provisional(sync));
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use types::{Degraded, Members, NodeId, Now};
 use wire::message::ProvisionalSync;
 
-use crate::engine::Host;
+use crate::engine::EngineContext;
 
 /// Time without a leader after which a replica asks the others for theirs, in milliseconds.
 const ASK_AFTER_MS: u64 = 1_000;
@@ -48,23 +48,26 @@ impl Isolation {
 
     /// Lets time pass. `after_ms` is the contract's wait; `None` if the replica knows a leader or may not degrade.
     /// Returns whether the degradation began or ended.
-    pub fn follow(&mut self, host: &Host<'_>, members: &Members, after_ms: Option<u64>) -> bool {
-        let now = host.now;
+    pub fn follow(&mut self, context: &EngineContext<'_>, members: &Members, after_ms: Option<u64>) -> bool {
+        let now = context.now;
         let passed_ms = now.mono_ms - std::mem::replace(&mut self.followed_ms, now.mono_ms);
-        let counts_peers = !types::has_bug!(host.has_bug(raft_group::Planted::DegradesBesideAMajority));
-        let is_reached = |node: NodeId| node == host.config.node || counts_peers && self.reaches(now, node);
+        let counts_peers = !types::has_bug!(context.has_bug(raft_group::Planted::DegradesBesideAMajority));
+        let is_reached =
+            |node: NodeId| node == context.config.node || counts_peers && self.reaches(now, node);
         if after_ms.is_none() || self.no_leader_since_ms.is_none() || members.is_quorum(is_reached) {
             self.isolated_ms = 0;
         } else {
-            self.isolated_ms += passed_ms.min(PAUSE_TICKS * host.config.timing.tick_ms);
+            self.isolated_ms += passed_ms.min(PAUSE_TICKS * context.config.timing.tick_ms);
         }
         self.no_leader_since_ms = after_ms.map(|_| self.no_leader_since_ms.unwrap_or(now.mono_ms));
         let after_ms = after_ms.filter(|after_ms| self.isolated_ms >= *after_ms);
         if after_ms.is_some() == self.degraded.is_some() {
             return false;
         }
-        self.degraded = after_ms
-            .map(|after_ms| Degraded { since_ms: now.wall_ms, reason: self.reason(host, members, after_ms) });
+        self.degraded = after_ms.map(|after_ms| Degraded {
+            since_ms: now.wall_ms,
+            reason: self.reason(context, members, after_ms),
+        });
         self.restored_ms = self.degraded.is_none().then_some(now.mono_ms);
         true
     }
@@ -88,8 +91,9 @@ impl Isolation {
     }
 
     /// Whether a degradation ended so recently that a leader may be about to appear.
-    pub fn is_returning(&self, host: &Host<'_>) -> bool {
-        self.restored_ms.is_some_and(|at_ms| host.now.mono_ms < at_ms + host.config.timing.no_quorum_after_ms)
+    pub fn is_returning(&self, context: &EngineContext<'_>) -> bool {
+        self.restored_ms
+            .is_some_and(|at_ms| context.now.mono_ms < at_ms + context.config.timing.no_quorum_after_ms)
     }
 
     /// Whether a peer has responded recently.
@@ -97,9 +101,9 @@ impl Isolation {
         self.responded_ms.get(&peer).is_some_and(|at_ms| now.mono_ms <= at_ms + REACHED_MS)
     }
 
-    fn reason(&self, host: &Host<'_>, members: &Members, after_ms: u64) -> String {
-        let peers = members.all_voters().map(|voter| voter.node).filter(|node| *node != host.config.node);
-        let silent = peers.filter(|peer| !self.reaches(host.now, *peer));
+    fn reason(&self, context: &EngineContext<'_>, members: &Members, after_ms: u64) -> String {
+        let peers = members.all_voters().map(|voter| voter.node).filter(|node| *node != context.config.node);
+        let silent = peers.filter(|peer| !self.reaches(context.now, *peer));
         let silent: Vec<String> = silent.map(|peer| peer.to_string()).collect();
         let nodes = if silent.len() == 1 { "node" } else { "nodes" };
         format!("no leader for {after_ms} ms, and no response from {nodes} {}", silent.join(", "))

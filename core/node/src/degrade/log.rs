@@ -26,7 +26,7 @@ use types::{
 use crate::{
     api::{Fatal, space_level::SpaceLevel},
     disk::own_log::{OwnLog, RowChange},
-    engine::Host,
+    engine::EngineContext,
 };
 
 /// Key of the row with [`Holder::disk`], 8 bytes big-endian. Part of the format on disk.
@@ -78,16 +78,16 @@ pub(super) struct PendingLog {
 impl PendingLog {
     /// Loads the provisional log of a shard's group.
     pub fn open(
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         log: Option<RecoveredGroup>,
     ) -> Result<PendingLog, Fatal> {
         let stored = group.provisional_log();
-        let own = OwnLog::open(host.store, stored, log).map_err(|error| error.fatal(stored))?;
+        let own = OwnLog::open(context.store, stored, log).map_err(|error| error.fatal(stored))?;
         let damaged = |reason: String| Fatal::Recover { group: stored, reason };
-        let disk = stored_disk(host.store, group)?;
+        let disk = stored_disk(context.store, group)?;
         // 48 bits, to keep IDs and session tokens short.
-        let writer = ChaCha8Rng::seed_from_u64(host.boot ^ stored.0).next_u64() >> 16;
+        let writer = ChaCha8Rng::seed_from_u64(context.boot ^ stored.0).next_u64() >> 16;
         let mut log = PendingLog {
             group,
             own,
@@ -101,11 +101,11 @@ impl PendingLog {
             drawn: BTreeMap::new(),
             reconciled: VecDeque::new(),
         };
-        types::planted!(if host.has_bug(raft_group::Planted::ProvisionalLogInMemory) {
+        types::planted!(if context.has_bug(raft_group::Planted::ProvisionalLogInMemory) {
             return Ok(log);
         });
         let mut loaded = Ok(());
-        host.store.scan(stored, &[WRITE_PREFIX], Some(&[WRITE_PREFIX + 1]), &mut |_, row| {
+        context.store.scan(stored, &[WRITE_PREFIX], Some(&[WRITE_PREFIX + 1]), &mut |_, row| {
             let bytes = row.value.len() as u64;
             loaded =
                 Write::decode(&row.value).map(|write| log.insert(PendingWrite { write, bytes, index: 0 }));
@@ -121,9 +121,14 @@ impl PendingLog {
     }
 
     /// Adds a write with its encoding, and hands it to the write-ahead log.
-    pub fn append(&mut self, host: &mut Host<'_>, write: Write, encoded: Vec<u8>) -> Result<(), StoreError> {
+    pub fn append(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        write: Write,
+        encoded: Vec<u8>,
+    ) -> Result<(), StoreError> {
         let (dot, bytes) = (write.id.dot, encoded.len() as u64);
-        let index = self.store(host, vec![RowChange { key: row_key(dot), value: Some(encoded) }])?;
+        let index = self.store(context, vec![RowChange { key: row_key(dot), value: Some(encoded) }])?;
         if dot.actor == self.last_own.actor {
             self.last_own = self.last_own.max(dot);
         }
@@ -132,31 +137,31 @@ impl PendingLog {
     }
 
     /// This node as the owner of reservations, once the number of its disk is durable.
-    pub fn holder(&self, host: &Host<'_>) -> Option<Holder> {
+    pub fn holder(&self, context: &EngineContext<'_>) -> Option<Holder> {
         let (disk, _) = self.disk.filter(|(_, index)| *index <= self.own.durable_index())?;
-        Some(Holder { node: host.config.node, disk })
+        Some(Holder { node: context.config.node, disk })
     }
 
     /// Stores a number for the disk, unless it has one.
-    pub fn number_disk(&mut self, host: &mut Host<'_>) -> Result<(), StoreError> {
+    pub fn number_disk(&mut self, context: &mut EngineContext<'_>) -> Result<(), StoreError> {
         if self.disk.is_none() {
             let disk = self.last_own.actor;
             let change = RowChange { key: DISK_KEY.to_vec(), value: Some(disk.to_be_bytes().to_vec()) };
-            self.disk = Some((disk, self.store(host, vec![change])?));
+            self.disk = Some((disk, self.store(context, vec![change])?));
         }
         Ok(())
     }
 
     /// Drops from memory the writes that the replica has reconciled. Returns whether there were any.
-    pub fn drop_reconciled(&mut self, host: &Host<'_>) -> Result<bool, StoreError> {
+    pub fn drop_reconciled(&mut self, context: &EngineContext<'_>) -> Result<bool, StoreError> {
         let mut dropped = Vec::new();
         for (writer, writes) in &mut self.writers {
-            let reconciled = Records::of(host.store, self.group).reconciled(*writer)?;
-            types::planted!(let reconciled = super::planted::reconciled(host, reconciled));
+            let reconciled = Records::of(context.store, self.group).reconciled(*writer)?;
+            types::planted!(let reconciled = super::planted::reconciled(context, reconciled));
             dropped.extend(writes.extract_if(..=reconciled, |_, _| true).map(|(_, pending)| pending));
         }
         self.writers.retain(|_, writes| !writes.is_empty());
-        let applied_index = host.store.state(self.group).applied_index;
+        let applied_index = context.store.state(self.group).applied_index;
         for pending in &dropped {
             self.unindex(pending);
             self.reconciled.push_back((applied_index, pending.write.id.dot));
@@ -165,17 +170,17 @@ impl PendingLog {
     }
 
     /// Removes some rows of writes whose decisions are in the checkpoint.
-    pub fn sweep(&mut self, host: &mut Host<'_>) -> Result<(), StoreError> {
-        let checkpointed = host.store.checkpointed(self.group).applied_index;
+    pub fn sweep(&mut self, context: &mut EngineContext<'_>) -> Result<(), StoreError> {
+        let checkpointed = context.store.checkpointed(self.group).applied_index;
         let due =
             self.reconciled.iter().take(SWEPT_MAX).take_while(|(index, _)| *index <= checkpointed).count();
-        if due > 0 && host.room() >= SpaceLevel::Freeing && !host.is_memory_full() {
+        if due > 0 && context.room() >= SpaceLevel::Freeing && !context.is_memory_full() {
             let removals = self
                 .reconciled
                 .drain(..due)
                 .map(|(_, dot)| RowChange { key: row_key(dot), value: None })
                 .collect();
-            self.store(host, removals)?;
+            self.store(context, removals)?;
         }
         Ok(())
     }
@@ -199,14 +204,14 @@ impl PendingLog {
     }
 
     /// Whether a write is in the log, or has a committed decision.
-    pub fn knows(&self, host: &Host<'_>, dot: Dot) -> Result<bool, StoreError> {
+    pub fn knows(&self, context: &EngineContext<'_>, dot: Dot) -> Result<bool, StoreError> {
         let last = self.writers.get(&dot.actor).and_then(|writes| writes.keys().next_back());
         Ok(last >= Some(&dot.counter)
-            || Records::of(host.store, self.group).reconciled(dot.actor)? >= dot.counter)
+            || Records::of(context.store, self.group).reconciled(dot.actor)? >= dot.counter)
     }
 
-    pub fn knows_all(&self, host: &Host<'_>, writes: &VersionVector) -> Result<bool, StoreError> {
-        writes.dots().try_fold(true, |knows, dot| Ok(knows && self.knows(host, dot)?))
+    pub fn knows_all(&self, context: &EngineContext<'_>, writes: &VersionVector) -> Result<bool, StoreError> {
+        writes.dots().try_fold(true, |knows, dot| Ok(knows && self.knows(context, dot)?))
     }
 
     /// The last pending write of each writer.
@@ -248,11 +253,11 @@ impl PendingLog {
     }
 
     /// The amount of a counter that this node can spend now.
-    pub fn available(&self, host: &Host<'_>, key: &[u8]) -> Result<u64, StoreError> {
-        let Some(holder) = self.holder(host) else { return Ok(0) };
+    pub fn available(&self, context: &EngineContext<'_>, key: &[u8]) -> Result<u64, StoreError> {
+        let Some(holder) = self.holder(context) else { return Ok(0) };
         let drawn = self.drawn.get(key).copied().unwrap_or(0);
-        types::planted!(let drawn = super::planted::drawn(host, drawn));
-        Ok(Records::of(host.store, self.group).reserved(key, holder)?.saturating_sub(drawn))
+        types::planted!(let drawn = super::planted::drawn(context, drawn));
+        Ok(Records::of(context.store, self.group).reserved(key, holder)?.saturating_sub(drawn))
     }
 
     pub fn written(&mut self, index: u64) {
@@ -267,8 +272,8 @@ impl PendingLog {
         self.own.checkpoint_begins();
     }
 
-    fn store(&mut self, host: &mut Host<'_>, changes: Vec<RowChange>) -> Result<u64, StoreError> {
-        host.log.push(self.own.append(host.store, self.group.provisional_log(), changes)?);
+    fn store(&mut self, context: &mut EngineContext<'_>, changes: Vec<RowChange>) -> Result<u64, StoreError> {
+        context.log.push(self.own.append(context.store, self.group.provisional_log(), changes)?);
         Ok(self.own.last_index())
     }
 

@@ -5,16 +5,20 @@ use storage::StoreError;
 use types::limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX};
 
 use super::{Fallback, Lookup, LookupAnswer, UnreachableNode, WriteState};
-use crate::engine::Host;
+use crate::engine::EngineContext;
 
 /// Most items of a page.
 const PAGE_MAX: usize = RANGE_ITEMS_MAX as usize;
 
 impl Fallback {
-    pub(super) fn look_up(&self, host: &Host<'_>, lookup: &Lookup) -> Result<LookupAnswer, StoreError> {
-        let records = self.records(host);
+    pub(super) fn look_up(
+        &self,
+        context: &EngineContext<'_>,
+        lookup: &Lookup,
+    ) -> Result<LookupAnswer, StoreError> {
+        let records = self.records(context);
         Ok(match lookup {
-            Lookup::Write(id) => LookupAnswer::Write(self.state_of(host, *id)?),
+            Lookup::Write(id) => LookupAnswer::Write(self.state_of(context, *id)?),
             Lookup::Pending { after, .. } => {
                 let mut pending = self.log.after(after.map(|id| id.dot)).peekable();
                 let (mut writes, mut bytes) = (Vec::new(), 0);
@@ -24,7 +28,7 @@ impl Fallback {
                     bytes += write.encode().len();
                     writes.push(write.clone());
                 }
-                let disk = self.log.holder(host).map(|holder| holder.disk);
+                let disk = self.log.holder(context).map(|holder| holder.disk);
                 LookupAnswer::Pending { writes, more: pending.peek().is_some(), disk }
             }
             Lookup::Decisions { after, .. } => LookupAnswer::Decisions {
@@ -33,12 +37,12 @@ impl Fallback {
             },
             Lookup::Differences { after, .. } => {
                 let (differences, more) = records.differences(*after, PAGE_MAX)?;
-                types::planted!(let differences = super::planted::listed(host, differences));
+                types::planted!(let differences = super::planted::listed(context, differences));
                 LookupAnswer::Differences {
                     differences,
                     more,
-                    status: self.status(host.now),
-                    absent: absent(host),
+                    status: self.status(context.now),
+                    absent: absent(context),
                 }
             }
             Lookup::ReservationsOf { node, from, .. } => {
@@ -46,31 +50,34 @@ impl Fallback {
             }
             Lookup::Reservations { key } => LookupAnswer::Reservations {
                 reservations: records.reservations(key)?,
-                available: self.log.available(host, key)?,
+                available: self.log.available(context, key)?,
             },
         })
     }
 
-    fn state_of(&self, host: &Host<'_>, id: ProvisionalId) -> Result<WriteState, StoreError> {
-        let records = self.records(host);
+    fn state_of(&self, context: &EngineContext<'_>, id: ProvisionalId) -> Result<WriteState, StoreError> {
+        let records = self.records(context);
         Ok(match records.decision(id.dot)? {
             Some(decision) if decision.id == id => {
                 WriteState::Decided(decision, records.difference(id)?.map(Box::new))
             }
             None if self.log.get(id.dot).is_some_and(|write| write.id == id) => WriteState::Pending,
             None if id.dot.counter <= records.reconciled(id.dot.actor)? => WriteState::Expired,
-            _ => WriteState::Unknown(absent(host)),
+            _ => WriteState::Unknown(absent(context)),
         })
     }
 }
 
 /// The nodes that this node cannot reach.
-fn absent(host: &Host<'_>) -> Vec<UnreachableNode> {
-    let peers = host.peers.status(host.now, host.directory.topology().peers_of(host.config.node)).into_iter();
-    let limit_ms = host.config.timing.no_quorum_after_ms;
+fn absent(context: &EngineContext<'_>) -> Vec<UnreachableNode> {
+    let peers = context
+        .peers
+        .status(context.now, context.directory.topology().peers_of(context.config.node))
+        .into_iter();
+    let limit_ms = context.config.timing.no_quorum_after_ms;
     let absent = peers.filter(|peer| {
-        peer.silent_ms.is_none_or(|ms| ms >= limit_ms) || !host.peers.seems_there(host.now, peer.node)
+        peer.silent_ms.is_none_or(|ms| ms >= limit_ms) || !context.peers.seems_there(context.now, peer.node)
     });
-    let since_ms = |silent_ms| host.now.wall_ms.saturating_sub(silent_ms);
+    let since_ms = |silent_ms| context.now.wall_ms.saturating_sub(silent_ms);
     absent.map(|peer| UnreachableNode { node: peer.node, since_ms: peer.silent_ms.map(since_ms) }).collect()
 }

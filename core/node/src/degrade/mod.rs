@@ -43,7 +43,7 @@ pub(crate) use requests::{Step, may_degrade};
 
 use crate::{
     api::{Fatal, NodeEvent},
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
 };
 
 /// State of this node's Raft replica of a shard, for one call.
@@ -96,7 +96,7 @@ pub(crate) struct Fallback {
 impl Fallback {
     /// Starts with the shard's provisional writes on disk.
     pub fn start(
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         (keyspace, shard, group): (String, u32, GroupId),
         log: Option<RecoveredGroup>,
     ) -> Result<Fallback, Fatal> {
@@ -105,11 +105,11 @@ impl Fallback {
             keyspace,
             shard,
             members: Members::default(),
-            topology_revision: host.directory.topology().revision,
-            state: host.directory.topology().state_of(host.config.own()),
+            topology_revision: context.directory.topology().revision,
+            state: context.directory.topology().state_of(context.config.own()),
             releases: drain::Releases::default(),
-            isolation: isolation::Isolation::new(host.now),
-            log: log::PendingLog::open(host, group, log)?,
+            isolation: isolation::Isolation::new(context.now),
+            log: log::PendingLog::open(context, group, log)?,
             view: view::Cache::default(),
             exchange: exchange::Exchange::default(),
             reconciler: reconcile::Reconciler::default(),
@@ -122,35 +122,41 @@ impl Fallback {
         })
     }
 
-    /// Catches up with the Raft replica. It precedes every other call with a [`Host`].
-    pub fn follow(&mut self, host: &mut Host<'_>, replica: &Replica, members: &Members) -> Result<(), Fatal> {
+    /// Catches up with the Raft replica. It precedes every other call with a [`EngineContext`].
+    pub fn follow(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        replica: &Replica,
+        members: &Members,
+    ) -> Result<(), Fatal> {
         if self.members != *members {
             self.members.clone_from(members);
         }
-        let topology = host.directory.topology();
+        let topology = context.directory.topology();
         if topology.revision != self.topology_revision {
-            (self.topology_revision, self.state) = (topology.revision, topology.state_of(host.config.own()));
+            (self.topology_revision, self.state) =
+                (topology.revision, topology.state_of(context.config.own()));
             // A peer's number may stand for another disk now.
             self.exchange = exchange::Exchange::default();
         }
-        let applied_index = host.store.state(self.group).applied_index;
+        let applied_index = context.store.state(self.group).applied_index;
         if applied_index != self.applied_index {
             self.applied_index = applied_index;
             self.highest_index = self.highest_index.max(applied_index);
-            self.totals = self.records(host).totals()?;
+            self.totals = self.records(context).totals()?;
             self.view.clear();
-            if self.log.drop_reconciled(host)? {
+            if self.log.drop_reconciled(context)? {
                 self.stalled_since_ms = None;
             }
         }
         let is_due = replica.leader.is_some() && self.log.len() > 0;
-        self.stalled_since_ms = is_due.then(|| self.stalled_since_ms.unwrap_or(host.now.mono_ms));
+        self.stalled_since_ms = is_due.then(|| self.stalled_since_ms.unwrap_or(context.now.mono_ms));
         let may_degrade =
             replica.leader.is_none() && replica.is_sound && replica.has_vote && !self.is_leaving();
-        let after_ms = self.contract(host).degrade_after_ms.filter(|_| may_degrade);
-        if self.isolation.follow(host, members, after_ms) {
+        let after_ms = self.contract(context).degrade_after_ms.filter(|_| may_degrade);
+        if self.isolation.follow(context, members, after_ms) {
             let (group, keyspace, degraded) = (self.group, self.keyspace.clone(), self.degraded().cloned());
-            host.event(NodeEvent::Degraded { group, keyspace, degraded });
+            context.event(NodeEvent::Degraded { group, keyspace, degraded });
         }
         Ok(())
     }
@@ -158,14 +164,14 @@ impl Fallback {
     /// Takes a peer's message.
     pub fn step(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         replica: &Replica,
         from: NodeId,
         sync: &ProvisionalSync,
     ) -> Result<(), Fatal> {
-        types::planted!(let sync = &planted::sync(host, sync));
-        self.isolation.on_message(host.now, from, sync);
-        self.on_sync(host, replica, from, sync)
+        types::planted!(let sync = &planted::sync(context, sync));
+        self.isolation.on_message(context.now, from, sync);
+        self.on_sync(context, replica, from, sync)
     }
 
     /// The write-ahead log has the provisional log's entries up to this one on disk.
@@ -174,12 +180,12 @@ impl Fallback {
     }
 
     /// Does all work that has become possible. Returns whether it gave requests to the router.
-    pub fn poll(&mut self, host: &mut Host<'_>, replica: &Replica) -> Result<bool, Fatal> {
-        self.waits.retain(|_, until_ms| host.now.mono_ms < *until_ms + requests::WAIT_MS);
-        self.log.sweep(host)?;
-        self.send_syncs(host, replica)?;
-        self.answer_accepted(host, replica);
-        Ok(replica.facts.role == Role::Leader && self.reconcile(host)?)
+    pub fn poll(&mut self, context: &mut EngineContext<'_>, replica: &Replica) -> Result<bool, Fatal> {
+        self.waits.retain(|_, until_ms| context.now.mono_ms < *until_ms + requests::WAIT_MS);
+        self.log.sweep(context)?;
+        self.send_syncs(context, replica)?;
+        self.answer_accepted(context, replica);
+        Ok(replica.facts.role == Role::Leader && self.reconcile(context)?)
     }
 
     /// Whether the fallback needs a poll only after a call or a turn of its Raft group. Its remaining timers rely on
@@ -236,11 +242,11 @@ impl Fallback {
         !matches!(self.state, Some(NodeState::Learner | NodeState::Active))
     }
 
-    fn contract(&self, host: &Host<'_>) -> Contract {
-        host.directory.get(&self.keyspace).map(|keyspace| keyspace.contract).unwrap_or_default()
+    fn contract(&self, context: &EngineContext<'_>) -> Contract {
+        context.directory.get(&self.keyspace).map(|keyspace| keyspace.contract).unwrap_or_default()
     }
 
-    fn records<'a>(&self, host: &'a Host<'_>) -> Records<'a> {
-        Records::of(host.store, self.group)
+    fn records<'a>(&self, context: &'a EngineContext<'_>) -> Records<'a> {
+        Records::of(context.store, self.group)
     }
 }

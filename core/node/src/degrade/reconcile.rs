@@ -14,7 +14,7 @@ use types::{
 use super::Fallback;
 use crate::{
     api::{Op, Options, Request},
-    engine::{Effect, Host},
+    engine::{Effect, EngineContext},
     request::Origin,
 };
 
@@ -46,16 +46,16 @@ impl Reconciler {
 
 impl Fallback {
     /// Proposes the next batch if one is due. Returns whether it did.
-    pub(super) fn reconcile(&mut self, host: &mut Host<'_>) -> Result<bool, StoreError> {
+    pub(super) fn reconcile(&mut self, context: &mut EngineContext<'_>) -> Result<bool, StoreError> {
         let Reconciler { unanswered, decisions, retry_ms } = self.reconciler;
-        if unanswered > 0 || decisions == self.totals.decisions && host.now.mono_ms < retry_ms {
+        if unanswered > 0 || decisions == self.totals.decisions && context.now.mono_ms < retry_ms {
             return Ok(false);
         }
-        let commands = self.next_batch(host)?;
+        let commands = self.next_batch(context)?;
         if commands.is_empty() {
             return Ok(false);
         }
-        let (decisions, now_ms) = (self.totals.decisions, host.now.mono_ms);
+        let (decisions, now_ms) = (self.totals.decisions, context.now.mono_ms);
         self.reconciler = Reconciler { unanswered: commands.len(), decisions, retry_ms: now_ms + RETRY_MS };
         for (command, session) in commands {
             let options = Options { ack: Some(Ack::Quorum), session, ..Options::default() };
@@ -65,7 +65,7 @@ impl Fallback {
                 options,
             };
             let (origin, deadline_ms) = (Origin::Reconcile { group: self.group }, now_ms + TIMEOUT_MS);
-            host.effects.push(Effect::Ask { origin, request, group: Some(self.group), deadline_ms });
+            context.effects.push(Effect::Ask { origin, request, group: Some(self.group), deadline_ms });
         }
         Ok(true)
     }
@@ -75,10 +75,13 @@ impl Fallback {
         self.reconciler.unanswered -= 1;
     }
 
-    fn next_batch(&self, host: &Host<'_>) -> Result<Vec<(ProvisionalCommand, SessionToken)>, StoreError> {
-        let (contract, limits) = (self.contract(host), &host.config.limits);
+    fn next_batch(
+        &self,
+        context: &EngineContext<'_>,
+    ) -> Result<Vec<(ProvisionalCommand, SessionToken)>, StoreError> {
+        let (contract, limits) = (self.contract(context), &context.config.limits);
         let mut commands = Vec::new();
-        if contract.on_partition == OnPartition::Degrade && !self.records(host).is_open()? {
+        if contract.on_partition == OnPartition::Degrade && !self.records(context).is_open()? {
             commands.push((ProvisionalCommand::Open { shard: self.shard }, SessionToken::default()));
         }
         // A contract that no longer degrades has no rule, and gets the cautious one.
@@ -86,13 +89,14 @@ impl Fallback {
         let writes_max = (limits.pending_requests_max / 4).clamp(1, BATCH_WRITES_MAX);
         let mut batch_bytes = 0;
         let writes = self.log.beyond(&VersionVector::default(), writes_max);
-        types::planted!(let writes = super::planted::order(host, writes));
+        types::planted!(let writes = super::planted::order(context, writes));
         for (write, bytes) in writes {
             commands.push((
                 ProvisionalCommand::Reconcile { write: Box::new(write.clone()), rule },
                 write.seen.clone(),
             ));
-            batch_bytes += bytes + host.store.meta(self.group, write.key())?.map_or(0, |row| row.value_bytes);
+            batch_bytes +=
+                bytes + context.store.meta(self.group, write.key())?.map_or(0, |row| row.value_bytes);
             if batch_bytes >= BATCH_BYTES.min(limits.unapplied_bytes_max / 4) {
                 break;
             }

@@ -17,7 +17,7 @@ use values::codec::encode_operations;
 use super::Fallback;
 use crate::{
     api::{Op, Request, space_level::SpaceLevel},
-    engine::Host,
+    engine::EngineContext,
     problems,
 };
 
@@ -25,7 +25,12 @@ const WITH_A_MAJORITY: &str = "send it again once a majority is back, or to a no
 
 impl Fallback {
     /// The error for a new write of this size that exceeds a limit.
-    pub(super) fn refuse_for_limits(&self, host: &Host<'_>, write: &Write, bytes: u64) -> Option<Problem> {
+    pub(super) fn refuse_for_limits(
+        &self,
+        context: &EngineContext<'_>,
+        write: &Write,
+        bytes: u64,
+    ) -> Option<Problem> {
         let value_bytes = match &write.command {
             Command::Put { value, .. } => value.len(),
             Command::Operate { operations, .. } => encode_operations(operations).len(),
@@ -49,7 +54,7 @@ impl Fallback {
             (
                 "pending and held writes",
                 self.log.len() + totals.held + 1,
-                factor * host.config.limits.provisional_writes_max,
+                factor * context.config.limits.provisional_writes_max,
             ),
             (
                 "bytes of pending and held writes",
@@ -70,11 +75,12 @@ impl Fallback {
                 format!("{WITH_A_MAJORITY}; `quorate differences` lists the writes that wait for you");
             return Some(Problem::not_applied(ErrorCode::Overloaded, message, next_step));
         }
-        if host.room() < SpaceLevel::Everything {
-            return Some(problems::no_space(&[host.config.node]));
+        if context.room() < SpaceLevel::Everything {
+            return Some(problems::no_space(&[context.config.node]));
         }
-        host.is_memory_full()
-            .then(|| problems::overloaded("applied writes in memory", 2 * host.config.limits.overlay_bytes))
+        context.is_memory_full().then(|| {
+            problems::overloaded("applied writes in memory", 2 * context.config.limits.overlay_bytes)
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use types::Guarantee;
 use super::{Fallback, Replica, refusals};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request, space_level::SpaceLevel},
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     problems,
 };
 
@@ -48,16 +48,16 @@ impl Fallback {
     /// Takes a request of one of this node's clients.
     pub fn take(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         replica: &Replica,
         (id, deadline_ms): (u64, u64),
         request: &Request,
     ) -> Result<Step, Fatal> {
-        types::planted!(let request = &self.planted_request(host, request)?);
+        types::planted!(let request = &self.planted_request(context, request)?);
         match &request.op {
             Op::Command(Command::Provisional(ProvisionalCommand::Reserve { .. }))
             | Op::Once(_, Command::Provisional(ProvisionalCommand::Reserve { .. })) => {
-                self.name_holder(host, replica, id, request)
+                self.name_holder(context, replica, id, request)
             }
             // Writes that were reconciled since the checkpoint are in neither the log nor the replica now.
             op if self.applied_index < self.highest_index
@@ -65,15 +65,17 @@ impl Fallback {
             {
                 Ok(Step::Done)
             }
-            op if op.is_for_fallback() => self.take_local(host, replica, (id, deadline_ms), request),
-            _ if types::has_bug!(self.planted_dirty_read(host, replica, id, request)?) => Ok(Step::Done),
+            op if op.is_for_fallback() => self.take_local(context, replica, (id, deadline_ms), request),
+            _ if types::has_bug!(self.planted_dirty_read(context, replica, id, request)?) => Ok(Step::Done),
             _ if !may_degrade(request) => Ok(Step::Raft),
-            _ if self.degraded().is_some() => self.take_degraded(host, replica, (id, deadline_ms), request),
+            _ if self.degraded().is_some() => {
+                self.take_degraded(context, replica, (id, deadline_ms), request)
+            }
             // The partition has just ended. A short wait spares the client an error, and keeps the request from
             // overtaking the client's earlier write.
-            op if self.isolation.is_returning(host)
+            op if self.isolation.is_returning(context)
                 && (replica.leader.is_none()
-                    || self.has_pending(op) && self.may_wait(host, id, deadline_ms)) =>
+                    || self.has_pending(op) && self.may_wait(context, id, deadline_ms)) =>
             {
                 Ok(Step::Done)
             }
@@ -84,26 +86,26 @@ impl Fallback {
     /// Completes a request for a reservation with this node as its holder.
     fn name_holder(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         replica: &Replica,
         id: u64,
         request: &Request,
     ) -> Result<Step, Fatal> {
         if self.is_leaving() {
-            host.refuse(id, refusals::leaving(host.config.node));
+            context.refuse(id, refusals::leaving(context.config.node));
             return Ok(Step::Done);
         }
         if !replica.has_vote {
-            host.refuse(id, refusals::not_a_voter(host.config.node));
+            context.refuse(id, refusals::not_a_voter(context.config.node));
             return Ok(Step::Done);
         }
-        if host.room() < SpaceLevel::Everything {
-            host.refuse(id, problems::no_space(&[host.config.node]));
+        if context.room() < SpaceLevel::Everything {
+            context.refuse(id, problems::no_space(&[context.config.node]));
             return Ok(Step::Done);
         }
-        self.log.number_disk(host)?;
+        self.log.number_disk(context)?;
         // A holder that forgot its promotion in a crash could take itself for demoted, and drain too early.
-        let Some(own) = self.log.holder(host).filter(|_| replica.are_members_durable) else {
+        let Some(own) = self.log.holder(context).filter(|_| replica.are_members_durable) else {
             return Ok(Step::Done);
         };
         let mut request = Box::new(request.clone());
@@ -118,51 +120,51 @@ impl Fallback {
     /// Takes a lookup, a spend or a release. This replica serves them whether or not it is degraded.
     fn take_local(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         replica: &Replica,
         (id, deadline_ms): (u64, u64),
         request: &Request,
     ) -> Result<Step, Fatal> {
         let is_behind = replica.is_behind || request.options.session.seen(self.group) > self.applied_index;
         if !replica.is_sound {
-            host.refuse(id, refusals::unsound(&self.keyspace));
-        } else if is_behind && replica.leader.is_some() && self.may_wait(host, id, deadline_ms) {
+            context.refuse(id, refusals::unsound(&self.keyspace));
+        } else if is_behind && replica.leader.is_some() && self.may_wait(context, id, deadline_ms) {
             // The entries are on their way.
         } else if let Op::Provisional(lookup) = &request.op {
-            let answer = self.look_up(host, lookup)?;
-            host.answer(
+            let answer = self.look_up(context, lookup)?;
+            context.answer(
                 id,
                 ReplyBody::Lookup(Box::new(answer)),
                 self.facts(replica, Guarantee::Eventual, false),
             );
         } else {
-            return self.accept(host, replica, (id, deadline_ms), request);
+            return self.accept(context, replica, (id, deadline_ms), request);
         }
         Ok(Step::Done)
     }
 
     fn take_degraded(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         replica: &Replica,
         (id, deadline_ms): (u64, u64),
         request: &Request,
     ) -> Result<Step, Fatal> {
-        if !self.log.knows_all(host, &request.options.session.vector(self.group.provisional_log()))? {
+        if !self.log.knows_all(context, &request.options.session.vector(self.group.provisional_log()))? {
             types::mark!("provisional_waits_for_session");
-            if !self.may_wait(host, id, deadline_ms) {
-                host.refuse(id, refusals::other_side(&self.keyspace));
+            if !self.may_wait(context, id, deadline_ms) {
+                context.refuse(id, refusals::other_side(&self.keyspace));
             }
             return Ok(Step::Done);
         }
         let Op::Query(query) = &request.op else {
-            return self.accept(host, replica, (id, deadline_ms), request);
+            return self.accept(context, replica, (id, deadline_ms), request);
         };
         let group = self.group;
-        let view = self.view(host);
+        let view = self.view(context);
         let (answer, is_provisional) = (keyspace::answer(&view, group, query)?, view.is_provisional());
-        let facts = self.facts(replica, host.directory.requested(request), is_provisional);
-        host.answer(id, ReplyBody::Answer(answer), facts);
+        let facts = self.facts(replica, context.directory.requested(request), is_provisional);
+        context.answer(id, ReplyBody::Answer(answer), facts);
         Ok(Step::Done)
     }
 
@@ -194,9 +196,9 @@ impl Fallback {
     }
 
     /// Whether a request may wait longer: for [`WAIT_MS`] in all, and for half of its time at most.
-    fn may_wait(&mut self, host: &Host<'_>, id: u64, deadline_ms: u64) -> bool {
-        let now_ms = host.now.mono_ms;
-        let wait_ms = WAIT_MS.min(deadline_ms.saturating_sub(host.late_ms()) / 2);
+    fn may_wait(&mut self, context: &EngineContext<'_>, id: u64, deadline_ms: u64) -> bool {
+        let now_ms = context.now.mono_ms;
+        let wait_ms = WAIT_MS.min(deadline_ms.saturating_sub(context.late_ms()) / 2);
         now_ms < *self.waits.entry(id).or_insert(now_ms + wait_ms)
     }
 }

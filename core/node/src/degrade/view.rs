@@ -20,7 +20,7 @@ use super::{
     Fallback,
     log::{Order, PendingLog, order_of},
 };
-use crate::engine::Host;
+use crate::engine::EngineContext;
 
 /// Cached values of one key. A peer's write usually belongs among the last few, so an earlier value remains valid.
 const VALUES_PER_KEY: usize = 64;
@@ -82,11 +82,11 @@ pub(super) struct View<'a> {
 }
 
 impl Fallback {
-    pub(super) fn view<'a>(&'a mut self, host: &'a Host<'_>) -> View<'a> {
+    pub(super) fn view<'a>(&'a mut self, context: &'a EngineContext<'_>) -> View<'a> {
         View {
-            store: host.store,
+            store: context.store,
             group: self.group,
-            contract: self.contract(host),
+            contract: self.contract(context),
             log: &self.log,
             cache: RefCell::new(&mut self.view),
             is_provisional: Cell::new(false),

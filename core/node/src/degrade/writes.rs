@@ -16,7 +16,7 @@ use types::{Acks, GroupId, Guarantee, NodeId, Problem, clock::Dot};
 use super::{Fallback, ProvisionalAck, Replica, Step, exchange::takes_copies, refusals};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     problems,
 };
 
@@ -55,7 +55,7 @@ impl Fallback {
     /// Accepts a command for which [`key_of`] returns a key, or answers it at once.
     pub(super) fn accept(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         replica: &Replica,
         (id, deadline_ms): (u64, u64),
         request: &Request,
@@ -65,12 +65,13 @@ impl Fallback {
             Op::Once(key, command) => (command, Some(key)),
             _ => unreachable!("only commands are writes"),
         };
-        let repeated = idempotency_key.map(|key| self.repetition(host, key, command)).transpose()?.flatten();
+        let repeated =
+            idempotency_key.map(|key| self.repetition(context, key, command)).transpose()?.flatten();
         let deduplicated = repeated.is_some();
         let admission = match repeated {
             Some(admission) => admission,
-            None if self.is_leaving() => Admission::Refused(refusals::leaving(host.config.node)),
-            None => self.admit(host, request, command, idempotency_key)?,
+            None if self.is_leaving() => Admission::Refused(refusals::leaving(context.config.node)),
+            None => self.admit(context, request, command, idempotency_key)?,
         };
         let requested =
             if request.op.is_for_fallback() { Guarantee::Provisional } else { Guarantee::Linearizable };
@@ -78,33 +79,37 @@ impl Fallback {
         let facts = ReceiptFacts { deduplicated, ..self.facts(replica, requested, is_provisional) };
         match admission {
             Admission::Accepted(response) => {
-                let wait_ms = COPIES_WAIT_MS.min(deadline_ms.saturating_sub(host.late_ms()) / 2);
+                let wait_ms = COPIES_WAIT_MS.min(deadline_ms.saturating_sub(context.late_ms()) / 2);
                 let facts = ReceiptFacts { staleness_ms: None, ..facts };
-                let (until_ms, quorum) = (host.now.mono_ms + wait_ms, self.members.quorum_size());
+                let (until_ms, quorum) = (context.now.mono_ms + wait_ms, self.members.quorum_size());
                 self.unanswered.insert(id, PendingResponse { response, facts, until_ms, quorum });
                 return Ok(Step::Accepted);
             }
-            Admission::Answered(outcome) => host.answer(id, ReplyBody::Outcome(outcome), facts),
-            Admission::Refused(problem) => host.refuse(id, problem),
+            Admission::Answered(outcome) => context.answer(id, ReplyBody::Outcome(outcome), facts),
+            Admission::Refused(problem) => context.refuse(id, problem),
         }
         Ok(Step::Done)
     }
 
     /// Releases this node's reservation of a counter without a client. Returns whether the write was accepted.
-    pub(super) fn release(&mut self, host: &mut Host<'_>, key: Vec<u8>) -> Result<bool, StoreError> {
+    pub(super) fn release(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        key: Vec<u8>,
+    ) -> Result<bool, StoreError> {
         let command = Command::Provisional(ProvisionalCommand::Release { key });
         let request = Request::new(self.keyspace.clone(), Op::Command(command.clone()));
-        Ok(matches!(self.admit(host, &request, &command, None)?, Admission::Accepted(_)))
+        Ok(matches!(self.admit(context, &request, &command, None)?, Admission::Accepted(_)))
     }
 
     /// The response to a request whose idempotency key this node knows; `None` if the key is new here.
     fn repetition(
         &self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         key: &IdempotencyKey,
         command: &Command,
     ) -> Result<Option<Admission>, StoreError> {
-        let (id, amount) = match (self.records(host).repetition(key, command)?, self.log.first_with(key)) {
+        let (id, amount) = match (self.records(context).repetition(key, command)?, self.log.first_with(key)) {
             (None, None) => return Ok(None),
             (None, Some(write)) if write.command == *command => {
                 (write.id, write.draw.map(|draw| draw.amount))
@@ -118,7 +123,7 @@ impl Fallback {
             _ => return Ok(Some(Admission::Refused(problems::idempotency_key_reused()))),
         };
         types::mark!("provisional_repeated");
-        let available = self.log.available(host, key_of(command).unwrap_or_default())?;
+        let available = self.log.available(context, key_of(command).unwrap_or_default())?;
         let drawn = amount.map(|amount| (amount, available));
         let (existed, answers) =
             self.log.get(id.dot).map(|write| (write.existed, write.answers.clone())).unwrap_or_default();
@@ -128,33 +133,33 @@ impl Fallback {
     /// Checks a new write against this side's data and the limits, and adds it to the log.
     fn admit(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         request: &Request,
         command: &Command,
         idempotency_key: Option<&IdempotencyKey>,
     ) -> Result<Admission, StoreError> {
         let (group, key) = (self.group, key_of(command).unwrap_or_default());
-        let (committed, revision) = (host.store.meta(group, key)?, host.store.state(group).revision);
+        let (committed, revision) = (context.store.meta(group, key)?, context.store.state(group).revision);
         let key_revision = committed.map_or(0, |row| row.mod_revision);
-        let (time, dot) = self.log.next_own(host.now);
-        let id = ProvisionalId { node: host.config.node, shard: self.shard, dot };
+        let (time, dot) = self.log.next_own(context.now);
+        let id = ProvisionalId { node: context.config.node, shard: self.shard, dot };
         let mut response =
             ProvisionalAck { id, disks: Vec::new(), existed: false, answers: Vec::new(), drawn: None };
         let (mut draw, mut follows) = (None, None);
         if let Command::Provisional(own) = command {
-            let available = self.log.available(host, key)?;
+            let available = self.log.available(context, key)?;
             let amount = if let ProvisionalCommand::Spend { amount, .. } = own { *amount } else { available };
-            let Some(holder) = self.log.holder(host).filter(|_| (1..=available).contains(&amount)) else {
+            let Some(holder) = self.log.holder(context).filter(|_| (1..=available).contains(&amount)) else {
                 return Ok(Admission::Refused(refusals::not_reserved(id.node, available, amount)));
             };
             (draw, response.drawn) =
                 (Some(ReservationSpend { disk: holder.disk, amount }), Some((amount, available - amount)));
         } else if committed.is_some_and(|row| row.lease.is_some()) {
             return Ok(Admission::Refused(refusals::leased()));
-        } else if program::record(host.store, group, key)? != KeyRecord::default() {
+        } else if program::record(context.store, group, key)? != KeyRecord::default() {
             return Ok(Admission::Refused(refusals::has_record()));
         } else {
-            let view = self.view(host);
+            let view = self.view(context);
             let old = view.get(group, key)?.map(|row| row.value);
             match view.preview(old.as_deref(), command) {
                 Ok(preview) => (response.existed, response.answers) = (old.is_some(), preview.answers),
@@ -190,10 +195,10 @@ impl Fallback {
             request_id: options.request_id.clone(),
         };
         let encoded = write.encode();
-        if let Some(problem) = self.refuse_for_limits(host, &write, encoded.len() as u64) {
+        if let Some(problem) = self.refuse_for_limits(context, &write, encoded.len() as u64) {
             return Ok(Admission::Refused(problem));
         }
-        self.log.append(host, write, encoded)?;
+        self.log.append(context, write, encoded)?;
         Ok(Admission::Accepted(response))
     }
 
@@ -208,15 +213,16 @@ impl Fallback {
     }
 
     /// Answers the writes that are on enough disks by now.
-    pub(super) fn answer_accepted(&mut self, host: &mut Host<'_>, replica: &Replica) {
+    pub(super) fn answer_accepted(&mut self, context: &mut EngineContext<'_>, replica: &Replica) {
         if self.unanswered.is_empty() {
             return;
         }
-        let (durable, own, now, directory) = (self.log.durable(), host.config.node, host.now, host.directory);
+        let (durable, own, now, directory) =
+            (self.log.durable(), context.config.node, context.now, context.directory);
         let in_reach = |peer: &NodeId| {
             self.isolation.reaches(now, *peer)
-                && host.peers.seems_there(now, *peer)
-                && takes_copies(host, replica, *peer)
+                && context.peers.seems_there(now, *peer)
+                && takes_copies(context, replica, *peer)
         };
         let in_reach: Vec<NodeId> = directory.topology().peers_of(own).filter(in_reach).collect();
         let is_ready = |_: &u64, write: &mut PendingResponse| {
@@ -244,7 +250,7 @@ impl Fallback {
                 // Reads do not show spends, so a session has no reason to wait for them.
                 facts.seen = replica.facts.seen.clone();
             }
-            host.answer(id, ReplyBody::Provisional(Box::new(response)), facts);
+            context.answer(id, ReplyBody::Provisional(Box::new(response)), facts);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! This node's disk: the write-ahead log, the state store with its checkpoints, and space.
 //!
-//! Engines see it through [`Host`](crate::engine::Host): they change rows at once, and log the entries that make the
+//! Engines see it through [`EngineContext`](crate::engine::EngineContext): they change rows at once, and log the entries that make the
 //! changes durable. [`log_writes`] gathers the entries of all groups into batches, each of which takes one sync.
 //! [`checkpoints`] writes rows to the state file, so that the log before them can be freed.
 

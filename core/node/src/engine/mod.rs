@@ -11,7 +11,7 @@
 //! After each call the node carries out the [`Effect`]s, in order. Answers come with [`ReceiptFacts`], since only the
 //! router knows the waiting clients and writes receipts.
 //!
-//! Engines share only the parts that [`Host`] lends them for one call, and never call each other.
+//! Engines share only the parts that [`EngineContext`] lends them for one call, and never call each other.
 
 mod space;
 
@@ -31,7 +31,7 @@ use crate::{
 pub(crate) const SPARE_ITEMS_MAX: usize = 4_096;
 
 /// Parts of a node that an engine may use during one call.
-pub(crate) struct Host<'a> {
+pub(crate) struct EngineContext<'a> {
     pub now: Now,
     /// Random number of this start of the node.
     pub boot: u64,
@@ -130,7 +130,7 @@ impl ReceiptFacts {
     }
 }
 
-impl Host<'_> {
+impl EngineContext<'_> {
     pub fn send(&mut self, group: GroupId, to: NodeId, body: PeerBody) {
         let message = PeerMessage { group: group.0, body: Some(body), ..Default::default() };
         self.effects.push(Effect::Output(Output::Send { to, message }));

@@ -9,7 +9,7 @@ use stream::{Change, TxnStep};
 use types::{GroupId, Members, NodeId, Problem, members::is_members_entry};
 use wire::message::{RaftKind, RaftMessage};
 
-use super::Host;
+use super::EngineContext;
 use crate::{
     api::{Op, space_level::SpaceLevel},
     directory::creates_keyspace,
@@ -101,7 +101,7 @@ fn entry_frees(group: GroupId, data: &[u8]) -> bool {
         || decode_entry(data).is_ok_and(|entry| frees(group, &entry.command))
 }
 
-impl Host<'_> {
+impl EngineContext<'_> {
     /// Writes that this node's own disk has room for.
     pub(crate) fn room(&self) -> SpaceLevel {
         self.space.room()
@@ -171,7 +171,7 @@ impl Host<'_> {
         node == self.config.node || self.peers.is_in_touch(self.now, node)
     }
 
-    /// As [`Host::refuse_for_space`], for a key that is decided without a leader: this node's room counts the same as
+    /// As [`EngineContext::refuse_for_space`], for a key that is decided without a leader: this node's room counts the same as
     /// its peers'.
     pub(crate) fn refuse_decision_for_space(&self, group: GroupId, op: &Op) -> Option<Problem> {
         match op {

@@ -12,7 +12,7 @@ use crate::{
     api::{Fatal, participation::Participation},
     degrade::{self, Fallback},
     directory::Directory,
-    engine::Host,
+    engine::EngineContext,
 };
 
 impl Engines {
@@ -26,21 +26,21 @@ impl Engines {
     }
 
     /// Gives a Raft group its turn, which its fallback must then follow.
-    pub fn poll_raft(&mut self, host: &mut Host<'_>, group: GroupId) -> Result<(), Fatal> {
+    pub fn poll_raft(&mut self, context: &mut EngineContext<'_>, group: GroupId) -> Result<(), Fatal> {
         if self.has_fallback(group) {
             self.due_fallbacks.insert(group);
         }
-        self.raft.poll(host, group)
+        self.raft.poll(context, group)
     }
 
     /// Polls a fallback. Returns whether it gave requests to the router.
     pub fn poll_fallback(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         standing: Participation,
         group: GroupId,
     ) -> Result<bool, Fatal> {
-        let submitted = self.with_fallback(host, standing, group, Fallback::poll)?;
+        let submitted = self.with_fallback(context, standing, group, Fallback::poll)?;
         if self.fallbacks[&group].is_idle() {
             self.due_fallbacks.remove(&group);
         }
@@ -66,12 +66,12 @@ impl Engines {
     /// Starts the fallback of a shard from its recovered provisional log.
     pub fn start_fallback(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         shard: (String, u32, GroupId),
         log: Option<RecoveredGroup>,
     ) -> Result<(), Fatal> {
         let (.., group) = shard;
-        self.fallbacks.insert(group, Fallback::start(host, shard, log)?);
+        self.fallbacks.insert(group, Fallback::start(context, shard, log)?);
         self.due_fallbacks.insert(group);
         Ok(())
     }
@@ -79,35 +79,35 @@ impl Engines {
     /// Lets a running fallback catch up with its Raft replica, and then calls it.
     pub fn with_fallback<T>(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         standing: Participation,
         group: GroupId,
-        call: impl FnOnce(&mut Fallback, &mut Host<'_>, &degrade::Replica) -> Result<T, Fatal>,
+        call: impl FnOnce(&mut Fallback, &mut EngineContext<'_>, &degrade::Replica) -> Result<T, Fatal>,
     ) -> Result<T, Fatal> {
         let raft = self.raft.get(group).expect("a fallback runs beside its Raft group");
         let replica = degrade::Replica {
             leader: raft.raft().leader(),
             is_sound: standing == Participation::Member && raft.differs().is_none(),
-            is_behind: raft.known_index() > host.store.state(group).applied_index,
+            is_behind: raft.known_index() > context.store.state(group).applied_index,
             has_vote: raft.raft().is_voter(),
             are_members_durable: raft.raft().are_members_durable(),
-            facts: self.raft.watch_facts(host.store, host.config, host.now, group),
+            facts: self.raft.watch_facts(context.store, context.config, context.now, group),
         };
         let fallback = self.fallbacks.get_mut(&group).expect("the caller started it");
         self.due_fallbacks.insert(group);
-        fallback.follow(host, &replica, raft.raft().members())?;
-        call(fallback, host, &replica)
+        fallback.follow(context, &replica, raft.raft().members())?;
+        call(fallback, context, &replica)
     }
 
     /// Continues to drain the Raft shards of a leaving node. Returns whether they have no pending write, reservation
     /// or block of a stream left that would be lost with the node.
-    pub fn are_shards_drained(&mut self, host: &mut Host<'_>) -> Result<bool, Fatal> {
+    pub fn are_shards_drained(&mut self, context: &mut EngineContext<'_>) -> Result<bool, Fatal> {
         let mut are_drained = true;
         for group in self.raft.ids() {
-            are_drained &= self.raft.hand_over_blocks(host, group)?;
+            are_drained &= self.raft.hand_over_blocks(context, group)?;
             // A shard without a fallback has no provisional log, and so no reservation for this disk.
             if self.has_fallback(group) {
-                are_drained &= self.with_fallback(host, Participation::Member, group, Fallback::drain)?;
+                are_drained &= self.with_fallback(context, Participation::Member, group, Fallback::drain)?;
             }
         }
         Ok(are_drained)

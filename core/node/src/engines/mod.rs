@@ -15,7 +15,7 @@ use crate::{
     api::Fatal,
     degrade::Fallback,
     directory::Keyspace,
-    engine::Host,
+    engine::EngineContext,
     leaderless::{self, LeaderlessGroups},
     outbox::Outbox,
     paxos::{self, PaxosGroups},
@@ -50,7 +50,7 @@ impl Engines {
     /// Starts a shard of a keyspace from its recovered log.
     pub fn start(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         name: &str,
         keyspace: &Keyspace,
         group: GroupId,
@@ -59,14 +59,14 @@ impl Engines {
         let from = keyspace.revisions_from;
         match keyspace.contract.replication {
             Replication::Raft => {
-                let state = host.store.state(group);
+                let state = context.store.state(group);
                 if from > 0 && state.applied_index == 0 && state.revision == 0 {
-                    history::begin_above(host.store, group, from)?;
+                    history::begin_above(context.store, group, from)?;
                 }
-                self.raft.start(host, name.to_owned(), group, log)
+                self.raft.start(context, name.to_owned(), group, log)
             }
-            Replication::Paxos => self.paxos.start(host, group, log, from),
-            Replication::Leaderless => self.leaderless.start(host, group, log, &keyspace.contract),
+            Replication::Paxos => self.paxos.start(context, group, log, from),
+            Replication::Leaderless => self.leaderless.start(context, group, log, &keyspace.contract),
         }
     }
 
@@ -80,9 +80,9 @@ impl Engines {
     }
 
     /// Adapts the groups without a log to their holders in a new topology. Raft's leaders follow it on their ticks.
-    pub fn follow_topology(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        self.paxos.follow_topology(host)?;
-        self.leaderless.follow_topology(host)
+    pub fn follow_topology(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
+        self.paxos.follow_topology(context)?;
+        self.leaderless.follow_topology(context)
     }
 
     /// Whether this node has a replica of a group.
@@ -95,35 +95,39 @@ impl Engines {
     /// Gives a peer's message to its engine.
     pub fn step(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         group: GroupId,
         body: PeerBody,
     ) -> Result<(), Fatal> {
         types::planted!(if matches!(body, PeerBody::Raft(_))
-            && self.fallbacks.get(&group).is_some_and(|fallback| fallback.planted_cannot_return(host))
+            && self.fallbacks.get(&group).is_some_and(|fallback| fallback.planted_cannot_return(context))
         {
             return Ok(());
         });
         match body {
-            PeerBody::Raft(message) => self.step_raft(host, from, group, raft::Message::Raft(message)),
-            PeerBody::SnapshotChunk(chunk) => self.step_raft(host, from, group, raft::Message::Chunk(chunk)),
-            PeerBody::SnapshotAck(ack) => self.step_raft(host, from, group, raft::Message::Ack(ack)),
-            PeerBody::Block(block) => self.step_raft(host, from, group, raft::Message::Block(block)),
-            PeerBody::Compare(compare) => self.raft.on_compare(host, from, group, &compare),
-            PeerBody::PaxosAsk(ask) => self.paxos.step(host, from, group, paxos::Message::Ask(ask)),
-            PeerBody::PaxosReply(reply) => self.paxos.step(host, from, group, paxos::Message::Reply(reply)),
+            PeerBody::Raft(message) => self.step_raft(context, from, group, raft::Message::Raft(message)),
+            PeerBody::SnapshotChunk(chunk) => {
+                self.step_raft(context, from, group, raft::Message::Chunk(chunk))
+            }
+            PeerBody::SnapshotAck(ack) => self.step_raft(context, from, group, raft::Message::Ack(ack)),
+            PeerBody::Block(block) => self.step_raft(context, from, group, raft::Message::Block(block)),
+            PeerBody::Compare(compare) => self.raft.on_compare(context, from, group, &compare),
+            PeerBody::PaxosAsk(ask) => self.paxos.step(context, from, group, paxos::Message::Ask(ask)),
+            PeerBody::PaxosReply(reply) => {
+                self.paxos.step(context, from, group, paxos::Message::Reply(reply))
+            }
             PeerBody::LeaderlessPart(part) => {
-                self.leaderless.step(host, from, group, leaderless::Message::Part(part))
+                self.leaderless.step(context, from, group, leaderless::Message::Part(part))
             }
             PeerBody::Leaderless(bytes) => {
-                self.leaderless.step(host, from, group, leaderless::Message::Replica(bytes))
+                self.leaderless.step(context, from, group, leaderless::Message::Replica(bytes))
             }
             PeerBody::LeaderlessRequest(ask) => {
-                self.leaderless.step(host, from, group, leaderless::Message::Ask(ask))
+                self.leaderless.step(context, from, group, leaderless::Message::Ask(ask))
             }
             PeerBody::LeaderlessResponse(reply) => {
-                self.leaderless.step(host, from, group, leaderless::Message::Reply(reply))
+                self.leaderless.step(context, from, group, leaderless::Message::Reply(reply))
             }
             // The node or its driver takes these messages.
             PeerBody::Provisional(_)
@@ -132,13 +136,13 @@ impl Engines {
             | PeerBody::NodeHeartbeat(_)
             | PeerBody::Published(_)
             | PeerBody::Members(_)
-            | PeerBody::Access(_) => Ok(()),
+            | PeerBody::Question(_) => Ok(()),
         }
     }
 
     fn step_raft(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         group: GroupId,
         message: raft::Message,
@@ -147,18 +151,23 @@ impl Engines {
         if self.raft.get(group).is_none() {
             return Ok(());
         }
-        self.raft.step(host, from, group, message)
+        self.raft.step(context, from, group, message)
     }
 
     /// Notifies a group's engine that its writes up to `ready` are durable.
-    pub fn written(&mut self, host: &mut Host<'_>, group: GroupId, ready: u64) -> Result<(), Fatal> {
+    pub fn written(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: GroupId,
+        ready: u64,
+    ) -> Result<(), Fatal> {
         if self.raft.written(group, ready) {
             return Ok(());
         }
         if let Some(fallback) = group.provisional_log_of().and_then(|shard| self.fallbacks.get_mut(&shard)) {
             fallback.written(ready);
         } else if self.leaderless.replica(group).is_some() {
-            self.leaderless.written(host, group, ready)?;
+            self.leaderless.written(context, group, ready)?;
         } else {
             self.paxos.written(group, ready);
         }
@@ -176,21 +185,25 @@ impl Engines {
         }
     }
 
-    pub fn on_peer_down(&mut self, host: &mut Host<'_>, peer: NodeId) {
+    pub fn on_peer_down(&mut self, context: &mut EngineContext<'_>, peer: NodeId) {
         self.raft.on_peer_down(peer);
-        self.leaderless.on_peer_down(host, peer);
+        self.leaderless.on_peer_down(context, peer);
     }
 
     /// Does the periodic upkeep of Raft groups: transfers of leadership, lost writes, and proofs of staleness.
-    pub fn maintain(&mut self, host: &mut Host<'_>, log_sync_us: Option<u64>) -> Result<(), Fatal> {
-        self.raft.transfer_when_full(host);
-        if host.peers.is_stop_announced() {
-            self.raft.transfer_to_stop(host);
+    pub fn maintain(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        log_sync_us: Option<u64>,
+    ) -> Result<(), Fatal> {
+        self.raft.transfer_when_full(context);
+        if context.peers.is_stop_announced() {
+            self.raft.transfer_to_stop(context);
         }
-        self.raft.transfer_when_slow(host, log_sync_us);
-        self.raft.decide_lost(host)?;
-        self.raft.bound_lost(host)?;
-        self.raft.keep_ages_known(host);
+        self.raft.transfer_when_slow(context, log_sync_us);
+        self.raft.decide_lost(context)?;
+        self.raft.bound_lost(context)?;
+        self.raft.keep_ages_known(context);
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     clock::NodeClock,
     directory::Directory,
     disk::{log_writes::LogWrites, space::Space},
-    engine::{Effect, Host},
+    engine::{Effect, EngineContext},
     members::Peers,
     outbox::Outbox,
     raft::{Message, RaftGroups, reads::Replicas},
@@ -21,7 +21,7 @@ use crate::{
     router::Router,
 };
 
-/// State of the node that all lanes read. The fields are as in [`Host`].
+/// State of the node that all lanes read. The fields are as in [`EngineContext`].
 #[derive(Debug)]
 pub(crate) struct SharedState {
     pub now: Now,
@@ -99,7 +99,7 @@ impl Lane {
         let now = self.shared.now;
         match body {
             PeerBody::Raft(message) => {
-                self.with_raft(now, |raft, host| raft.step(host, from, group, Message::Raft(message)))?;
+                self.with_raft(now, |raft, context| raft.step(context, from, group, Message::Raft(message)))?;
             }
             PeerBody::Forward(forward) => self.on_forward(now, from, group, &forward),
             PeerBody::ForwardReply(reply) => {
@@ -123,7 +123,7 @@ impl Lane {
             self.route(id)?;
         }
         for group in self.own.raft.ids() {
-            self.with_raft(now, |raft, host| raft.poll(host, group))?;
+            self.with_raft(now, |raft, context| raft.poll(context, group))?;
         }
         Ok(())
     }
@@ -173,10 +173,14 @@ impl RequestPath for Lane {
         &self.own.router
     }
 
-    fn with_raft<T>(&mut self, now: Now, call: impl FnOnce(&mut RaftGroups, &mut Host<'_>) -> T) -> T {
+    fn with_raft<T>(
+        &mut self,
+        now: Now,
+        call: impl FnOnce(&mut RaftGroups, &mut EngineContext<'_>) -> T,
+    ) -> T {
         let (shared, own) = (&*self.shared, &mut self.own);
         let mut effects = std::mem::take(&mut self.spare_effects);
-        let mut host = Host {
+        let mut context = EngineContext {
             now,
             boot: shared.boot,
             cluster_version: shared.cluster_version,
@@ -190,7 +194,7 @@ impl RequestPath for Lane {
             space: &mut own.space,
             effects: &mut effects,
         };
-        let result = call(&mut own.raft, &mut host);
+        let result = call(&mut own.raft, &mut context);
         effects.drain(..).for_each(|effect| self.carry_out(effect));
         self.spare_effects = effects;
         result

@@ -13,7 +13,7 @@ use values::{Answer, Body, Value, codec::encode_value};
 use super::{LeaderlessGroups, copies::CopyRequirement, topology};
 use crate::{
     api::{Op, ReplyBody, Request},
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     problems,
 };
 
@@ -124,40 +124,40 @@ impl LeaderlessGroups {
     /// counts by which it answered, or the replica here.
     pub(super) fn answer(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         id: u64,
         by: Option<(NodeId, CopyCounts)>,
         result: Result<Reply, AnswerError>,
     ) {
-        let counts = by.map_or_else(|| topology::counts(host, group), |(_, counts)| counts);
+        let counts = by.map_or_else(|| topology::counts(context, group), |(_, counts)| counts);
         let Some(request) = self.requests.remove(&id) else {
-            return self.part_came(host, group, id, counts, result);
+            return self.part_came(context, group, id, counts, result);
         };
         match response_to(&request.op, result) {
-            Ok(Response { body, acks, context }) => {
-                let seen = BTreeMap::from([(group, context)]);
+            Ok(Response { body, acks, context: versions }) => {
+                let seen = BTreeMap::from([(group, versions)]);
                 let facts = ReceiptFacts {
                     served_by: by.map(|(node, _)| node),
-                    ..receipt_facts(host, &request, &seen, acks, counts)
+                    ..receipt_facts(context, &request, &seen, acks, counts)
                 };
-                host.answer(id, body, facts);
+                context.answer(id, body, facts);
             }
-            Err(problem) => host.refuse(id, problem),
+            Err(problem) => context.refuse(id, problem),
         }
     }
 }
 
 /// Facts for the receipt of a request whose client has seen these changes by now.
 pub(super) fn receipt_facts(
-    host: &Host<'_>,
+    context: &EngineContext<'_>,
     request: &Request,
     seen: &BTreeMap<GroupId, VersionVector>,
     acks: AckSummary,
     counts: CopyCounts,
 ) -> ReceiptFacts {
-    let copies = CopyRequirement::new(host, request, counts);
-    let requested = request.options.read.unwrap_or(host.directory.contract_of(request).read).guarantee();
+    let copies = CopyRequirement::new(context, request, counts);
+    let requested = request.options.read.unwrap_or(context.directory.contract_of(request).read).guarantee();
     let delivered = if requested == Guarantee::Linearizable { Guarantee::Eventual } else { requested };
     let (required, got) = match acks {
         AckSummary { changed: Some(on), .. } => (copies.written(), on),

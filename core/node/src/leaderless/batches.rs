@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
-    engine::Host,
+    engine::EngineContext,
     request::versions::refuse_newer,
 };
 
@@ -56,25 +56,25 @@ impl LeaderlessGroups {
     /// Gives each part to the replica of its key, in order, or refuses it.
     pub(super) fn take_batch(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: u64,
         request: Arc<Request>,
         deadline_ms: u64,
     ) -> Result<(), Fatal> {
         let Op::Each(ops) = &request.op else { unreachable!("the caller saw it") };
-        let Some(keyspace) = host.directory.get(&request.keyspace) else { return Ok(()) };
+        let Some(keyspace) = context.directory.get(&request.keyspace) else { return Ok(()) };
         let (first_shard, contract) = (keyspace.group, keyspace.contract);
         let asks: Vec<_> = ops
             .iter()
             .map(|op| {
                 let group = first_shard.shard(shard_of(key_of(op), contract.shards));
                 if let Op::Command(command) = op {
-                    refuse_newer(command, host.cluster_version)?;
+                    refuse_newer(command, context.cluster_version)?;
                 }
-                Ok((group, self.to_replica(host, group, &request, op)?))
+                Ok((group, self.to_replica(context, group, &request, op)?))
             })
             .collect();
-        let first = host.ids.take(asks.len() as u64);
+        let first = context.ids.take(asks.len() as u64);
         let batch = Batch {
             id,
             request,
@@ -82,16 +82,16 @@ impl LeaderlessGroups {
             left: asks.len(),
             bytes: 0,
             acks: AckSummary::default(),
-            counts: topology::counts(host, first_shard),
+            counts: topology::counts(context, first_shard),
             seen: BTreeMap::new(),
         };
         self.batches.0.insert(first, batch);
         for (part, ask) in (first..).zip(asks) {
             match ask {
                 Ok((group, ask)) => {
-                    self.ask_replica(host, (group, contract.values), part, ask, deadline_ms)?
+                    self.ask_replica(context, (group, contract.values), part, ask, deadline_ms)?
                 }
-                Err(problem) => self.part_answered(host, part, Err(problem)),
+                Err(problem) => self.part_answered(context, part, Err(problem)),
             }
         }
         Ok(())
@@ -100,7 +100,7 @@ impl LeaderlessGroups {
     /// Handles a replica's response to a part of a batch. Ignores the response if the request was already answered.
     pub(super) fn part_came(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         part: u64,
         counts: CopyCounts,
@@ -119,10 +119,15 @@ impl LeaderlessGroups {
             response.body
         });
         let answer = if batch.bytes > TXN_READ_BYTES_MAX { Err(too_much()) } else { answer };
-        self.part_answered(host, part, answer);
+        self.part_answered(context, part, answer);
     }
 
-    fn part_answered(&mut self, host: &mut Host<'_>, part: u64, answer: Result<ReplyBody, Problem>) {
+    fn part_answered(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        part: u64,
+        answer: Result<ReplyBody, Problem>,
+    ) {
         let Some((first, batch, place)) = self.batches.find(part) else { return };
         if batch.answers[place].replace(answer).is_none() {
             batch.left -= 1;
@@ -132,8 +137,8 @@ impl LeaderlessGroups {
         }
         let Batch { id, request, answers, acks, counts, seen, .. } =
             self.batches.0.remove(&first).expect("it was just found");
-        let facts = receipt_facts(host, &request, &seen, acks, counts);
-        host.answer(id, ReplyBody::Each(answers.into_iter().flatten().collect()), facts);
+        let facts = receipt_facts(context, &request, &seen, acks, counts);
+        context.answer(id, ReplyBody::Each(answers.into_iter().flatten().collect()), facts);
     }
 }
 

@@ -4,15 +4,15 @@ use leaderless::{Conditions, DiskAllowance};
 use types::{GroupId, NodeId, versions};
 
 use super::long_messages::LongMessages;
-use crate::{api::space_level::SpaceLevel, engine::Host};
+use crate::{api::space_level::SpaceLevel, engine::EngineContext};
 
 /// The conditions of all replicas now.
-pub(super) fn conditions(host: &Host<'_>, trusts_clock: bool) -> Conditions {
-    let is_short = |peer: &NodeId| host.peer_room(*peer) < SpaceLevel::Everything;
-    let topology = host.directory.topology();
-    let is_topology_durable = host.store.checkpointed(GroupId::META).revision >= topology.revision;
-    let peers = topology.peers_of(host.config.node);
-    let room = match host.room() {
+pub(super) fn conditions(context: &EngineContext<'_>, trusts_clock: bool) -> Conditions {
+    let is_short = |peer: &NodeId| context.peer_room(*peer) < SpaceLevel::Everything;
+    let topology = context.directory.topology();
+    let is_topology_durable = context.store.checkpointed(GroupId::META).revision >= topology.revision;
+    let peers = topology.peers_of(context.config.node);
+    let room = match context.room() {
         SpaceLevel::Everything => DiskAllowance::Everything,
         // No node accepts puts any more. Deletes wait behind the last puts, so these are stored in the reserve.
         SpaceLevel::Following if peers.clone().all(|peer| is_short(&peer)) => DiskAllowance::Everything,
@@ -23,8 +23,8 @@ pub(super) fn conditions(host: &Host<'_>, trusts_clock: bool) -> Conditions {
     Conditions {
         room,
         short_peers: peers.filter(is_short).collect(),
-        bytes_max: LongMessages::bytes_max(&host.config.limits, host.cluster_version),
-        splits: host.cluster_version >= versions::SEVENTH,
+        bytes_max: LongMessages::bytes_max(&context.config.limits, context.cluster_version),
+        splits: context.cluster_version >= versions::SEVENTH,
         trusts_clock,
         durable_generation: if is_topology_durable { topology.generation() } else { 0 },
     }

@@ -15,7 +15,7 @@ use types::{
 
 use crate::{
     api::{Op, Options, Request},
-    engine::Host,
+    engine::EngineContext,
 };
 
 /// Copies behind one request.
@@ -26,8 +26,16 @@ pub(super) struct CopyRequirement<'a> {
 }
 
 impl CopyRequirement<'_> {
-    pub fn new<'a>(host: &Host<'_>, request: &'a Request, counts: CopyCounts) -> CopyRequirement<'a> {
-        CopyRequirement { contract: host.directory.contract_of(request), options: &request.options, counts }
+    pub fn new<'a>(
+        context: &EngineContext<'_>,
+        request: &'a Request,
+        counts: CopyCounts,
+    ) -> CopyRequirement<'a> {
+        CopyRequirement {
+            contract: context.directory.contract_of(request),
+            options: &request.options,
+            counts,
+        }
     }
 
     /// Disks that must have a change before it is answered.
@@ -54,9 +62,14 @@ impl CopyRequirement<'_> {
 /// Returns the error if the contract has `on_partition = reject` and this node reaches too few replicas for the
 /// request. A replica that has only just fallen silent counts as reachable: a request that needs it ends at its
 /// deadline, and the answer states the outcome. A replica that was never heard does not count.
-pub(super) fn refuse_side(host: &Host<'_>, group: GroupId, request: &Request, op: &Op) -> Option<Problem> {
-    let holders = host.directory.holders(group);
-    let copies = CopyRequirement::new(host, request, CopyCounts::of(holders));
+pub(super) fn refuse_side(
+    context: &EngineContext<'_>,
+    group: GroupId,
+    request: &Request,
+    op: &Op,
+) -> Option<Problem> {
+    let holders = context.directory.holders(group);
+    let copies = CopyRequirement::new(context, request, CopyCounts::of(holders));
     let contract = copies.contract;
     let read = request.options.read.unwrap_or(contract.read);
     let needed = match op {
@@ -65,8 +78,8 @@ pub(super) fn refuse_side(host: &Host<'_>, group: GroupId, request: &Request, op
         Op::Query(Query::Range { .. } | Query::Count { .. }) => copies.counts.quorum,
         _ => copies.read().unwrap_or(1),
     };
-    let is_heard = |node| host.peers.has_heard(node) && host.peers.seems_there(host.now, node);
-    let is_there = |node| node == host.config.node || is_heard(node);
+    let is_heard = |node| context.peers.has_heard(node) && context.peers.seems_there(context.now, node);
+    let is_there = |node| node == context.config.node || is_heard(node);
     let there = holders.all().filter(|node| is_there(*node)).count();
     let lacks_majority = needed > 1 && holders.is_joint() && !holders.is_quorum(is_there);
     (contract.on_partition == OnPartition::Reject && (there < needed as usize || lacks_majority)).then(|| {

@@ -36,7 +36,7 @@ use wire::{
 pub use crate::api::superseded::{SupersededPage, SupersededWrite};
 use crate::{
     api::{Fatal, NodeEvent, Op, Request},
-    engine::Host,
+    engine::EngineContext,
 };
 use answers::AnswerError;
 pub(crate) use batches::validate;
@@ -82,34 +82,34 @@ impl LeaderlessGroups {
     /// Starts a group from its recovered log.
     pub fn start(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         log: Option<RecoveredGroup>,
         contract: &Contract,
     ) -> Result<(), Fatal> {
-        let mut random = ChaCha8Rng::seed_from_u64(host.boot ^ group.0);
-        let holders = host.directory.holders(group).all();
+        let mut random = ChaCha8Rng::seed_from_u64(context.boot ^ group.0);
+        let holders = context.directory.holders(group).all();
         let config = Config {
-            peers: holders.filter(|node| *node != host.config.node).collect(),
+            peers: holders.filter(|node| *node != context.config.node).collect(),
             kind: contract.values,
             limits: Limits {
-                outbox_bytes_max: host.config.limits.handoff_bytes_max,
-                requests_max: host.config.limits.pending_requests_max,
+                outbox_bytes_max: context.config.limits.handoff_bytes_max,
+                requests_max: context.config.limits.pending_requests_max,
                 ..Limits::default()
             },
             // 48 bits, because a session token holds one such ID per replica.
             new_actor: random.next_u64() >> 16,
             #[cfg(feature = "planted")]
-            planted: replica_bug(host.config.planted),
+            planted: replica_bug(context.config.planted),
         };
         // The next tick says whether the clock is trusted.
-        self.replicas.follow(conditions::conditions(host, false));
-        let started = self.replicas.start(host.store, group, &config, log);
-        self.carry_out(host, group, started.map_err(fatal(group))?);
-        self.follow_cluster_version(host);
-        if host.directory.topology().revision > 0 {
-            let placement = topology::placement(host, group);
-            self.give(host, group, Input::Placement(placement))?;
+        self.replicas.follow(conditions::conditions(context, false));
+        let started = self.replicas.start(context.store, group, &config, log);
+        self.carry_out(context, group, started.map_err(fatal(group))?);
+        self.follow_cluster_version(context);
+        if context.directory.topology().revision > 0 {
+            let placement = topology::placement(context, group);
+            self.give(context, group, Input::Placement(placement))?;
         }
         Ok(())
     }
@@ -142,24 +142,24 @@ impl LeaderlessGroups {
     /// Gives a request to a replica of its group, here or elsewhere, or refuses it.
     pub fn take(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         id: u64,
         request: Arc<Request>,
         deadline_ms: u64,
     ) -> Result<(), Fatal> {
-        let deadline_ms = deadline_ms.saturating_sub(TICKS_BEFORE_DEADLINE * host.config.timing.tick_ms);
+        let deadline_ms = deadline_ms.saturating_sub(TICKS_BEFORE_DEADLINE * context.config.timing.tick_ms);
         if let Op::Each(_) = request.op {
-            return self.take_batch(host, id, request, deadline_ms);
+            return self.take_batch(context, id, request, deadline_ms);
         }
-        match self.to_replica(host, group, &request, &request.op) {
+        match self.to_replica(context, group, &request, &request.op) {
             Ok(ask) => {
-                let values = host.directory.contract_of(&request).values;
+                let values = context.directory.contract_of(&request).values;
                 self.requests.insert(id, request);
-                self.ask_replica(host, (group, values), id, ask, deadline_ms)
+                self.ask_replica(context, (group, values), id, ask, deadline_ms)
             }
             Err(problem) => {
-                host.refuse(id, problem);
+                context.refuse(id, problem);
                 Ok(())
             }
         }
@@ -168,20 +168,20 @@ impl LeaderlessGroups {
     /// Takes a peer's message.
     pub fn step(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         group: GroupId,
         message: Message,
     ) -> Result<(), Fatal> {
         match message {
-            Message::Replica(bytes) => self.on_merge(host, from, group, &bytes),
+            Message::Replica(bytes) => self.on_merge(context, from, group, &bytes),
             Message::Part(part) => match self.long_messages.join(from, &part) {
-                Some(bytes) => self.on_merge(host, from, group, &bytes),
+                Some(bytes) => self.on_merge(context, from, group, &bytes),
                 None => Ok(()),
             },
-            Message::Ask(ask) => self.on_ask(host, from, group, &ask),
+            Message::Ask(ask) => self.on_ask(context, from, group, &ask),
             Message::Reply(response) => {
-                self.on_reply(host, from, &response);
+                self.on_reply(context, from, &response);
                 Ok(())
             }
         }
@@ -189,37 +189,42 @@ impl LeaderlessGroups {
 
     fn on_merge(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         group: GroupId,
         bytes: &[u8],
     ) -> Result<(), Fatal> {
-        if !LongMessages::fits(bytes.len(), &host.config.limits, self.replicas.split_records()) {
-            host.event(NodeEvent::ValueTooLong { group, bytes: bytes.len() });
+        if !LongMessages::fits(bytes.len(), &context.config.limits, self.replicas.split_records()) {
+            context.event(NodeEvent::ValueTooLong { group, bytes: bytes.len() });
             return Ok(());
         }
-        self.give(host, group, Input::Message { from, bytes })
+        self.give(context, group, Input::Message { from, bytes })
     }
 
     /// The write-ahead log has a group's entries up to this one on disk: they take effect.
-    pub fn written(&mut self, host: &mut Host<'_>, group: GroupId, index: u64) -> Result<(), Fatal> {
-        let work = self.replicas.written(host.store, host.now, group, index).map_err(fatal(group))?;
-        self.carry_out(host, group, work);
+    pub fn written(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: GroupId,
+        index: u64,
+    ) -> Result<(), Fatal> {
+        let work = self.replicas.written(context.store, context.now, group, index).map_err(fatal(group))?;
+        self.carry_out(context, group, work);
         Ok(())
     }
 
     /// Lets time pass. There is nothing else to poll: every call does its work at once. No key expires unless
     /// the node `trusts_clock`.
-    pub fn tick(&mut self, host: &mut Host<'_>, trusts_clock: bool) -> Result<(), Fatal> {
-        self.replicas.follow(conditions::conditions(host, trusts_clock));
-        self.follow_cluster_version(host);
-        let is_away = |peer: &NodeId| !host.peers.is_in_touch(host.now, *peer);
+    pub fn tick(&mut self, context: &mut EngineContext<'_>, trusts_clock: bool) -> Result<(), Fatal> {
+        self.replicas.follow(conditions::conditions(context, trusts_clock));
+        self.follow_cluster_version(context);
+        let is_away = |peer: &NodeId| !context.peers.is_in_touch(context.now, *peer);
         let away: Vec<NodeId> =
-            host.directory.topology().peers_of(host.config.node).filter(is_away).collect();
+            context.directory.topology().peers_of(context.config.node).filter(is_away).collect();
         for group in self.replicas.groups() {
-            self.give(host, group, Input::Tick { away: &away })?;
+            self.give(context, group, Input::Tick { away: &away })?;
         }
-        self.tick_remote(host)
+        self.tick_remote(context)
     }
 
     /// Forgets a request that was answered: its replica's response no longer matters.
@@ -228,44 +233,49 @@ impl LeaderlessGroups {
     }
 
     /// Lets the replicas write the formats that the cluster version allows.
-    fn follow_cluster_version(&mut self, host: &Host<'_>) {
-        if host.cluster_version >= versions::SECOND {
+    fn follow_cluster_version(&mut self, context: &EngineContext<'_>) {
+        if context.cluster_version >= versions::SECOND {
             self.replicas.keep_parts();
         }
-        if host.cluster_version >= versions::SEVENTH {
+        if context.cluster_version >= versions::SEVENTH {
             self.replicas.use_concurrent_rules();
         }
     }
 
-    fn give(&mut self, host: &mut Host<'_>, group: GroupId, input: Input<'_>) -> Result<(), Fatal> {
-        let work = self.replicas.handle(host.store, host.now, group, input).map_err(fatal(group))?;
-        self.carry_out(host, group, work);
+    fn give(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: GroupId,
+        input: Input<'_>,
+    ) -> Result<(), Fatal> {
+        let work = self.replicas.handle(context.store, context.now, group, input).map_err(fatal(group))?;
+        self.carry_out(context, group, work);
         Ok(())
     }
 
-    fn send(&mut self, host: &mut Host<'_>, group: GroupId, to: NodeId, message: bytes::Bytes) {
-        if !LongMessages::fits(message.len(), &host.config.limits, self.replicas.split_records()) {
-            host.event(NodeEvent::ValueTooLong { group, bytes: message.len() });
-        } else if LongMessages::is_long(message.len()) && host.cluster_version >= versions::FIFTH {
-            for part in self.long_messages.split(host.boot, message) {
-                host.send(group, to, part);
+    fn send(&mut self, context: &mut EngineContext<'_>, group: GroupId, to: NodeId, message: bytes::Bytes) {
+        if !LongMessages::fits(message.len(), &context.config.limits, self.replicas.split_records()) {
+            context.event(NodeEvent::ValueTooLong { group, bytes: message.len() });
+        } else if LongMessages::is_long(message.len()) && context.cluster_version >= versions::FIFTH {
+            for part in self.long_messages.split(context.boot, message) {
+                context.send(group, to, part);
             }
         } else {
-            host.send(group, to, PeerBody::Leaderless(message));
+            context.send(group, to, PeerBody::Leaderless(message));
         }
     }
 
-    fn carry_out(&mut self, host: &mut Host<'_>, group: GroupId, work: Work) {
-        work.writes.into_iter().for_each(|write| host.log.push(write));
+    fn carry_out(&mut self, context: &mut EngineContext<'_>, group: GroupId, work: Work) {
+        work.writes.into_iter().for_each(|write| context.log.push(write));
         for output in work.outputs {
             match output {
-                Output::Send { to, bytes } => self.send(host, group, to, bytes.into()),
+                Output::Send { to, bytes } => self.send(context, group, to, bytes.into()),
                 Output::Reply { id, reply } => {
-                    if !self.tell_peer(host, group, id, &reply) {
-                        self.answer(host, group, id, None, reply.map_err(AnswerError::Refused));
+                    if !self.tell_peer(context, group, id, &reply) {
+                        self.answer(context, group, id, None, reply.map_err(AnswerError::Refused));
                     }
                 }
-                Output::BadMessage { from, error } => host.disconnect(from, error.to_string()),
+                Output::BadMessage { from, error } => context.disconnect(from, error.to_string()),
                 Output::Log(_) => unreachable!("it became a write"),
             }
         }

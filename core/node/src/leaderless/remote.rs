@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     api::Fatal,
-    engine::Host,
+    engine::EngineContext,
     problems,
     request::{FORWARD_TIMEOUT_MS_MAX, forward_timeout_ms, forwards_seen::ForwardsSeen},
 };
@@ -87,17 +87,17 @@ impl LeaderlessGroups {
     /// Sends a request to a replica of a group: the local replica if it serves clients, otherwise a remote replica.
     pub(super) fn ask_replica(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         (group, values): (GroupId, Values),
         id: u64,
         request: Ask,
         deadline_ms: u64,
     ) -> Result<(), Fatal> {
         if self.serves(group) {
-            return self.give(host, group, Input::Request { id, request, deadline_ms });
+            return self.give(context, group, Input::Request { id, request, deadline_ms });
         }
-        let counts = topology::counts(host, group);
-        let came_ms = host.now.mono_ms;
+        let counts = topology::counts(context, group);
+        let came_ms = context.now.mono_ms;
         let forwarded = ForwardedRequest {
             id,
             group,
@@ -109,15 +109,16 @@ impl LeaderlessGroups {
             tries: 0,
             sent: None,
         };
-        self.forward(host, forwarded);
+        self.forward(context, forwarded);
         Ok(())
     }
 
     /// The holders that seem reachable and whose boot number is known, except those that are stopping.
-    fn askable(&self, host: &Host<'_>, group: GroupId) -> Vec<NodeId> {
-        let is_there =
-            |node: &NodeId| self.remote.boots.contains_key(node) && host.peers.keeps_running(host.now, *node);
-        host.directory.holders(group).all().filter(is_there).collect()
+    fn askable(&self, context: &EngineContext<'_>, group: GroupId) -> Vec<NodeId> {
+        let is_there = |node: &NodeId| {
+            self.remote.boots.contains_key(node) && context.peers.keeps_running(context.now, *node)
+        };
+        context.directory.holders(group).all().filter(is_there).collect()
     }
 
     /// Whether a peer owes the response to a change.
@@ -127,31 +128,31 @@ impl LeaderlessGroups {
     }
 
     /// Sends a request to a reachable replica. Retries rotate through the replicas.
-    fn forward(&mut self, host: &mut Host<'_>, mut forwarded: ForwardedRequest) {
-        let there = self.askable(host, forwarded.group);
-        let number = host.ids.take(1);
+    fn forward(&mut self, context: &mut EngineContext<'_>, mut forwarded: ForwardedRequest) {
+        let there = self.askable(context, forwarded.group);
+        let number = context.ids.take(1);
         // The node's id offsets the choice, so that nodes start with different replicas.
-        let chosen = (host.config.node.0 as usize).wrapping_add(forwarded.tries).checked_rem(there.len());
-        forwarded.sent = chosen.map(|chosen| (there[chosen], host.now.mono_ms));
+        let chosen = (context.config.node.0 as usize).wrapping_add(forwarded.tries).checked_rem(there.len());
+        forwarded.sent = chosen.map(|chosen| (there[chosen], context.now.mono_ms));
         if let Some((to, _)) = forwarded.sent {
             forwarded.tries += 1;
             let ask = LeaderlessRequest {
                 id: number,
-                boot: host.boot,
+                boot: context.boot,
                 to_boot: self.remote.boots[&to],
-                timeout_ms: forward_timeout_ms(host.now.mono_ms, forwarded.deadline_ms),
+                timeout_ms: forward_timeout_ms(context.now.mono_ms, forwarded.deadline_ms),
                 request: forwarded.request.encode().into(),
-                counts: topology::write_counts(host, forwarded.counts),
+                counts: topology::write_counts(context, forwarded.counts),
             };
-            host.send(forwarded.group, to, PeerBody::LeaderlessRequest(ask));
+            context.send(forwarded.group, to, PeerBody::LeaderlessRequest(ask));
         }
         self.remote.forwarded.insert(number, forwarded);
     }
 
     /// Retries unsent requests and unanswered reads. Fails requests that are past their deadline, or that have had no
     /// reachable replica for too long.
-    pub(super) fn tick_remote(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        let now = host.now;
+    pub(super) fn tick_remote(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
+        let now = context.now;
         let remote = &mut self.remote;
         remote.taken.retain(|_, taken| now.mono_ms < taken.deadline_ms + FORWARD_SILENCE_MS);
         let due = |forwarded: &ForwardedRequest| match forwarded.sent {
@@ -159,7 +160,7 @@ impl LeaderlessGroups {
             Some((_, sent_ms)) => forwarded.is_read() && now.mono_ms >= forwarded.patient_until_ms(sent_ms),
             None => true,
         };
-        let no_quorum_after_ms = host.config.timing.no_quorum_after_ms;
+        let no_quorum_after_ms = context.config.timing.no_quorum_after_ms;
         let due: Vec<(u64, ForwardedRequest)> =
             remote.forwarded.extract_if(.., |_, forwarded| due(forwarded)).collect();
         for (_, forwarded) in due {
@@ -167,42 +168,42 @@ impl LeaderlessGroups {
                 forwarded.unheard()
             } else if self.serves(forwarded.group) {
                 let ForwardedRequest { id, group, mut request, counts, deadline_ms, .. } = forwarded;
-                request.convert_copies(counts, topology::counts(host, group));
-                self.give(host, group, Input::Request { id, request, deadline_ms })?;
+                request.convert_copies(counts, topology::counts(context, group));
+                self.give(context, group, Input::Request { id, request, deadline_ms })?;
                 continue;
             } else if forwarded.sent.is_none()
                 && now.mono_ms >= forwarded.came_ms + no_quorum_after_ms
-                && self.askable(host, forwarded.group).is_empty()
+                && self.askable(context, forwarded.group).is_empty()
             {
-                let holders = host.directory.holders(forwarded.group).all();
+                let holders = context.directory.holders(forwarded.group).all();
                 problems::no_copy_in_reach(
-                    &holders.filter(|node| *node != host.config.node).collect::<Vec<_>>(),
+                    &holders.filter(|node| *node != context.config.node).collect::<Vec<_>>(),
                 )
             } else {
-                self.forward(host, forwarded);
+                self.forward(context, forwarded);
                 continue;
             };
-            self.answer(host, forwarded.group, forwarded.id, None, Err(AnswerError::Problem(problem)));
+            self.answer(context, forwarded.group, forwarded.id, None, Err(AnswerError::Problem(problem)));
         }
         Ok(())
     }
 
     /// Records a peer's boot number. A new number means that the peer restarted, so requests to it may be lost.
-    pub fn on_boot(&mut self, host: &mut Host<'_>, peer: NodeId, boot: u64) {
+    pub fn on_boot(&mut self, context: &mut EngineContext<'_>, peer: NodeId, boot: u64) {
         if self.remote.boots.insert(peer, boot).is_some_and(|before| before != boot) {
-            self.unheard_from(host, peer);
+            self.unheard_from(context, peer);
         }
     }
 
     /// Handles a lost connection. The peer may be restarting, so it gets no requests until it reports its boot number
     /// again.
-    pub fn on_peer_down(&mut self, host: &mut Host<'_>, peer: NodeId) {
+    pub fn on_peer_down(&mut self, context: &mut EngineContext<'_>, peer: NodeId) {
         self.remote.boots.remove(&peer);
-        self.unheard_from(host, peer);
+        self.unheard_from(context, peer);
     }
 
     /// Handles the requests in flight to a peer, which may be lost: reads are retried, and changes fail.
-    fn unheard_from(&mut self, host: &mut Host<'_>, peer: NodeId) {
+    fn unheard_from(&mut self, context: &mut EngineContext<'_>, peer: NodeId) {
         let asked = |forwarded: &ForwardedRequest| forwarded.sent.is_some_and(|(to, _)| to == peer);
         let lost: Vec<(u64, ForwardedRequest)> =
             self.remote.forwarded.extract_if(.., |_, forwarded| asked(forwarded)).collect();
@@ -212,7 +213,7 @@ impl LeaderlessGroups {
                 self.remote.forwarded.insert(number, ForwardedRequest { sent: None, ..forwarded });
             } else {
                 let problem = problems::replica_lost(peer);
-                self.answer(host, forwarded.group, forwarded.id, None, Err(AnswerError::Problem(problem)));
+                self.answer(context, forwarded.group, forwarded.id, None, Err(AnswerError::Problem(problem)));
             }
         }
     }
@@ -220,66 +221,74 @@ impl LeaderlessGroups {
     /// Handles a peer's request to a local replica.
     pub(super) fn on_ask(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         group: GroupId,
         ask: &LeaderlessRequest,
     ) -> Result<(), Fatal> {
-        let is_new = ask.to_boot == host.boot && self.remote.seen.first_time(from, ask.boot, ask.id);
-        types::planted!(let is_new = is_new || host.has_bug(raft_group::Planted::AskTakenTwice));
+        let is_new = ask.to_boot == context.boot && self.remote.seen.first_time(from, ask.boot, ask.id);
+        types::planted!(let is_new = is_new || context.has_bug(raft_group::Planted::AskTakenTwice));
         if !is_new {
             return Ok(());
         }
         let response =
             LeaderlessResponse { id: ask.id, boot: ask.boot, told: None, no_space: false, counts: None };
         if !self.serves(group) {
-            host.send(group, from, PeerBody::LeaderlessResponse(response));
+            context.send(group, from, PeerBody::LeaderlessResponse(response));
             return Ok(());
         }
         let mut request = match Ask::decode(&ask.request) {
             Ok(request) => request,
             Err(error) => {
-                host.disconnect(from, format!("a request to a replica cannot be decoded: {error}"));
+                context.disconnect(from, format!("a request to a replica cannot be decoded: {error}"));
                 return Ok(());
             }
         };
-        request.convert_copies(topology::read_counts(host, group, ask.counts), topology::counts(host, group));
-        if refuse_for_space(host, &request).is_some() {
-            host.send(
+        request.convert_copies(
+            topology::read_counts(context, group, ask.counts),
+            topology::counts(context, group),
+        );
+        if refuse_for_space(context, &request).is_some() {
+            context.send(
                 group,
                 from,
                 PeerBody::LeaderlessResponse(LeaderlessResponse { no_space: true, ..response }),
             );
             return Ok(());
         }
-        let id = host.ids.take(1);
-        let deadline_ms = host.now.mono_ms + ask.timeout_ms.min(FORWARD_TIMEOUT_MS_MAX);
+        let id = context.ids.take(1);
+        let deadline_ms = context.now.mono_ms + ask.timeout_ms.min(FORWARD_TIMEOUT_MS_MAX);
         self.remote.taken.insert(id, PeerRequest { from, boot: ask.boot, id: ask.id, deadline_ms });
-        self.give(host, group, Input::Request { id, request, deadline_ms })
+        self.give(context, group, Input::Request { id, request, deadline_ms })
     }
 
     /// Sends the local replica's result to the peer that made the request. Returns false if the request did not come
     /// from a peer.
     pub(super) fn tell_peer(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         id: u64,
         result: &ReplicaResult,
     ) -> bool {
         let Some(PeerRequest { from, boot, id, .. }) = self.remote.taken.remove(&id) else { return false };
-        let counts = topology::write_counts(host, topology::counts(host, group));
+        let counts = topology::write_counts(context, topology::counts(context, group));
         let response =
             LeaderlessResponse { id, boot, told: Some(encode_reply(result).into()), no_space: false, counts };
-        host.send(group, from, PeerBody::LeaderlessResponse(response));
+        context.send(group, from, PeerBody::LeaderlessResponse(response));
         true
     }
 
     /// Handles a peer's response: its replica's result, or a notice that the replica has no space or does not serve.
-    pub(super) fn on_reply(&mut self, host: &mut Host<'_>, from: NodeId, answer: &LeaderlessResponse) {
+    pub(super) fn on_reply(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        from: NodeId,
+        answer: &LeaderlessResponse,
+    ) {
         let asked = |forwarded: &ForwardedRequest| forwarded.sent.is_some_and(|(to, _)| to == from);
         let waits = self.remote.forwarded.get(&answer.id).is_some_and(asked);
-        if answer.boot != host.boot || !waits {
+        if answer.boot != context.boot || !waits {
             return;
         }
         let mut forwarded = self.remote.forwarded.remove(&answer.id).expect("it was just there");
@@ -287,7 +296,7 @@ impl LeaderlessGroups {
             Some(encoded) => match decode_reply(encoded, forwarded.values) {
                 Ok(result) => result.map_err(AnswerError::Refused),
                 Err(error) => {
-                    host.disconnect(from, format!("a replica's response cannot be decoded: {error}"));
+                    context.disconnect(from, format!("a replica's response cannot be decoded: {error}"));
                     Err(AnswerError::Problem(forwarded.unheard()))
                 }
             },
@@ -299,7 +308,7 @@ impl LeaderlessGroups {
                 return;
             }
         };
-        let counts = topology::read_counts(host, forwarded.group, answer.counts);
-        self.answer(host, forwarded.group, forwarded.id, Some((from, counts)), result);
+        let counts = topology::read_counts(context, forwarded.group, answer.counts);
+        self.answer(context, forwarded.group, forwarded.id, Some((from, counts)), result);
     }
 }

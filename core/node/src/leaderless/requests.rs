@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     api::{Op, Request, space_level::SpaceLevel},
-    engine::Host,
+    engine::EngineContext,
     problems,
     request::value_kinds::refuse_op,
 };
@@ -33,7 +33,7 @@ impl LeaderlessGroups {
     /// Why the keyspace cannot carry the request out, or not now.
     pub(super) fn to_replica(
         &self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         group: GroupId,
         request: &Request,
         op: &Op,
@@ -41,7 +41,7 @@ impl LeaderlessGroups {
         if let Op::Copies(copies) = op {
             return Ok(Ask::Spread { after: request.options.session.vector(group), copies: *copies });
         }
-        let contract = host.directory.contract_of(request);
+        let contract = context.directory.contract_of(request);
         if let Some(problem) = refuse_op(contract.values, op) {
             return Err(problem);
         }
@@ -62,7 +62,7 @@ impl LeaderlessGroups {
             ));
         }
         let after = with_what_was_read(after, op)?;
-        let copies = CopyRequirement::new(host, request, topology::counts(host, group));
+        let copies = CopyRequirement::new(context, request, topology::counts(context, group));
         let change = |key: &Vec<u8>, change| Ask::Change {
             key: key.clone(),
             change,
@@ -109,15 +109,15 @@ impl LeaderlessGroups {
             }
             other => return Err(refuse(other)),
         };
-        if let Some(problem) = refuse_side(host, group, request, op) {
+        if let Some(problem) = refuse_side(context, group, request, op) {
             return Err(problem);
         }
         if self.serves(group)
-            && let Some(problem) = refuse_for_space(host, &ask)
+            && let Some(problem) = refuse_for_space(context, &ask)
         {
             return Err(problem);
         }
-        if let Some(problem) = refuse_for_copies(host, group, &ask) {
+        if let Some(problem) = refuse_for_copies(context, group, &ask) {
             return Err(problem);
         }
         if let Ask::Change { key, .. } | Ask::Read { key, .. } | Ask::ReadPart { key, .. } = &ask
@@ -131,14 +131,14 @@ impl LeaderlessGroups {
 }
 
 /// The refusal of a change that this node's disk has no room for.
-pub(super) fn refuse_for_space(host: &Host<'_>, ask: &Ask) -> Option<Problem> {
-    let node = host.config.node;
+pub(super) fn refuse_for_space(context: &EngineContext<'_>, ask: &Ask) -> Option<Problem> {
+    let node = context.config.node;
     match ask {
         Ask::Change { change: Change::Delete | Change::End, .. } => {
-            (host.room() < SpaceLevel::Freeing).then(|| problems::no_space_left(node))
+            (context.room() < SpaceLevel::Freeing).then(|| problems::no_space_left(node))
         }
         Ask::Change { .. } | Ask::Relist { .. } => {
-            (host.room() < SpaceLevel::Everything).then(|| problems::no_space(&[node]))
+            (context.room() < SpaceLevel::Everything).then(|| problems::no_space(&[node]))
         }
         _ => None,
     }
@@ -146,11 +146,12 @@ pub(super) fn refuse_for_space(host: &Host<'_>, ask: &Ask) -> Option<Problem> {
 
 /// The refusal of a write that needs more copies than there are replicas with room. It would be applied here, and then
 /// fail at its deadline.
-fn refuse_for_copies(host: &Host<'_>, group: GroupId, ask: &Ask) -> Option<Problem> {
+fn refuse_for_copies(context: &EngineContext<'_>, group: GroupId, ask: &Ask) -> Option<Problem> {
     let Ask::Change { change: Change::Operate(_), copies: copies @ 2.., .. } = ask else { return None };
-    let is_short = |node: &NodeId| host.peer_room(*node) < SpaceLevel::Everything;
-    host.directory.topology().peers_of(host.config.node).find(is_short)?;
-    let (short, others): (Vec<NodeId>, Vec<NodeId>) = host.directory.holders(group).all().partition(is_short);
+    let is_short = |node: &NodeId| context.peer_room(*node) < SpaceLevel::Everything;
+    context.directory.topology().peers_of(context.config.node).find(is_short)?;
+    let (short, others): (Vec<NodeId>, Vec<NodeId>) =
+        context.directory.holders(group).all().partition(is_short);
     (others.len() < *copies as usize).then(|| problems::no_space(&short))
 }
 

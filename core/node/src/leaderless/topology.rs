@@ -8,15 +8,16 @@ use types::{
 use wire::message::WireCopyCounts;
 
 use super::LeaderlessGroups;
-use crate::{api::Fatal, engine::Host};
+use crate::{api::Fatal, engine::EngineContext};
 
-fn fixed_replicas(host: &Host<'_>, group: GroupId) -> Option<u32> {
-    host.directory.of_group(group).and_then(|keyspace| keyspace.fixed_replicas)
+fn fixed_replicas(context: &EngineContext<'_>, group: GroupId) -> Option<u32> {
+    context.directory.of_group(group).and_then(|keyspace| keyspace.fixed_replicas)
 }
 
 /// The placement of a group in this node's topology.
-pub(super) fn placement(host: &Host<'_>, group: GroupId) -> Placement {
-    let (topology, own, fixed) = (host.directory.topology(), host.config.own(), fixed_replicas(host, group));
+pub(super) fn placement(context: &EngineContext<'_>, group: GroupId) -> Placement {
+    let (topology, own, fixed) =
+        (context.directory.topology(), context.config.own(), fixed_replicas(context, group));
     let running =
         topology.nodes.iter().filter(|(node, record)| **node != own.node && record.state != NodeState::Lost);
     let running = running.map(|(node, record)| Replica { node: *node, id: record.replica });
@@ -26,7 +27,7 @@ pub(super) fn placement(host: &Host<'_>, group: GroupId) -> Placement {
     let is_first_holder = topology.first_holders(group, fixed).contains(&own);
     Placement {
         own: own.node,
-        holders: host.directory.holders(group).clone(),
+        holders: context.directory.holders(group).clone(),
         peers,
         writers,
         is_first_holder,
@@ -34,26 +35,30 @@ pub(super) fn placement(host: &Host<'_>, group: GroupId) -> Placement {
 }
 
 /// A group's counts in this node's topology.
-pub(super) fn counts(host: &Host<'_>, group: GroupId) -> CopyCounts {
-    CopyCounts::of(host.directory.holders(group))
+pub(super) fn counts(context: &EngineContext<'_>, group: GroupId) -> CopyCounts {
+    CopyCounts::of(context.directory.holders(group))
 }
 
 /// Counts for a message. Until the holders change for the first time, they are left out.
 pub(super) fn write_counts(
-    host: &Host<'_>,
+    context: &EngineContext<'_>,
     CopyCounts { all, quorum }: CopyCounts,
 ) -> Option<WireCopyCounts> {
-    (host.directory.topology().generation() > 0).then_some(WireCopyCounts { all, quorum })
+    (context.directory.topology().generation() > 0).then_some(WireCopyCounts { all, quorum })
 }
 
 /// The inverse of [`write_counts`].
-pub(super) fn read_counts(host: &Host<'_>, group: GroupId, sent: Option<WireCopyCounts>) -> CopyCounts {
-    let topology = host.directory.topology();
+pub(super) fn read_counts(
+    context: &EngineContext<'_>,
+    group: GroupId,
+    sent: Option<WireCopyCounts>,
+) -> CopyCounts {
+    let topology = context.directory.topology();
     match sent {
         Some(WireCopyCounts { all, quorum }) => CopyCounts { all, quorum },
-        None if topology.generation() == 0 => counts(host, group),
+        None if topology.generation() == 0 => counts(context, group),
         None => {
-            let first = topology.first_holders(group, fixed_replicas(host, group));
+            let first = topology.first_holders(group, fixed_replicas(context, group));
             CopyCounts::of(&Holders::fixed(first.iter().map(|replica| replica.node).collect()))
         }
     }
@@ -61,11 +66,11 @@ pub(super) fn read_counts(host: &Host<'_>, group: GroupId, sent: Option<WireCopy
 
 impl LeaderlessGroups {
     /// Gives each replica its placement in a new topology.
-    pub fn follow_topology(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        self.long_messages.keep_senders(|node| host.directory.topology().nodes.contains_key(&node));
+    pub fn follow_topology(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
+        self.long_messages.keep_senders(|node| context.directory.topology().nodes.contains_key(&node));
         for group in self.replicas.groups() {
-            let placement = placement(host, group);
-            self.give(host, group, Input::Placement(placement))?;
+            let placement = placement(context, group);
+            self.give(context, group, Input::Placement(placement))?;
         }
         Ok(())
     }
@@ -82,8 +87,9 @@ impl LeaderlessGroups {
     }
 
     /// Whether the data of this node's outgoing replicas has reached a majority of the new holders.
-    pub fn has_handed_over(&mut self, host: &mut Host<'_>) -> bool {
-        let is_outgoing = |group: GroupId| host.directory.holders(group).outgoing.contains(&host.config.node);
+    pub fn has_handed_over(&mut self, context: &mut EngineContext<'_>) -> bool {
+        let is_outgoing =
+            |group: GroupId| context.directory.holders(group).outgoing.contains(&context.config.node);
         // Every replica is asked, because its first answer fixes the changes to hand over.
         let answers =
             self.replicas.iter_mut().map(|(group, replica)| !is_outgoing(group) || replica.has_handed_over());
@@ -91,7 +97,7 @@ impl LeaderlessGroups {
     }
 
     /// Whether the holders have all data of this leaving node.
-    pub fn is_drained(&mut self, _: &mut Host<'_>) -> bool {
+    pub fn is_drained(&mut self, _: &mut EngineContext<'_>) -> bool {
         self.replicas.iter_mut().map(|(_, replica)| replica.is_drained()).filter(|is_done| !is_done).count()
             == 0
     }

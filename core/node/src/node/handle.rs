@@ -64,7 +64,7 @@ impl Node {
             }
             Input::Written { seq, took_us } => {
                 for (group, ready) in self.disk.on_written(now, seq, took_us) {
-                    self.with_engines(now, |engines, host| engines.written(host, group, ready))?;
+                    self.with_engines(now, |engines, context| engines.written(context, group, ready))?;
                 }
             }
             Input::Space { free_bytes, log_is_full } => self.on_space(now, free_bytes, log_is_full),
@@ -77,7 +77,7 @@ impl Node {
                 self.engines.raft.checkpoint_failed();
             }
             Input::InstallDone(done) => {
-                if !self.with_engines(now, |engines, host| engines.raft.on_install_done(host, done))? {
+                if !self.with_engines(now, |engines, context| engines.raft.on_install_done(context, done))? {
                     // The keyspace was deleted during the installation, which left rows to remove.
                     self.find_deleted();
                 }
@@ -97,7 +97,7 @@ impl Node {
         });
         self.disk.on_tick();
         let log_sync_us = self.disk.log_sync_us(now, &self.config);
-        self.with_engines(now, |engines, host| engines.maintain(host, log_sync_us))?;
+        self.with_engines(now, |engines, context| engines.maintain(context, log_sync_us))?;
         let upgrade =
             self.catalog.tick_upgrade(now, &self.config, self.directory.topology(), &self.engines.raft);
         self.submit_all(upgrade);
@@ -107,11 +107,11 @@ impl Node {
         self.tick_sessions(now);
         self.engines.paxos.tick();
         let trusts_clock = self.wall_clocks.are_compared(now, self.directory.topology());
-        self.with_engines(now, |engines, host| engines.leaderless.tick(host, trusts_clock))?;
+        self.with_engines(now, |engines, context| engines.leaderless.tick(context, trusts_clock))?;
         let keep_alives = self.router.due_keep_alives(now);
         self.submit_all(keep_alives);
         let takes_part = self.standing == Participation::Member;
-        self.with_engines(now, |engines, host| engines.raft.tick(host, takes_part))
+        self.with_engines(now, |engines, context| engines.raft.tick(context, takes_part))
     }
 
     /// Takes a peer's message. A message that breaks the protocol closes the connection, and never stops this node.
@@ -162,20 +162,20 @@ impl Node {
                 }
                 self.wall_clocks.on_heartbeat(now, from, &heartbeat);
                 self.catalog.on_heartbeat(now, from, &heartbeat);
-                self.with_engines(now, |engines, host| {
-                    engines.leaderless.on_boot(host, from, heartbeat.boot)
+                self.with_engines(now, |engines, context| {
+                    engines.leaderless.on_boot(context, from, heartbeat.boot)
                 });
                 self.disk.on_peer_room(from, heartbeat.room, heartbeat.space_news);
             }
             PeerBody::Provisional(sync) => {
                 self.start_fallback(now, group)?;
                 if self.engines.has_fallback(group) {
-                    self.with_fallback(now, group, |fallback, host, replica| {
-                        fallback.step(host, replica, from, &sync)
+                    self.with_fallback(now, group, |fallback, context, replica| {
+                        fallback.step(context, replica, from, &sync)
                     })?;
                 }
             }
-            body => self.with_engines(now, |engines, host| engines.step(host, from, group, body))?,
+            body => self.with_engines(now, |engines, context| engines.step(context, from, group, body))?,
         }
         Ok(())
     }
@@ -186,7 +186,7 @@ impl Node {
             self.peers.on_down(peer);
         }
         self.catalog.on_peer_down(peer);
-        self.with_engines(now, |engines, host| engines.on_peer_down(host, peer));
+        self.with_engines(now, |engines, context| engines.on_peer_down(context, peer));
         for id in self.router.forwarded_to(peer) {
             types::planted!(if self.config.has_bug(raft_group::Planted::ProgramResentInSameTerm)
                 && self.router.awaits_log(id)

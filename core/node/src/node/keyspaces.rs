@@ -38,7 +38,7 @@ impl Node {
         if self.directory.topology().revision != revision {
             let names: Vec<String> = self.directory.iter().map(|(name, _)| name.to_owned()).collect();
             names.iter().try_for_each(|name| self.start_groups(now, name))?;
-            self.with_engines(now, |engines, host| engines.follow_topology(host))?;
+            self.with_engines(now, |engines, context| engines.follow_topology(context))?;
         }
         self.directory.set_revision(self.disk.store().state(GroupId::META).revision);
         self.engines.raft.follow_directory(self.disk.store(), &self.directory)?;
@@ -72,7 +72,9 @@ impl Node {
                 || self.directory.topology().has_copy(group, keyspace.fixed_replicas, self.config.own());
             if belongs_here && !self.engines.runs(group) {
                 let log = self.disk.claim_log(group);
-                self.with_engines(now, |engines, host| engines.start(host, name, &keyspace, group, log))?;
+                self.with_engines(now, |engines, context| {
+                    engines.start(context, name, &keyspace, group, log)
+                })?;
                 self.outbox.event(NodeEvent::GroupStarted { group, keyspace: name.to_owned() });
             }
         }
@@ -101,7 +103,7 @@ impl Node {
     pub(super) fn start_fallback(&mut self, now: Now, group: GroupId) -> Result<(), Fatal> {
         let Some(shard) = self.engines.shard_without_fallback(&self.directory, group) else { return Ok(()) };
         let log = self.disk.claim_log(group.provisional_log());
-        self.with_engines(now, |engines, host| engines.start_fallback(host, shard, log))
+        self.with_engines(now, |engines, context| engines.start_fallback(context, shard, log))
     }
 
     /// Schedules the removal of deleted groups from the disk.

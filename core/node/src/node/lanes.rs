@@ -183,9 +183,9 @@ impl Node {
             effects.append(&mut lane.passed_on);
             engines.push((lane.number, lane.raft));
         }
-        self.with_engines(now, |own, host| {
-            host.effects.append(&mut effects);
-            engines.into_iter().try_for_each(|(lane, lent)| own.raft.take_back(host, lane, lent))
+        self.with_engines(now, |own, context| {
+            context.effects.append(&mut effects);
+            engines.into_iter().try_for_each(|(lane, lent)| own.raft.take_back(context, lane, lent))
         })
     }
 }

@@ -39,7 +39,7 @@ use crate::{
     degrade::{self, Fallback},
     directory::{Directory, META_NAME},
     disk::Disk,
-    engine::{Effect, Host, SPARE_ITEMS_MAX},
+    engine::{Effect, EngineContext, SPARE_ITEMS_MAX},
     engines::Engines,
     lanes::Queue,
     members::{Peers, wall_clocks::WallClocks},
@@ -106,18 +106,22 @@ impl Node {
         };
         node.directory.set_topology(Arc::new(Topology::founding(&node.config.founders)));
         let log = node.disk.claim_log(GroupId::META);
-        node.with_engines(now, |engines, host| {
-            engines.raft.start(host, META_NAME.into(), GroupId::META, log)
+        node.with_engines(now, |engines, context| {
+            engines.raft.start(context, META_NAME.into(), GroupId::META, log)
         })?;
         node.follow_catalog(now)?;
         Ok(node)
     }
 
     /// Calls the engines, and then carries out their effects.
-    fn with_engines<T>(&mut self, now: Now, call: impl FnOnce(&mut Engines, &mut Host<'_>) -> T) -> T {
+    fn with_engines<T>(
+        &mut self,
+        now: Now,
+        call: impl FnOnce(&mut Engines, &mut EngineContext<'_>) -> T,
+    ) -> T {
         let mut effects = std::mem::take(&mut self.spare_effects);
         let (store, log, space) = self.disk.lend();
-        let mut host = Host {
+        let mut context = EngineContext {
             now,
             boot: self.boot,
             cluster_version: self.catalog.cluster_version(),
@@ -131,7 +135,7 @@ impl Node {
             space,
             effects: &mut effects,
         };
-        let result = call(&mut self.engines, &mut host);
+        let result = call(&mut self.engines, &mut context);
         if !effects.is_empty() {
             self.carry_out(now, &mut effects);
             effects.shrink_to(SPARE_ITEMS_MAX);
@@ -145,10 +149,10 @@ impl Node {
         &mut self,
         now: Now,
         group: GroupId,
-        call: impl FnOnce(&mut Fallback, &mut Host<'_>, &degrade::Replica) -> Result<T, Fatal>,
+        call: impl FnOnce(&mut Fallback, &mut EngineContext<'_>, &degrade::Replica) -> Result<T, Fatal>,
     ) -> Result<T, Fatal> {
         let standing = self.standing;
-        self.with_engines(now, |engines, host| engines.with_fallback(host, standing, group, call))
+        self.with_engines(now, |engines, context| engines.with_fallback(context, standing, group, call))
     }
 
     fn carry_out(&mut self, now: Now, effects: &mut Vec<Effect>) {

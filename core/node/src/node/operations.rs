@@ -30,7 +30,7 @@ impl Node {
     /// Starts transferring all of this node's leaderships, now and later, because the process is about to stop.
     pub fn prepare_stop(&mut self, now: Now) {
         self.peers.announce_stop();
-        self.with_engines(now, |engines, host| engines.raft.transfer_to_stop(host));
+        self.with_engines(now, |engines, context| engines.raft.transfer_to_stop(context));
     }
 
     /// Whether this node is ready to stop. Other nodes then lead every group that they can. Reachable peers that keep
@@ -42,7 +42,7 @@ impl Node {
 
     /// Requests a checkpoint of a group's present state, and a comparison of its replicas if the group has leaders.
     pub fn begin_verify(&mut self, now: Now, group: GroupId) {
-        self.with_engines(now, |engines, host| engines.raft.begin_verify(host, group));
+        self.with_engines(now, |engines, context| engines.raft.begin_verify(context, group));
     }
 
     /// Replaces this node's replica of a keyspace by a snapshot from its leader. The rebuild ends once the replica has

@@ -46,7 +46,7 @@ impl Node {
             self.route(now)?;
             self.poll_raft(now)?;
         }
-        self.with_engines(now, |engines, host| engines.paxos.poll(host))?;
+        self.with_engines(now, |engines, context| engines.paxos.poll(context))?;
         if self.catalog.take_changed() {
             self.follow_catalog(now)?;
         }
@@ -82,7 +82,7 @@ impl Node {
 
     /// Follows roles before it routes, so that requests released by a change of leaders find the new leader at once.
     fn follow_and_route(&mut self, now: Now) -> Result<(), Fatal> {
-        self.with_engines(now, |engines, host| engines.raft.follow_roles(host));
+        self.with_engines(now, |engines, context| engines.raft.follow_roles(context));
         self.admit_known(now);
         self.submit_waiting(now);
         self.route(now)
@@ -96,7 +96,7 @@ impl Node {
         }
         let mut last = None;
         while let Some(group) = self.engines.raft.next_active(last) {
-            self.with_engines(now, |engines, host| engines.poll_raft(host, group))?;
+            self.with_engines(now, |engines, context| engines.poll_raft(context, group))?;
             last = Some(group);
         }
         Ok(())
@@ -107,7 +107,7 @@ impl Node {
         let (standing, mut submitted) = (self.standing, false);
         for group in self.engines.due_fallbacks() {
             submitted |=
-                self.with_engines(now, |engines, host| engines.poll_fallback(host, standing, group))?;
+                self.with_engines(now, |engines, context| engines.poll_fallback(context, standing, group))?;
         }
         Ok(submitted)
     }

@@ -12,7 +12,7 @@ use crate::{
     api::{Fatal, Op, Reply, ReplyBody, Request, catalog::CatalogOp, participation::Participation},
     catalog::scripts,
     degrade::Step,
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     problems,
     raft::{RaftGroups, lost_writes, reads::Replicas},
     request::{Origin, Place, Submission},
@@ -81,7 +81,7 @@ impl Node {
                 Err(problem) => self.answer(id, Err(problem)),
             }
         }
-        self.with_engines(now, |engines, host| engines.raft.send_read_index(host));
+        self.with_engines(now, |engines, context| engines.raft.send_read_index(context));
         Ok(())
     }
 
@@ -99,11 +99,11 @@ impl Node {
             self.answer_superseded(id, &request, after)?;
         } else if self.engines.paxos.log(group).is_some() {
             self.router.place(id, Place::Proposing(group));
-            self.with_engines(now, |engines, host| engines.paxos.take(host, group, id, request));
+            self.with_engines(now, |engines, context| engines.paxos.take(context, group, id, request));
         } else if self.directory.is_leaderless(&request.keyspace) {
             self.router.place(id, Place::Leaderless(group));
-            self.with_engines(now, |engines, host| {
-                engines.leaderless.take(host, group, id, request, deadline_ms)
+            self.with_engines(now, |engines, context| {
+                engines.leaderless.take(context, group, id, request, deadline_ms)
             })?;
         } else if let Op::Each(_) | Op::Copies(_) = request.op {
             self.answer(id, Err(problems::only_without_leader()));
@@ -124,8 +124,8 @@ impl Node {
         deadline_ms: u64,
     ) -> Result<(), Fatal> {
         self.start_fallback(now, group)?;
-        let step = self.with_fallback(now, group, |fallback, host, replica| {
-            fallback.take(host, replica, (id, deadline_ms), request)
+        let step = self.with_fallback(now, group, |fallback, context, replica| {
+            fallback.take(context, replica, (id, deadline_ms), request)
         })?;
         match step {
             Step::Raft => self.route_to_raft(now, id, group)?,
@@ -207,8 +207,12 @@ impl RequestPath for Node {
         &self.router
     }
 
-    fn with_raft<T>(&mut self, now: Now, call: impl FnOnce(&mut RaftGroups, &mut Host<'_>) -> T) -> T {
-        self.with_engines(now, |engines, host| call(&mut engines.raft, host))
+    fn with_raft<T>(
+        &mut self,
+        now: Now,
+        call: impl FnOnce(&mut RaftGroups, &mut EngineContext<'_>) -> T,
+    ) -> T {
+        self.with_engines(now, |engines, context| call(&mut engines.raft, context))
     }
 
     fn answer_hlc(&mut self) -> Hlc {

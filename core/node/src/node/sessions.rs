@@ -114,7 +114,7 @@ impl Node {
     fn ask_leaders(&mut self, now: Now, groups: BTreeSet<GroupId>) {
         for group in groups {
             if group != GroupId::META {
-                self.with_engines(now, |engines, host| engines.raft.ask_for_end(host, group));
+                self.with_engines(now, |engines, context| engines.raft.ask_for_end(context, group));
             } else if let Some(submission) = self.unknown.request_proof(now, &self.config) {
                 self.router.insert(submission);
             }

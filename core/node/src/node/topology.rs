@@ -82,8 +82,8 @@ impl Node {
         self.directory.set_topology(Arc::new(Topology::founding(&founders)));
         (self.config.replica, self.config.founders) = (replica, founders);
         self.engines.raft.stop(self.disk.store(), GroupId::META)?;
-        self.with_engines(now, |engines, host| {
-            engines.raft.start(host, META_NAME.into(), GroupId::META, None)
+        self.with_engines(now, |engines, context| {
+            engines.raft.start(context, META_NAME.into(), GroupId::META, None)
         })
     }
 
@@ -187,21 +187,21 @@ impl Node {
     }
 
     fn own_report(&mut self, now: Now) -> Result<NodeReport, Fatal> {
-        self.with_engines(now, |engines, host| {
-            let topology = host.directory.topology();
-            let is_leaving = topology.state_of(host.config.own()) == Some(NodeState::Leaving);
-            let report = NodeReport { revision: topology.revision, ..engines.raft.report(host) };
-            let is_learner = topology.state_of(host.config.own()) == Some(NodeState::Learner);
+        self.with_engines(now, |engines, context| {
+            let topology = context.directory.topology();
+            let is_leaving = topology.state_of(context.config.own()) == Some(NodeState::Leaving);
+            let report = NodeReport { revision: topology.revision, ..engines.raft.report(context) };
+            let is_learner = topology.state_of(context.config.own()) == Some(NodeState::Learner);
             let lags = u32::from(is_learner && !engines.leaderless.has_caught_up());
             let report =
                 NodeReport { groups_caught_up: report.groups_caught_up.saturating_sub(lags), ..report };
             let has_handed_over = topology.is_moving
-                && engines.paxos.has_handed_over(host)
-                && engines.leaderless.has_handed_over(host);
+                && engines.paxos.has_handed_over(context)
+                && engines.leaderless.has_handed_over(context);
             let may_have_drained = is_leaving && report.is_settled() && !topology.is_moving;
             let is_drained = may_have_drained
-                && (types::has_bug!(host.has_bug(raft_group::Planted::RetiredBeforeDrained))
-                    || (engines.leaderless.is_drained(host) && engines.are_shards_drained(host)?));
+                && (types::has_bug!(context.has_bug(raft_group::Planted::RetiredBeforeDrained))
+                    || (engines.leaderless.is_drained(context) && engines.are_shards_drained(context)?));
             Ok(NodeReport { has_handed_over, is_drained, ..report })
         })
     }

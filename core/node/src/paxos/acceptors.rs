@@ -17,7 +17,7 @@ use super::{AcceptorError, PaxosGroups, messages};
 use crate::{
     api::{Fatal, space_level::SpaceLevel},
     disk::own_log::RowChange,
-    engine::Host,
+    engine::EngineContext,
 };
 
 /// Most replies that wait for the log, per group. Further requests get no reply: the proposer repeats them.
@@ -109,7 +109,7 @@ impl PaxosGroups {
     /// is durable.
     pub(super) fn on_ask(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         group: GroupId,
         ask: PaxosAsk,
@@ -122,18 +122,19 @@ impl PaxosGroups {
         let question = match messages::read_ask(from, ask) {
             Ok(question) if fits(&key, &question) => question,
             Ok(_) => {
-                host.disconnect(from, "a question about a key or register beyond the limits");
+                context.disconnect(from, "a question about a key or register beyond the limits");
                 return Ok(());
             }
             Err(reason) => {
-                host.disconnect(from, reason);
+                context.disconnect(from, reason);
                 return Ok(());
             }
         };
-        if !self.admits(host, group, senders_topology, &question).map_err(|error| error.fatal(group))? {
+        if !self.admits(context, group, senders_topology, &question).map_err(|error| error.fatal(group))? {
             return Ok(());
         }
-        let answer = self.answer_question(host, group, &key, question).map_err(|error| error.fatal(group))?;
+        let answer =
+            self.answer_question(context, group, &key, question).map_err(|error| error.fatal(group))?;
         let keys = self.keys(group);
         if let Some((index, reply)) = answer.filter(|_| keys.unsent.len() < UNSENT_MAX) {
             keys.last_unsent += 1;
@@ -146,25 +147,25 @@ impl PaxosGroups {
     /// The reply, and the index that must be durable before it leaves. `None`: there is no room to record the change.
     fn answer_question(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         key: &[u8],
         question: AcceptorRequest,
     ) -> Result<Option<(u64, Reply)>, AcceptorError> {
-        let (mut acceptor, index) = acceptor(host.store, group, key)?;
+        let (mut acceptor, index) = acceptor(context.store, group, key)?;
         let before = acceptor;
-        let memtable_full = host.is_memory_full();
+        let memtable_full = context.is_memory_full();
         let needed = match &question {
             AcceptorRequest::Accept { register, .. } => {
-                let held_bytes = host.store.meta(group, key)?.map_or(0, |row| row.value_bytes);
+                let held_bytes = context.store.meta(group, key)?.map_or(0, |row| row.value_bytes);
                 let grows = register.len() as u64 > held_bytes + DELETION_BYTES;
                 if grows { SpaceLevel::Following } else { SpaceLevel::Freeing }
             }
             _ => SpaceLevel::Freeing,
         };
-        let has_room = host.room() >= needed && !memtable_full;
+        let has_room = context.room() >= needed && !memtable_full;
         types::planted!(if matches!(question, AcceptorRequest::Accept { .. })
-            && host.has_bug(raft_group::Planted::OldBallotAccepted)
+            && context.has_bug(raft_group::Planted::OldBallotAccepted)
         {
             acceptor = Acceptor::default();
         });
@@ -176,7 +177,8 @@ impl PaxosGroups {
             AcceptorRequest::Prepare { ballot, known } => match acceptor.prepare(ballot) {
                 Ok(()) => {
                     let accepted = acceptor.accepted;
-                    let sent = if accepted == known { None } else { Some(register(host.store, group, key)?) };
+                    let sent =
+                        if accepted == known { None } else { Some(register(context.store, group, key)?) };
                     Reply::Holds { accepted, register: sent }
                 }
                 Err(refused) => Reply::Refused { promised: refused.promised },
@@ -192,21 +194,23 @@ impl PaxosGroups {
                 Err(refused) => Reply::Refused { promised: refused.promised },
             },
             AcceptorRequest::Settle { ballot, register } => {
-                return self.settle(host, group, key, ballot, register, has_room);
+                return self.settle(context, group, key, ballot, register, has_room);
             }
-            AcceptorRequest::Forget { ballot } => return self.forget_key(host, group, key, ballot, has_room),
+            AcceptorRequest::Forget { ballot } => {
+                return self.forget_key(context, group, key, ballot, has_room);
+            }
         };
         if acceptor == before {
             return Ok(Some((index, reply)));
         }
-        types::planted!(if changes.is_empty() && host.has_bug(raft_group::Planted::PromiseNotPersisted) {
+        types::planted!(if changes.is_empty() && context.has_bug(raft_group::Planted::PromiseNotPersisted) {
             return Ok(Some((index, reply)));
         });
         if !has_room {
             return Ok(None);
         }
         changes.push(RowChange { key: record_key(key), value: Some(acceptor.to_bytes().to_vec()) });
-        Ok(Some((self.note(host, group, changes)?, reply)))
+        Ok(Some((self.note(context, group, changes)?, reply)))
     }
 }
 
@@ -216,16 +220,16 @@ impl PaxosGroups {
     /// whether that change was carried out.
     fn settle(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         key: &[u8],
         ballot: Ballot,
         register: bytes::Bytes,
         has_room: bool,
     ) -> Result<Option<(u64, Reply)>, AcceptorError> {
-        let (mut own, index) = acceptor(host.store, group, key)?;
+        let (mut own, index) = acceptor(context.store, group, key)?;
         let revision = Register::decode(register.clone())?.revision;
-        let (floor, floor_index) = floor(host.store, group)?;
+        let (floor, floor_index) = floor(context.store, group)?;
         let mut changes = Vec::new();
         if self.keys(group).busy.contains(key) {
             return Ok(Some((index, Reply::Refused { promised: own.promised })));
@@ -240,7 +244,7 @@ impl PaxosGroups {
                 Err(refused) => return Ok(Some((index, Reply::Refused { promised: refused.promised }))),
             }
         }
-        types::planted!(if host.has_bug(raft_group::Planted::DeletionForgottenAtOnce) {
+        types::planted!(if context.has_bug(raft_group::Planted::DeletionForgottenAtOnce) {
             return Ok(Some((index, Reply::Accepted)));
         });
         if floor.above(ballot, revision) != floor {
@@ -249,28 +253,28 @@ impl PaxosGroups {
         if changes.is_empty() {
             return Ok(Some((index.max(floor_index), Reply::Accepted)));
         }
-        Ok(if has_room { Some((self.note(host, group, changes)?, Reply::Accepted)) } else { None })
+        Ok(if has_room { Some((self.note(context, group, changes)?, Reply::Accepted)) } else { None })
     }
 
     /// Removes a deleted key's rows after every acceptor has settled. No proposer waits for a reply.
     fn forget_key(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         key: &[u8],
         ballot: Ballot,
         has_room: bool,
     ) -> Result<Option<(u64, Reply)>, AcceptorError> {
-        let ((own, _), (floor, _)) = (acceptor(host.store, group, key)?, floor(host.store, group)?);
-        let is_there = host.store.meta(group, &record_key(key))?.is_some();
-        types::planted!(let floor = if host.has_bug(raft_group::Planted::DeletionForgottenAtOnce) {
+        let ((own, _), (floor, _)) = (acceptor(context.store, group, key)?, floor(context.store, group)?);
+        let is_there = context.store.meta(group, &record_key(key))?.is_some();
+        types::planted!(let floor = if context.has_bug(raft_group::Planted::DeletionForgottenAtOnce) {
             floor.above(own.promised, 0)
         } else {
             floor
         });
         if has_room && is_there && floor.may_forget(ballot, &own) {
             let gone = |key: Vec<u8>| RowChange { key, value: None };
-            self.note(host, group, vec![gone(key.to_vec()), gone(record_key(key))])?;
+            self.note(context, group, vec![gone(key.to_vec()), gone(record_key(key))])?;
         }
         Ok(None)
     }
@@ -278,13 +282,13 @@ impl PaxosGroups {
     /// Makes the revisions of all keys begin above this number, in a group that has no log entry yet.
     pub(super) fn begin_revisions(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         revision: u64,
     ) -> Result<(), Fatal> {
         let new = self.logs.get(group).is_some_and(|log| log.last_index() == 0);
         if new && revision > 0 {
-            self.note(host, group, vec![floor_change(Floor::of_revision(revision))])
+            self.note(context, group, vec![floor_change(Floor::of_revision(revision))])
                 .map_err(|error| error.fatal(group))?;
         }
         Ok(())
@@ -293,13 +297,13 @@ impl PaxosGroups {
     /// Changes rows. Returns the index of the entry that makes the change durable.
     pub(super) fn note(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         changes: Vec<RowChange>,
     ) -> Result<u64, AcceptorError> {
-        let write = self.logs.append(host.store, group, changes)?;
+        let write = self.logs.append(context.store, group, changes)?;
         let index = write.ready;
-        host.log.push(write);
+        context.log.push(write);
         Ok(index)
     }
 }

@@ -8,16 +8,16 @@ use types::{Acks, GroupId, Guarantee, Problem};
 use super::{PaxosGroups, requests::key_of};
 use crate::{
     api::ReplyBody,
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     problems,
 };
 
 impl PaxosGroups {
     /// Answers a request that a majority decided. There is no leader and no term: the receipt says `follower` and 0.
-    pub(super) fn answer(&mut self, host: &mut Host<'_>, group: GroupId, answer: Answer) {
+    pub(super) fn answer(&mut self, context: &mut EngineContext<'_>, group: GroupId, answer: Answer) {
         debug_assert!(self.logs.get(group).is_some(), "only a group that runs decides");
         let Answer { id, response, acks, turns } = answer;
-        let holders = host.directory.holders(group);
+        let holders = context.directory.holders(group);
         // During a move, the receipt counts the larger set. Only its majority is known to be among the acceptors.
         let acks = if holders.is_joint() { acks.min(holders.quorum_size()) } else { acks };
         let (required, of) = (holders.quorum_size(), holders.larger_count());
@@ -30,11 +30,11 @@ impl PaxosGroups {
                 (ReplyBody::Outcome(outcome), revision, deduplicated, acks)
             }
             Response::Changed(ChangeOutcome::KeyReused) => {
-                return self.refuse(host, group, id, problems::idempotency_key_reused());
+                return self.refuse(context, group, id, problems::idempotency_key_reused());
             }
         };
         let Some(request) = self.keys(group).requests.get(&id) else { return };
-        let requested = host.directory.requested(request);
+        let requested = context.directory.requested(request);
         let acks = Acks { required, got: acks, of, durable };
         let facts = ReceiptFacts {
             revision: Some(revision),
@@ -44,12 +44,18 @@ impl PaxosGroups {
             ..ReceiptFacts::new(requested, Guarantee::Linearizable, acks)
         };
         self.forget(group, id);
-        host.answer(id, body, facts);
+        context.answer(id, body, facts);
     }
 
-    pub(super) fn refuse(&mut self, host: &mut Host<'_>, group: GroupId, id: u64, problem: Problem) {
+    pub(super) fn refuse(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: GroupId,
+        id: u64,
+        problem: Problem,
+    ) {
         self.forget(group, id);
-        host.refuse(id, problem);
+        context.refuse(id, problem);
     }
 
     /// The refusal of a request that no majority answered.

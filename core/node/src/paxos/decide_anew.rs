@@ -16,7 +16,7 @@ use rand_core::RngCore;
 use types::{GroupId, NodeId};
 
 use super::{PaxosGroups, acceptors};
-use crate::{api::Fatal, engine::Host};
+use crate::{api::Fatal, engine::EngineContext};
 
 /// Keys under way at once.
 const KEYS_MAX: usize = 256;
@@ -69,7 +69,7 @@ impl RedecisionProgress {
     /// Handles an acceptor's reply in this round. Returns whether the round transfers a floor.
     pub(super) fn floor_reply(
         &mut self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         group: GroupId,
         from: NodeId,
         round: u64,
@@ -82,7 +82,7 @@ impl RedecisionProgress {
         if *reply == Reply::Accepted {
             transfer.holders.insert(from);
         }
-        if host.directory.holders(group).is_quorum(|node| transfer.holders.contains(&node)) {
+        if context.directory.holders(group).is_quorum(|node| transfer.holders.contains(&node)) {
             floors.remove(&group);
         }
         true
@@ -143,19 +143,19 @@ impl PaxosGroups {
 
     /// Whether the state of this node's outgoing acceptors has reached a majority of the new acceptors. The first call
     /// in a generation begins the handover, so the topology must be durable by then.
-    pub fn has_handed_over(&mut self, host: &mut Host<'_>) -> bool {
-        let generation = host.directory.topology().generation();
+    pub fn has_handed_over(&mut self, context: &mut EngineContext<'_>) -> bool {
+        let generation = context.directory.topology().generation();
         if self.anew.handed_over == Some(generation) {
             return true;
         }
         let mut groups = self.groups();
-        groups.retain(|group| host.directory.holders(*group).outgoing.contains(&host.config.node));
+        groups.retain(|group| context.directory.holders(*group).outgoing.contains(&context.config.node));
         if groups.is_empty() {
             return true;
         }
         if !self.anew.is_running(Purpose::Handover { generation }) {
-            let skips_floors = types::has_bug!(host.has_bug(raft_group::Planted::FloorNotAdopted));
-            let skips_keys = types::has_bug!(host.has_bug(raft_group::Planted::KeysNotDecidedAnew));
+            let skips_floors = types::has_bug!(context.has_bug(raft_group::Planted::FloorNotAdopted));
+            let skips_keys = types::has_bug!(context.has_bug(raft_group::Planted::KeysNotDecidedAnew));
             let with_floors = if skips_floors { Vec::new() } else { groups.clone() };
             let with_keys = if skips_keys { Vec::new() } else { groups };
             self.anew.begin(Purpose::Handover { generation }, with_keys, &with_floors);
@@ -184,14 +184,14 @@ impl PaxosGroups {
     }
 
     /// Sends each floor that has not reached a majority, and repeats requests without a response.
-    fn transfer_floors(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
+    fn transfer_floors(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         let Some(RedecisionRun { floors, .. }) = &mut self.anew.running else { return Ok(()) };
-        let now_ms = host.now.mono_ms;
+        let now_ms = context.now.mono_ms;
         let due = floors.iter().filter(|(_, transfer)| transfer.repeat_at_ms <= now_ms);
         let mut requests = Vec::new();
         for group in due.map(|(group, _)| *group).collect::<Vec<_>>() {
-            let (floor, _) = acceptors::floor(host.store, group).map_err(|error| error.fatal(group))?;
-            let Some(request) = floor.to_request(host.config.node) else {
+            let (floor, _) = acceptors::floor(context.store, group).map_err(|error| error.fatal(group))?;
+            let Some(request) = floor.to_request(context.config.node) else {
                 floors.remove(&group);
                 continue;
             };
@@ -206,14 +206,14 @@ impl PaxosGroups {
         for (group, round, request) in requests {
             // No client has written a key of 128 random bits, which does not start with the reserved prefix.
             let key = format!("floor/{:016x}{:016x}", self.random.next_u64(), self.random.next_u64());
-            self.ask_all(host, group, round, key.as_bytes(), &request)?;
+            self.ask_all(context, group, round, key.as_bytes(), &request)?;
         }
         Ok(())
     }
 
     /// Continues to decide keys anew.
-    pub(super) fn continue_anew(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        self.transfer_floors(host)?;
+    pub(super) fn continue_anew(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
+        self.transfer_floors(context)?;
         while let Some(running) = &self.anew.running {
             let room = KEYS_MAX - running.open.len();
             let Some(group) = running.groups.last().copied() else {
@@ -230,7 +230,7 @@ impl PaxosGroups {
             if room < KEYS_MAX / 2 {
                 return Ok(());
             }
-            let found = acceptors::keys_from(host.store, group, &running.next, room);
+            let found = acceptors::keys_from(context.store, group, &running.next, room);
             let (keys, next) = found.map_err(Fatal::Store)?;
             for key in keys {
                 let id = self.anew.next_id();

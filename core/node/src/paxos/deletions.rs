@@ -16,7 +16,7 @@ use storage::ReadRows;
 use types::{GroupId, NodeId, limits::RESERVED_KEY_PREFIX};
 
 use super::{AcceptorError, PaxosGroups, acceptors, messages};
-use crate::{api::Fatal, engine::Host};
+use crate::{api::Fatal, engine::EngineContext};
 
 /// Interval of looking for deleted keys, in milliseconds.
 const EVERY_MS: u64 = 1_000;
@@ -47,21 +47,25 @@ struct PendingDeletion {
 
 impl PaxosGroups {
     /// On a tick: asks all acceptors to settle this node's deletions, if a scan is due.
-    pub(super) fn settle_deleted(&mut self, host: &mut Host<'_>, group: GroupId) -> Result<(), Fatal> {
+    pub(super) fn settle_deleted(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: GroupId,
+    ) -> Result<(), Fatal> {
         let deletions = &mut self.keys(group).deletions;
         let patience_ms = if deletions.settling.is_empty() { EVERY_MS } else { PATIENCE_MS };
-        if host.now.mono_ms < deletions.looked_ms + patience_ms {
+        if context.now.mono_ms < deletions.looked_ms + patience_ms {
             return Ok(());
         }
-        deletions.looked_ms = host.now.mono_ms;
+        deletions.looked_ms = context.now.mono_ms;
         deletions.settling.clear();
-        let holders = host.directory.holders(group);
-        if host.peers.is_any_down() || holders.is_joint() || !holders.contains(host.config.node) {
+        let holders = context.directory.holders(group);
+        if context.peers.is_any_down() || holders.is_joint() || !holders.contains(context.config.node) {
             return Ok(());
         }
-        let deleted = self.deleted_here(host, group).map_err(|error| error.fatal(group))?;
+        let deleted = self.deleted_here(context, group).map_err(|error| error.fatal(group))?;
         for (key, ballot, register) in deleted {
-            if ballot.node != host.config.node {
+            if ballot.node != context.config.node {
                 if !self.keys(group).busy.contains(&key) {
                     let id = self.anew.next_id();
                     self.ask_anew(group, key, id);
@@ -69,12 +73,12 @@ impl PaxosGroups {
                 continue;
             }
             self.rounds += 1;
-            let (round, silent) = (self.rounds, host.directory.topology().node_ids().collect());
+            let (round, silent) = (self.rounds, context.directory.topology().node_ids().collect());
             self.keys(group)
                 .deletions
                 .settling
                 .insert(round, PendingDeletion { key: key.clone(), ballot, silent });
-            self.ask_all(host, group, round, &key, &AcceptorRequest::Settle { ballot, register })?;
+            self.ask_all(context, group, round, &key, &AcceptorRequest::Settle { ballot, register })?;
         }
         Ok(())
     }
@@ -82,14 +86,14 @@ impl PaxosGroups {
     /// The next registers without a value whose ballot is this node's, or that of a node that is no acceptor.
     fn deleted_here(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
     ) -> Result<Vec<(Vec<u8>, Ballot, bytes::Bytes)>, AcceptorError> {
         let start = std::mem::take(&mut self.keys(group).deletions.next);
-        let of_group = host.directory.of_group(group);
+        let of_group = context.directory.of_group(group);
         let ttl_ms = of_group.map_or(u64::MAX, |own| own.contract.idempotency_ttl_s.saturating_mul(1_000));
         let (mut rows, mut bytes, mut next) = (Vec::new(), 0, Vec::new());
-        host.store.scan(group, &start, Some(&RESERVED_KEY_PREFIX), &mut |key, row| {
+        context.store.scan(group, &start, Some(&RESERVED_KEY_PREFIX), &mut |key, row| {
             if rows.len() == KEYS_MAX || bytes >= BYTES_MAX {
                 next = key.to_vec();
                 return false;
@@ -101,10 +105,10 @@ impl PaxosGroups {
         self.keys(group).deletions.next = next;
         let mut deleted = Vec::new();
         for (key, register) in rows {
-            if Register::decode(register.clone())?.is_spent(host.now.wall_ms, ttl_ms) {
-                let ballot = acceptors::acceptor(host.store, group, &key)?.0.accepted;
-                let is_due =
-                    ballot.node == host.config.node || !host.directory.holders(group).contains(ballot.node);
+            if Register::decode(register.clone())?.is_spent(context.now.wall_ms, ttl_ms) {
+                let ballot = acceptors::acceptor(context.store, group, &key)?.0.accepted;
+                let is_due = ballot.node == context.config.node
+                    || !context.directory.holders(group).contains(ballot.node);
                 deleted.extend(is_due.then_some((key, ballot, register)));
             }
         }
@@ -115,7 +119,7 @@ impl PaxosGroups {
     /// whether the round settles a deletion.
     pub(super) fn settled(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         from: NodeId,
         round: u64,
@@ -128,7 +132,7 @@ impl PaxosGroups {
         }
         if own.silent.is_empty() {
             let PendingDeletion { key, ballot, .. } = settling.remove(&round).expect("it was just there");
-            self.ask_all(host, group, round, &key, &AcceptorRequest::Forget { ballot })?;
+            self.ask_all(context, group, round, &key, &AcceptorRequest::Forget { ballot })?;
         }
         Ok(true)
     }
@@ -136,15 +140,15 @@ impl PaxosGroups {
     /// Sends a request about a key to every node.
     pub(super) fn ask_all(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         round: u64,
         key: &[u8],
         question: &AcceptorRequest,
     ) -> Result<(), Fatal> {
-        let ask = messages::write_ask(host, round, key, question);
-        for to in host.directory.topology().node_ids().collect::<Vec<_>>() {
-            self.ask_acceptor(host, to, group, ask.clone())?;
+        let ask = messages::write_ask(context, round, key, question);
+        for to in context.directory.topology().node_ids().collect::<Vec<_>>() {
+            self.ask_acceptor(context, to, group, ask.clone())?;
         }
         Ok(())
     }

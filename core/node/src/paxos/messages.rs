@@ -6,7 +6,7 @@ use paxos::{AcceptorRequest, Ballot, COUNTER_MAX, Reply};
 use types::NodeId;
 use wire::message::{PaxosAsk, PaxosKind, PaxosReply, WireBallot};
 
-use crate::engine::Host;
+use crate::engine::EngineContext;
 
 fn write_ballot(ballot: Ballot) -> Option<WireBallot> {
     Some(WireBallot { counter: ballot.counter, node: ballot.node.0, boot: ballot.boot })
@@ -20,7 +20,12 @@ fn read_ballot(ballot: Option<WireBallot>) -> Result<Ballot, String> {
     Ok(Ballot { counter, node: NodeId(node), boot })
 }
 
-pub(super) fn write_ask(host: &Host<'_>, round: u64, key: &[u8], question: &AcceptorRequest) -> PaxosAsk {
+pub(super) fn write_ask(
+    context: &EngineContext<'_>,
+    round: u64,
+    key: &[u8],
+    question: &AcceptorRequest,
+) -> PaxosAsk {
     let (kind, ballot, other, register) = match question {
         AcceptorRequest::Look => (PaxosKind::Look, None, None, Bytes::new()),
         AcceptorRequest::Prepare { ballot, known } => {
@@ -35,9 +40,9 @@ pub(super) fn write_ask(host: &Host<'_>, round: u64, key: &[u8], question: &Acce
         AcceptorRequest::Forget { ballot } => (PaxosKind::Forget, write_ballot(*ballot), None, Bytes::new()),
     };
     let (kind, key) = (kind as i32, Bytes::copy_from_slice(key));
-    let topology = host.directory.topology();
+    let topology = context.directory.topology();
     let (generation, topology_revision) = (topology.generation(), topology.revision);
-    PaxosAsk { kind, round, boot: host.boot, key, ballot, other, register, generation, topology_revision }
+    PaxosAsk { kind, round, boot: context.boot, key, ballot, other, register, generation, topology_revision }
 }
 
 pub(super) fn read_ask(from: NodeId, ask: PaxosAsk) -> Result<AcceptorRequest, String> {

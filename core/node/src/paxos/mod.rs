@@ -34,7 +34,7 @@ use wire::{
 use crate::disk::own_log::{OwnLog, OwnLogs};
 use crate::{
     api::{Fatal, Request},
-    engine::Host,
+    engine::EngineContext,
     problems,
 };
 pub(crate) use requests::cannot;
@@ -132,14 +132,14 @@ impl PaxosGroups {
     /// Starts a group from its recovered log. The revisions of a new group's keys are above `revisions_from`.
     pub fn start(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         log: Option<RecoveredGroup>,
         revisions_from: u64,
     ) -> Result<(), Fatal> {
-        self.logs.start(host.store, group, log).map_err(|error| error.fatal(group))?;
-        self.load_topology(host, group).map_err(|error| error.fatal(group))?;
-        self.begin_revisions(host, group, revisions_from)
+        self.logs.start(context.store, group, log).map_err(|error| error.fatal(group))?;
+        self.load_topology(context, group).map_err(|error| error.fatal(group))?;
+        self.begin_revisions(context, group, revisions_from)
     }
 
     /// Stops a group whose keyspace was deleted. Returns whether it ran here.
@@ -181,32 +181,32 @@ impl PaxosGroups {
     }
 
     /// Gives a request to its key's proposer, or refuses it. [`PaxosGroups::poll`] begins it.
-    pub fn take(&mut self, host: &mut Host<'_>, group: GroupId, id: u64, request: Arc<Request>) {
-        if let Some(problem) = host.refuse_decision_for_space(group, &request.op) {
-            return host.refuse(id, problem);
+    pub fn take(&mut self, context: &mut EngineContext<'_>, group: GroupId, id: u64, request: Arc<Request>) {
+        if let Some(problem) = context.refuse_decision_for_space(group, &request.op) {
+            return context.refuse(id, problem);
         }
-        match requests::operation(&request, &host.directory.contract_of(&request)) {
+        match requests::operation(&request, &context.directory.contract_of(&request)) {
             Ok((key, operation)) => {
                 let keys = self.keys(group);
                 keys.proposers.entry(key.clone()).or_default().ask(id, operation);
                 keys.asked.insert(key);
                 keys.requests.insert(id, request);
             }
-            Err(problem) => host.refuse(id, problem),
+            Err(problem) => context.refuse(id, problem),
         }
     }
 
     /// Takes a peer's message.
     pub fn step(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         group: GroupId,
         message: Message,
     ) -> Result<(), Fatal> {
         match message {
-            Message::Ask(ask) => self.on_ask(host, from, group, ask),
-            Message::Reply(reply) => self.on_reply(host, from, group, reply),
+            Message::Ask(ask) => self.on_ask(context, from, group, ask),
+            Message::Reply(reply) => self.on_reply(context, from, group, reply),
         }
     }
 
@@ -226,29 +226,29 @@ impl PaxosGroups {
     }
 
     /// Does everything that has become possible.
-    pub fn poll(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
+    pub fn poll(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         let ticked = std::mem::take(&mut self.ticked);
         if ticked {
             for group in self.groups() {
-                self.settle_deleted(host, group)?;
+                self.settle_deleted(context, group)?;
             }
         }
-        self.continue_anew(host)?;
+        self.continue_anew(context)?;
         if ticked {
             self.due.extend(self.keys.keys());
         }
         for group in self.due.iter().copied().collect::<Vec<_>>() {
             if ticked {
-                self.wake(host, group)?;
+                self.wake(context, group)?;
             }
             for key in std::mem::take(&mut self.keys(group).asked) {
-                self.step_key(host, group, &key, None)?;
+                self.step_key(context, group, &key, None)?;
             }
             while let Some((to, reply)) = self.next_durable(group) {
-                if to == host.config.node {
-                    self.on_reply(host, to, group, reply)?;
+                if to == context.config.node {
+                    self.on_reply(context, to, group, reply)?;
                 } else {
-                    host.send(group, to, PeerBody::PaxosReply(reply));
+                    context.send(group, to, PeerBody::PaxosReply(reply));
                 }
             }
             let keys = &self.keys[&group];
@@ -286,17 +286,17 @@ impl PaxosGroups {
 
     /// After a tick: resends unanswered messages, restarts rejected rounds, and fails requests that no majority
     /// answers.
-    fn wake(&mut self, host: &mut Host<'_>, group: GroupId) -> Result<(), Fatal> {
-        let now_ms = host.now.mono_ms;
+    fn wake(&mut self, context: &mut EngineContext<'_>, group: GroupId) -> Result<(), Fatal> {
+        let now_ms = context.now.mono_ms;
         let keys = self.keys(group);
         let due = |key: &&Vec<u8>| {
             let wakes_at_ms = keys.proposers.get(*key).and_then(Proposer::wakes_at_ms);
             wakes_at_ms.is_some_and(|at_ms| at_ms <= now_ms)
         };
         for key in keys.busy.iter().filter(due).cloned().collect::<Vec<_>>() {
-            self.step_key(host, group, &key, None)?;
+            self.step_key(context, group, &key, None)?;
         }
-        let full_ms = host.config.timing.no_quorum_after_ms;
+        let full_ms = context.config.timing.no_quorum_after_ms;
         let keys = self.keys(group);
         let patience_ms = if keys.silent { full_ms.min(PATIENCE_MS) } else { full_ms };
         let silent = |key: &&Vec<u8>| {
@@ -314,7 +314,7 @@ impl PaxosGroups {
         let concerned: Vec<u64> = concerned.map(|(id, _)| *id).collect();
         for id in concerned {
             let problem = self.no_majority(group, id);
-            self.refuse(host, group, id, problem);
+            self.refuse(context, group, id, problem);
         }
         for key in &silent {
             // Drop the proposer, so that the next request gets the full timeout again.
@@ -329,26 +329,26 @@ impl PaxosGroups {
     /// Takes an acceptor's reply.
     fn on_reply(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         group: GroupId,
         reply: PaxosReply,
     ) -> Result<(), Fatal> {
-        if reply.boot != host.boot {
+        if reply.boot != context.boot {
             return Ok(());
         }
         types::planted!(let reply = {
             let is_floor = reply.accepted.as_ref().is_some_and(|ballot| ballot.counter == 0);
-            let ignored = is_floor && host.has_bug(raft_group::Planted::FloorOfProposerOnly);
+            let ignored = is_floor && context.has_bug(raft_group::Planted::FloorOfProposerOnly);
             PaxosReply { register: reply.register.filter(|_| !ignored), ..reply }
         });
         let (key, round) = (reply.key.clone(), reply.round);
         match messages::read_reply(reply) {
-            Ok(reply) if self.anew.floor_reply(host, group, from, round, &reply) => Ok(()),
-            Ok(reply) if self.settled(host, group, from, round, &reply)? => Ok(()),
-            Ok(reply) => self.step_key(host, group, &key, Some((from, round, reply))),
+            Ok(reply) if self.anew.floor_reply(context, group, from, round, &reply) => Ok(()),
+            Ok(reply) if self.settled(context, group, from, round, &reply)? => Ok(()),
+            Ok(reply) => self.step_key(context, group, &key, Some((from, round, reply))),
             Err(reason) => {
-                host.disconnect(from, reason);
+                context.disconnect(from, reason);
                 Ok(())
             }
         }
@@ -357,7 +357,7 @@ impl PaxosGroups {
     /// Gives a key's proposer a reply, if there is one, and lets the proposer advance.
     fn step_key(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         key: &[u8],
         heard: Option<(NodeId, u64, Reply)>,
@@ -366,16 +366,16 @@ impl PaxosGroups {
         let Some(keys) = keys.get_mut(&group) else { return Ok(()) };
         let Some(proposer) = keys.proposers.get_mut(key) else { return Ok(()) };
         let mut at = ProposerContext {
-            now_ms: host.now.mono_ms,
-            wall_ms: host.now.wall_ms,
-            holders: host.directory.holders(group),
+            now_ms: context.now.mono_ms,
+            wall_ms: context.now.wall_ms,
+            holders: context.directory.holders(group),
             revisions_above: topologies.get(&group).map_or(0, |known| known.revisions_above),
-            node: host.config.node,
+            node: context.config.node,
             ballots,
             rounds,
             random,
             #[cfg(feature = "planted")]
-            reads_unfinished: host.has_bug(raft_group::Planted::ReadLeavesRoundOpen),
+            reads_unfinished: context.has_bug(raft_group::Planted::ReadLeavesRoundOpen),
         };
         let mut out = Vec::new();
         let mut accused = None;
@@ -387,7 +387,7 @@ impl PaxosGroups {
                 keys.silent = false;
             }
         }
-        let polled = proposer.poll(&mut at, || acceptors::held(host.store, group, key), &mut out);
+        let polled = proposer.poll(&mut at, || acceptors::held(context.store, group, key), &mut out);
         if proposer.is_idle() {
             keys.busy.remove(key);
             if keys.proposers.len() > PROPOSERS_MAX {
@@ -398,19 +398,19 @@ impl PaxosGroups {
         }
         polled.map_err(|error| error.fatal(group))?;
         if let Some((from, error)) = accused {
-            host.disconnect(from, error.to_string());
+            context.disconnect(from, error.to_string());
         }
         for output in out {
             match output {
                 paxos::Output::Ask { round, to, question } => {
-                    let ask = messages::write_ask(host, round, key, &question);
+                    let ask = messages::write_ask(context, round, key, &question);
                     for to in to {
-                        self.ask_acceptor(host, to, group, ask.clone())?;
+                        self.ask_acceptor(context, to, group, ask.clone())?;
                     }
                 }
                 paxos::Output::Answer(answer) if self.anew.decided(answer.id) => {}
-                paxos::Output::Answer(answer) => self.answer(host, group, answer),
-                paxos::Output::GiveUp { id } => self.refuse(host, group, id, problems::contended()),
+                paxos::Output::Answer(answer) => self.answer(context, group, answer),
+                paxos::Output::GiveUp { id } => self.refuse(context, group, id, problems::contended()),
             }
         }
         Ok(())
@@ -418,15 +418,15 @@ impl PaxosGroups {
 
     fn ask_acceptor(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         to: NodeId,
         group: GroupId,
         ask: PaxosAsk,
     ) -> Result<(), Fatal> {
-        if to == host.config.node {
-            return self.on_ask(host, to, group, ask);
+        if to == context.config.node {
+            return self.on_ask(context, to, group, ask);
         }
-        host.send(group, to, PeerBody::PaxosAsk(ask));
+        context.send(group, to, PeerBody::PaxosAsk(ask));
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use super::{AcceptorError, PaxosGroups, deletions::Deletions};
 use crate::{
     api::{Fatal, space_level::SpaceLevel},
     disk::own_log::RowChange,
-    engine::Host,
+    engine::EngineContext,
 };
 
 /// Prefix byte of the record with the latest topology of any proposer.
@@ -38,10 +38,10 @@ fn record_key() -> Vec<u8> {
 
 impl PaxosGroups {
     /// Adapts all groups to a new topology. The next poll repeats the open turns if their generation has ended.
-    pub fn follow_topology(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        self.anew.follow_generation(host.directory.topology().generation());
+    pub fn follow_topology(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
+        self.anew.follow_generation(context.directory.topology().generation());
         for group in self.groups() {
-            self.load_topology(host, group).map_err(|error| error.fatal(group))?;
+            self.load_topology(context, group).map_err(|error| error.fatal(group))?;
             let keys = self.keys(group);
             keys.asked.extend(keys.busy.iter().cloned());
             keys.deletions = Deletions::default();
@@ -50,16 +50,20 @@ impl PaxosGroups {
     }
 
     /// Reads a group's [`GroupTopology`].
-    pub(super) fn load_topology(&mut self, host: &Host<'_>, group: GroupId) -> Result<(), AcceptorError> {
+    pub(super) fn load_topology(
+        &mut self,
+        context: &EngineContext<'_>,
+        group: GroupId,
+    ) -> Result<(), AcceptorError> {
         let mut found = GroupTopology::default();
-        if let Some(record) = host.store.get(group, &record_key())? {
+        if let Some(record) = context.store.get(group, &record_key())? {
             let bytes = <[u8; 8]>::try_from(record.value);
             let bytes = bytes.map_err(|_| RegisterError::new("the record of the topology is malformed"))?;
             found.proposers_revision = u64::from_le_bytes(bytes);
         }
-        let recoveries = host.directory.topology().recoveries_of(group);
+        let recoveries = context.directory.topology().recoveries_of(group);
         if recoveries > 0 {
-            let first = host.directory.of_group(group).map_or(0, |keyspace| keyspace.revisions_from);
+            let first = context.directory.of_group(group).map_or(0, |keyspace| keyspace.revisions_from);
             found.revisions_above = first + recoveries * RECOVERY_JUMP;
         }
         self.topologies.insert(group, found);
@@ -70,14 +74,14 @@ impl PaxosGroups {
     /// The sender repeats an ignored request, and begins again once it knows the new topology.
     pub(super) fn admits(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         (generation, revision): (u64, u64),
         question: &AcceptorRequest,
     ) -> Result<bool, AcceptorError> {
-        let topology = host.directory.topology();
+        let topology = context.directory.topology();
         if generation < topology.generation()
-            && !types::has_bug!(host.has_bug(raft_group::Planted::GenerationNotChecked))
+            && !types::has_bug!(context.has_bug(raft_group::Planted::GenerationNotChecked))
         {
             return Ok(false);
         }
@@ -86,13 +90,13 @@ impl PaxosGroups {
             // The sender does not ask removed nodes, so this node must ignore these nodes by now.
             AcceptorRequest::Settle { .. } => Ok((*recorded..=topology.revision).contains(&revision)),
             AcceptorRequest::Prepare { .. } | AcceptorRequest::Accept { .. } if revision > *recorded => {
-                if host.room() < SpaceLevel::Freeing || host.is_memory_full() {
+                if context.room() < SpaceLevel::Freeing || context.is_memory_full() {
                     return Ok(false);
                 }
                 *recorded = revision;
                 // The entry precedes the request's own entry, so it is durable before the reply leaves.
                 let value = Some(revision.to_le_bytes().to_vec());
-                self.note(host, group, vec![RowChange { key: record_key(), value }])?;
+                self.note(context, group, vec![RowChange { key: record_key(), value }])?;
                 Ok(true)
             }
             _ => Ok(true),

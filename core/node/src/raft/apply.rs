@@ -7,7 +7,7 @@ use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role, membe
 use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck, streams::appends};
 use crate::{
     api::{Fatal, NodeEvent, ReplyBody},
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     problems,
 };
 
@@ -22,24 +22,24 @@ impl RaftGroups {
     /// Applies committed entries, in order.
     pub(super) fn apply(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         entries: &[Entry],
     ) -> Result<(), Fatal> {
         let role = group.raft.role();
-        let mut applied_term = host.store.state(group.id).applied_term;
+        let mut applied_term = context.store.state(group.id).applied_term;
         for entry in entries {
             if std::mem::replace(&mut applied_term, entry.term) < entry.term {
-                self.follow_term(host, group, entry.term);
+                self.follow_term(context, group, entry.term);
             }
             let position = LogPosition { index: entry.index, term: entry.term };
-            types::planted!(let entry = &super::planted::damage(host.config.planted, group, entry));
-            types::planted!(let entry = &crate::degrade::planted::entry(host, group.id, entry)?);
-            let effect = keyspace::apply(host.store, group.id, position, &entry.data)
+            types::planted!(let entry = &super::planted::damage(context.config.planted, group, entry));
+            types::planted!(let entry = &crate::degrade::planted::entry(context, group.id, entry)?);
+            let effect = keyspace::apply(context.store, group.id, position, &entry.data)
                 .map_err(|error| fatal(group.id, entry.index, error))?;
             self.applied_bytes += entry.data.len() as u64;
             let leads = role == Role::Leader && entry.term == group.raft.term();
-            group.clock.applied(entry, leads, host.now.mono_ms);
+            group.clock.applied(entry, leads, context.now.mono_ms);
             if keyspace::clock::is_clock_entry(&entry.data) {
                 group
                     .leases
@@ -49,14 +49,14 @@ impl RaftGroups {
                     .for_each(|reads| group.reads.confirmed.push_front(reads));
             }
             if is_members_entry(&entry.data) {
-                group.apply_members(host, entry)?;
+                group.apply_members(context, entry)?;
             }
             if group.comparing.wanted_index() == Some(entry.index) {
-                self.tell_hash(host, group)?;
+                self.tell_hash(context, group)?;
             }
             if let Some(seen) = keyspace::entry::seen(&entry.data) {
                 group.frontier.join(&seen);
-                group.shorten_frontier(host.directory);
+                group.shorten_frontier(context.directory);
             }
             if group.id == GroupId::META && !entry.data.is_empty() {
                 self.lost.dirty = true;
@@ -67,11 +67,11 @@ impl RaftGroups {
                     Some(Effect::Done { outcome: Outcome::Put { .. } | Outcome::Deleted { .. }, .. })
                 )
             {
-                host.keyspaces_changed();
+                context.keyspaces_changed();
             }
             if let Some(Effect::Done { outcome: Outcome::Lease(outcome), deduplicated: false }) = &effect {
-                let now = host.now;
-                types::planted!(let now = super::planted::clock(host, now));
+                let now = context.now;
+                types::planted!(let now = super::planted::clock(context, now));
                 let free = group.leases.applied(now.mono_ms, outcome);
                 group.reads.waiting.extend(free);
                 if let LeaseOutcome::Granted { id, .. } = *outcome
@@ -81,16 +81,20 @@ impl RaftGroups {
                 }
             }
             if let Some(Effect::Done { outcome: Outcome::Restored { .. }, .. }) = &effect {
-                time_restored(host, group, keyspace::restore::times(&entry.data))?;
+                time_restored(context, group, keyspace::restore::times(&entry.data))?;
             }
             if let Some(Effect::Done { outcome: Outcome::Provisional { outcome, .. }, deduplicated: false }) =
                 &effect
                 && let ProvisionalOutcome::Decided(decision) = *outcome
             {
-                host.event(NodeEvent::Reconciled { group: group.id, keyspace: group.name.clone(), decision });
+                context.event(NodeEvent::Reconciled {
+                    group: group.id,
+                    keyspace: group.name.clone(),
+                    decision,
+                });
             }
             if let Some(Effect::Done { outcome, .. }) = &effect {
-                group.follow_outcome(host, entry, outcome);
+                group.follow_outcome(context, entry, outcome);
             }
             let mut own = None;
             let claims = (entry.index, 0)..=(entry.index, u64::MAX);
@@ -100,18 +104,18 @@ impl RaftGroups {
                 } else {
                     types::mark!("proposal_replaced");
                     // Another leader's entry replaced this node's entry, which therefore never takes effect.
-                    self.retry(host, id);
+                    self.retry(context, id);
                 }
             }
             let (Some(id), Some(effect)) = (own, effect) else { continue };
             let Effect::Done { outcome, deduplicated } = effect else {
                 types::mark!("key_reused");
-                self.refuse(host, id, problems::idempotency_key_reused());
+                self.refuse(context, id, problems::idempotency_key_reused());
                 continue;
             };
             let needs_all = match self.requests.get(id) {
                 Some(taken) if !matches!(outcome, Outcome::Stream { result: Err(_), .. }) => {
-                    appends::needs_all_replicas(host, group.id, &taken.request.op)?
+                    appends::needs_all_replicas(context, group.id, &taken.request.op)?
                 }
                 _ => false,
             };
@@ -119,16 +123,16 @@ impl RaftGroups {
             match self.body_of_applied(id, outcome) {
                 Ok(body) => {
                     let pending = PendingAck { id, index, term, body, deduplicated, needs_all };
-                    self.answer_applied(host, group, role, pending);
+                    self.answer_applied(context, group, role, pending);
                 }
-                Err(problem) => self.refuse(host, id, problem),
+                Err(problem) => self.refuse(context, id, problem),
             }
         }
         if !group.early.open && entries.iter().any(|entry| keyspace::entry::is_early(&entry.data)) {
             group.early.open = true;
         }
         if group.receiving.is_none() && group.installing.is_none() {
-            host.store.segments().release(group.id);
+            context.store.segments().release(group.id);
         }
         if let Some(last) = entries.last() {
             group.raft.applied(last.index);
@@ -139,7 +143,7 @@ impl RaftGroups {
     /// Answers a request from a group's state at an index, in a term that was confirmed.
     pub(crate) fn answer_from(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: u64,
         group: &Group,
         body: ReplyBody,
@@ -149,7 +153,7 @@ impl RaftGroups {
         let Some(taken) = self.requests.remove(id) else { return };
         let facts = ReceiptFacts {
             revision: Some(
-                taken.held.map_or_else(|| revision_of(host.store, group.id, &body), |held| held.revision),
+                taken.held.map_or_else(|| revision_of(context.store, group.id, &body), |held| held.revision),
             ),
             staleness_ms: Some(0),
             role,
@@ -158,10 +162,10 @@ impl RaftGroups {
             read_lease,
             ..group.facts_at(
                 index,
-                ReceiptFacts::new(host.directory.requested(&taken.request), Guarantee::Linearizable, acks),
+                ReceiptFacts::new(context.directory.requested(&taken.request), Guarantee::Linearizable, acks),
             )
         };
-        host.answer(id, body, facts);
+        context.answer(id, body, facts);
     }
 }
 

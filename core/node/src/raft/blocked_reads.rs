@@ -13,7 +13,7 @@ use types::{Acks, ErrorCode, Problem, Role, limits::LOCK_WAITS_MAX};
 
 use crate::{
     api::{Op, ReplyBody},
-    engine::Host,
+    engine::EngineContext,
     problems,
     raft::{RaftGroups, apply::AckSummary, group::Group, members, requests::Stage},
 };
@@ -37,7 +37,7 @@ impl RaftGroups {
     /// Blocks a confirmed read whose condition does not hold yet.
     pub(crate) fn block(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         id: u64,
     ) -> Result<(), StoreError> {
@@ -45,11 +45,11 @@ impl RaftGroups {
             group.blocked.ids.retain(|id| self.requests.get(*id).is_some());
         }
         if group.blocked.ids.len() >= LOCK_WAITS_MAX {
-            self.refuse(host, id, problems::overloaded("requests waiting for locks", LOCK_WAITS_MAX));
+            self.refuse(context, id, problems::overloaded("requests waiting for locks", LOCK_WAITS_MAX));
             return Ok(());
         }
         if group.blocked.ids.is_empty() {
-            group.blocked.seen = lock_changes(host.store, group.id)?;
+            group.blocked.seen = lock_changes(context.store, group.id)?;
         }
         types::mark!("lock_waiter_parked");
         group.blocked.ids.insert(id);
@@ -60,13 +60,13 @@ impl RaftGroups {
     /// Answers the blocked reads whose condition now holds. Only a leader has any.
     pub(crate) fn answer_blocked(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
     ) -> Result<(), StoreError> {
         if group.blocked.ids.is_empty() {
             return Ok(());
         }
-        let changes = lock_changes(host.store, group.id)?;
+        let changes = lock_changes(context.store, group.id)?;
         if changes == group.blocked.seen {
             return Ok(());
         }
@@ -75,11 +75,18 @@ impl RaftGroups {
         for id in waiting {
             let Some(request) = self.requests.get(id).map(|waiting| &waiting.request) else { continue };
             let Op::Query(query) = &request.op else { unreachable!("only questions wait so") };
-            let answer = keyspace::answer(host.store, group.id, query)?;
+            let answer = keyspace::answer(context.store, group.id, query)?;
             if ends_wait(query, &answer) {
                 let term = group.raft.term();
                 let acks = members::confirmed_by(group.committers(group.raft.applied_index(), term));
-                self.answer_confirmed(host, id, group, ReplyBody::Answer(answer), (Role::Leader, term), acks);
+                self.answer_confirmed(
+                    context,
+                    id,
+                    group,
+                    ReplyBody::Answer(answer),
+                    (Role::Leader, term),
+                    acks,
+                );
             } else {
                 group.blocked.ids.insert(id);
             }
@@ -90,7 +97,7 @@ impl RaftGroups {
     /// Answers a read whose leader was confirmed in this term. This node is that leader, or the follower that asked it.
     pub(crate) fn answer_confirmed(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: u64,
         group: &Group,
         body: ReplyBody,
@@ -99,9 +106,9 @@ impl RaftGroups {
     ) {
         use storage::ReadRows;
         // The term is that of the confirmed leader, even if it has been deposed since.
-        let at = (role, term, host.store.state(group.id).applied_index);
+        let at = (role, term, context.store.state(group.id).applied_index);
         let backing = AckSummary { acks, deduplicated: false, read_lease: None };
-        self.answer_from(host, id, group, body, at, backing);
+        self.answer_from(context, id, group, body, at, backing);
     }
 }
 

@@ -15,7 +15,7 @@ use types::{Acks, ErrorCode, Guarantee, Problem, Role, contract::Ack};
 use crate::{
     api::{Op, ReplyBody, Request},
     directory::Directory,
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     raft::{RaftGroups, group::Group},
 };
 
@@ -104,11 +104,11 @@ pub(crate) fn receipt_facts(acks: Acks, role: Role, term: u64) -> ReceiptFacts {
 }
 
 /// Metadata for the log entry of a write with `ack = leader`; `None` for any other write.
-pub(super) fn early(host: &Host<'_>, request: &Request) -> Option<EarlyAck> {
+pub(super) fn early(context: &EngineContext<'_>, request: &Request) -> Option<EarlyAck> {
     let options = &request.options;
-    (ack_of(host.directory, request) == Ack::Leader).then(|| EarlyAck {
-        leader: host.config.node,
-        wall_ms: host.now.wall_ms,
+    (ack_of(context.directory, request) == Ack::Leader).then(|| EarlyAck {
+        leader: context.config.node,
+        wall_ms: context.now.wall_ms,
         client: options.client.clone(),
         request_id: options.request_id.clone(),
     })
@@ -116,10 +116,10 @@ pub(super) fn early(host: &Host<'_>, request: &Request) -> Option<EarlyAck> {
 
 impl RaftGroups {
     /// Answers the writes of `ack = leader` that are on this leader's disk by now.
-    pub(super) fn answer_early(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    pub(super) fn answer_early(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         let (role, term) = (group.raft.role(), group.raft.term());
         let durable = group.raft.persisted_index();
-        types::planted!(let durable = super::planted::durable(host, durable));
+        types::planted!(let durable = super::planted::durable(context, durable));
         while let Some(&(index, of_term, id)) = group.early.waiting.front() {
             let leads = role == Role::Leader && of_term == term;
             if leads && index > durable {
@@ -134,9 +134,9 @@ impl RaftGroups {
             }
             let got = group.raft.matched_count(index).max(1);
             let acks = Acks { required: 1, got, durable: got, ..group.local_acks() };
-            types::planted!(let acks = super::planted::early_acks(host, acks));
+            types::planted!(let acks = super::planted::early_acks(context, acks));
             group.early.answered.insert((index, term));
-            host.answer(id, ReplyBody::Accepted, receipt_facts(acks, role, term));
+            context.answer(id, ReplyBody::Accepted, receipt_facts(acks, role, term));
         }
     }
 }

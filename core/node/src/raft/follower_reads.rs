@@ -15,7 +15,7 @@ use types::{Acks, GroupId, Guarantee, LogPosition, NodeId, Problem, contract::Re
 
 use crate::{
     api::{Op, Reply, locks::needs_leader},
-    engine::{Effect, Host},
+    engine::{Effect, EngineContext},
     raft::{
         RaftGroups, RoutedRequest,
         group::{ConfirmedReads, Group, ReadEvidence},
@@ -44,7 +44,7 @@ impl RaftGroups {
     /// Whether a read that needs the leader's confirmation can still be answered by this replica.
     pub(super) fn may_read_at_follower(
         &self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         asked: &RoutedRequest,
         group: GroupId,
     ) -> bool {
@@ -54,20 +54,20 @@ impl RaftGroups {
             Op::Redis(op) => op.as_read().is_none(),
             _ => return false,
         };
-        let leased = host.directory.get(&asked.request.keyspace).is_none_or(|at| at.contract.lease_reads);
+        let leased = context.directory.get(&asked.request.keyspace).is_none_or(|at| at.contract.lease_reads);
         asked.is_first
             && !leaders
             && !leased
             && group != GroupId::META
             && !self.groups[group].is_new()
-            && host.directory.read_level(&asked.request) == Read::Strong
+            && context.directory.read_level(&asked.request) == Read::Strong
     }
 
     /// Asks the leaders on behalf of the reads that wait here.
-    pub fn send_read_index(&mut self, host: &mut Host<'_>) {
+    pub fn send_read_index(&mut self, context: &mut EngineContext<'_>) {
         let ready = |group: &Group| {
             let asks = !group.reads.for_read_index.is_empty() && group.reads.read_index.len() < REQUESTS_MAX;
-            let leader = group.raft.leader().filter(|leader| host.peers.seems_there(host.now, *leader));
+            let leader = group.raft.leader().filter(|leader| context.peers.seems_there(context.now, *leader));
             asks.then_some((group.id, leader?))
         };
         let ready: Vec<(GroupId, NodeId)> = self.groups.active().filter_map(ready).collect();
@@ -76,12 +76,12 @@ impl RaftGroups {
             group.reads.last_read_index += 1;
             let number = group.reads.last_read_index;
             let ids = std::mem::take(&mut group.reads.for_read_index);
-            group.reads.read_index.insert(number, (host.now.mono_ms, ids));
-            host.effects.push(Effect::ProbeLeader {
+            group.reads.read_index.insert(number, (context.now.mono_ms, ids));
+            context.effects.push(Effect::ProbeLeader {
                 origin: Origin::ReadIndex { group: id, number },
                 keyspace: group.name.clone(),
                 group: id,
-                deadline_ms: host.late_ms() + REQUEST_MS,
+                deadline_ms: context.late_ms() + REQUEST_MS,
                 leader: Some(leader),
             });
         }
@@ -105,7 +105,7 @@ impl RaftGroups {
 
     /// Handles the outcomes of ReadIndex requests. Reads of answered requests wait for the state to reach the returned
     /// index. Other reads, and reads that have waited too long, go to the leader.
-    pub(crate) fn take_read_index_answers(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    pub(crate) fn take_read_index_answers(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         if self.read_index_answers.is_empty() && group.reads.confirmed.is_empty() {
             return;
         }
@@ -115,18 +115,18 @@ impl RaftGroups {
             let Some((asked_ms, ids)) = group.reads.read_index.remove(&number) else { continue };
             match found {
                 Some((LogPosition { index, term }, acks)) => {
-                    let backing = ReadEvidence::ReadIndex { answered_ms: host.now.mono_ms, acks };
+                    let backing = ReadEvidence::ReadIndex { answered_ms: context.now.mono_ms, acks };
                     group.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids, backing });
                 }
-                None => ids.into_iter().for_each(|id| self.retry(host, id)),
+                None => ids.into_iter().for_each(|id| self.retry(context, id)),
             }
         }
         group.reads.confirmed.retain_mut(|confirmed| {
             let ReadEvidence::ReadIndex { answered_ms, .. } = confirmed.backing else { return true };
-            let late = host.now.mono_ms >= answered_ms + BEHIND_MS;
+            let late = context.now.mono_ms >= answered_ms + BEHIND_MS;
             if late {
                 types::mark!("follower_too_far_behind_to_read");
-                confirmed.ids.drain(..).for_each(|id| self.retry(host, id));
+                confirmed.ids.drain(..).for_each(|id| self.retry(context, id));
             }
             !late
         });

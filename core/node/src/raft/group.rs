@@ -9,7 +9,7 @@ use types::{Acks, GroupId, LogPosition, NodeId, Now, ReadLease, Role, SessionTok
 
 use crate::{
     directory::Directory,
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     raft::{
         blocked_reads::BlockedReads, compare::ComparisonState, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
@@ -238,17 +238,17 @@ impl Group {
     }
 
     /// Advances the group's timers, and requests a check of its history and its streams.
-    pub(super) fn tick(&mut self, host: &Host<'_>) -> Result<(), StoreError> {
-        self.raft.tick(host.now.mono_ms);
-        self.follow_catch_up(host);
-        self.move_members(host);
-        self.pace.tick(host);
+    pub(super) fn tick(&mut self, context: &EngineContext<'_>) -> Result<(), StoreError> {
+        self.raft.tick(context.now.mono_ms);
+        self.follow_catch_up(context);
+        self.move_members(context);
+        self.pace.tick(context);
         self.retention.request_check();
         self.streams.request_check();
         self.programs.cleanup.request_check();
         self.programs.waiters.tick();
-        self.counts.catch_up(host.store, self.id)?;
-        let stale = self.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(host.now.mono_ms));
+        self.counts.catch_up(context.store, self.id)?;
+        let stale = self.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(context.now.mono_ms));
         // A snapshot that the engine accepted is installed in the next poll, however late that poll comes.
         if stale && !self.raft.is_installing() {
             self.abandon_snapshot()?;

@@ -39,7 +39,7 @@ use types::{LeaseId, Now, Role, limits::LEASE_KEYS_MAX};
 
 use crate::{
     api::space_level::SpaceLevel,
-    engine::Host,
+    engine::EngineContext,
     raft::{
         RaftGroups,
         group::{ConfirmedReads, Group},
@@ -320,61 +320,65 @@ impl Leases {
 
 impl RaftGroups {
     /// Starts the lease timers if this node has become the leader, and proposes the expiry of leases whose time is up.
-    pub(crate) fn count_leases(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), StoreError> {
+    pub(crate) fn count_leases(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+    ) -> Result<(), StoreError> {
         let term = group.raft.term();
-        let now = host.now;
-        types::planted!(let now = super::planted::clock(host, now));
+        let now = context.now;
+        types::planted!(let now = super::planted::clock(context, now));
         if group.raft.role() != Role::Leader {
-            types::planted!(if super::planted::revoke(host, group) {
+            types::planted!(if super::planted::revoke(context, group) {
                 return Ok(());
             });
-            self.forget_leases(host, group);
+            self.forget_leases(context, group);
             return Ok(());
         }
         if group.leases.term != Some(term) {
-            self.forget_leases(host, group);
+            self.forget_leases(context, group);
             // An applied entry of this term means that everything that earlier leaders committed is applied too.
-            if host.store.state(group.id).applied_term == term {
+            if context.store.state(group.id).applied_term == term {
                 group.leases.begin(term);
             }
         }
         if group.leases.term == Some(term)
             && let Some(Read { to }) = group.leases.reading
         {
-            read_leases(host, now, group, to)?;
+            read_leases(context, now, group, to)?;
         }
         group.leases.keep(|id| self.requests.get(id).is_some());
         if group.leases.counts_in(term) {
-            sweep_leases(host, group)?;
-            end_leases(host, now, group, term)?;
+            sweep_leases(context, group)?;
+            end_leases(context, now, group, term)?;
         }
         Ok(())
     }
 
-    fn forget_leases(&mut self, host: &mut Host<'_>, group: &mut Group) {
-        types::planted!(if host.config.planted == Some(raft_group::Planted::LeasesOfOldTerm) {
+    fn forget_leases(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
+        types::planted!(if context.config.planted == Some(raft_group::Planted::LeasesOfOldTerm) {
             return;
         });
         if group.leases.is_empty() {
             return;
         }
         for id in group.leases.clear() {
-            self.retry(host, id);
+            self.retry(context, id);
         }
     }
 }
 
 /// Starts the timers of leases restored from a backup, if this node runs the timers.
 pub(super) fn time_restored(
-    host: &Host<'_>,
+    context: &EngineContext<'_>,
     group: &mut Group,
     times: Vec<LeaseTime>,
 ) -> Result<(), StoreError> {
     for LeaseTime { id, remaining_ms } in times {
         if group.leases.term.is_some()
-            && let Some(record) = record(host.store, group.id, id)?
+            && let Some(record) = record(context.store, group.id, id)?
         {
-            let ends_ms = host.now.mono_ms.saturating_add(remaining_ms.min(record.ttl_ms));
+            let ends_ms = context.now.mono_ms.saturating_add(remaining_ms.min(record.ttl_ms));
             group.leases.start(id, &record, ends_ms);
         }
     }
@@ -382,44 +386,44 @@ pub(super) fn time_restored(
 }
 
 fn read_leases(
-    host: &Host<'_>,
+    context: &EngineContext<'_>,
     now: Now,
     group: &mut Group,
     after: Option<LeaseId>,
 ) -> Result<(), StoreError> {
-    let (mut found, most) = (Vec::new(), host.config.limits.leases_per_poll);
-    leases(host.store, group.id, after, &mut |id, record| {
+    let (mut found, most) = (Vec::new(), context.config.limits.leases_per_poll);
+    leases(context.store, group.id, after, &mut |id, record| {
         found.push((id, record));
         found.len() < most
     })?;
     let to = found.last().filter(|_| found.len() >= most).map(|(id, _)| *id);
-    types::planted!(let (now, found) = super::planted::leases(host, now, &group.leases, found));
-    let clock_ms = group.clock.at(host.now.mono_ms);
-    let outages = group.clock.outages(host.store, group.id)?;
+    types::planted!(let (now, found) = super::planted::leases(context, now, &group.leases, found));
+    let clock_ms = group.clock.at(context.now.mono_ms);
+    let outages = group.clock.outages(context.store, group.id)?;
     group.leases.inherit(now.mono_ms, found, to, |record| inherited_ms(record, clock_ms, &outages));
     Ok(())
 }
 
 /// Forgets the time of leases that ended with the last of their keys, since no outcome reports that. A few leases are
 /// checked for each grant, so that ended leases never greatly outnumber live leases.
-fn sweep_leases(host: &Host<'_>, group: &mut Group) -> Result<(), StoreError> {
+fn sweep_leases(context: &EngineContext<'_>, group: &mut Group) -> Result<(), StoreError> {
     for id in group.leases.next_to_sweep() {
-        if record(host.store, group.id, id)?.is_none() {
+        if record(context.store, group.id, id)?.is_none() {
             group.leases.remove(id);
         }
     }
     Ok(())
 }
 
-fn end_leases(host: &Host<'_>, now: Now, group: &mut Group, term: u64) -> Result<(), StoreError> {
-    let memtable_full = host.is_memory_full();
+fn end_leases(context: &EngineContext<'_>, now: Now, group: &mut Group, term: u64) -> Result<(), StoreError> {
+    let memtable_full = context.is_memory_full();
     let mut due = group.leases.due(now.mono_ms);
-    if due.is_empty() || memtable_full || host.room() < SpaceLevel::Freeing {
+    if due.is_empty() || memtable_full || context.room() < SpaceLevel::Freeing {
         return Ok(());
     }
     let (mut keys, mut ended) = (0, 0);
     for (id, _) in &due {
-        keys += record(host.store, group.id, *id)?.map_or(0, |record| record.keys);
+        keys += record(context.store, group.id, *id)?.map_or(0, |record| record.keys);
         if ended > 0 && keys > LEASE_KEYS_MAX {
             break;
         }
@@ -431,7 +435,7 @@ fn end_leases(host: &Host<'_>, now: Now, group: &mut Group, term: u64) -> Result
         Command::Lease(LeaseCommand::Expire { id, granted, term })
     };
     // If the proposal is rejected, the next poll tries again, and the leases live a little longer.
-    if group.propose_marked(host, due.iter().map(expire)) {
+    if group.propose_marked(context, due.iter().map(expire)) {
         due.iter().for_each(|(id, _)| group.leases.expiring(*id));
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::{GroupId, Now, Role};
 
 use super::{RaftGroups, group::Group, lost_writes::LostSummary};
-use crate::{api::Fatal, engine::Host};
+use crate::{api::Fatal, engine::EngineContext};
 
 impl Group {
     /// Whether a lane can run the group. Other parts of the node read the meta group, and a snapshot or a repair of
@@ -47,7 +47,12 @@ impl RaftGroups {
     }
 
     /// Ends a loan, and starts the snapshots that the lane has postponed.
-    pub fn take_back(&mut self, host: &mut Host<'_>, lane: usize, mut lent: RaftGroups) -> Result<(), Fatal> {
+    pub fn take_back(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        lane: usize,
+        mut lent: RaftGroups,
+    ) -> Result<(), Fatal> {
         self.requests.swap_lane(lane, &mut lent.requests);
         lent.ids()
             .into_iter()
@@ -60,7 +65,7 @@ impl RaftGroups {
         self.scripts.take_back(lent.scripts);
         for (id, to, announce) in lent.postponed_snapshots.into_iter().flatten() {
             types::mark!("snapshot_asked_on_lane");
-            self.with_group(id, |engine, group| engine.start_sending(host, group, to, announce))?;
+            self.with_group(id, |engine, group| engine.start_sending(context, group, to, announce))?;
         }
         Ok(())
     }

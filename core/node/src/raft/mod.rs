@@ -53,7 +53,7 @@ use wire::message::{Forward, RaftKind, RaftMessage, SegmentBlock, SnapshotAck, S
 use crate::{
     api::{Fatal, NodeConfig, Op, Request},
     directory::Directory,
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     problems,
     request::ForwardId,
 };
@@ -151,12 +151,12 @@ impl RaftGroups {
     /// Starts a group from its recovered log.
     pub fn start(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         name: String,
         id: GroupId,
         log: Option<RecoveredGroup>,
     ) -> Result<(), Fatal> {
-        let state = host.store.checkpointed(id);
+        let state = context.store.checkpointed(id);
         let applied = LogPosition { index: state.applied_index, term: state.applied_term };
         let recovered = match log {
             Some(log) => {
@@ -169,36 +169,36 @@ impl RaftGroups {
                 applied,
             },
         };
-        let seed = host.config.seed;
-        types::planted!(let seed = planted::seed(host.config, seed));
-        let members = members::stored(host, id)?;
+        let seed = context.config.seed;
+        types::planted!(let seed = planted::seed(context.config, seed));
+        let members = members::stored(context, id)?;
         let config = GroupConfig {
             group: id,
-            node: host.config.node,
-            replica: host.config.replica,
+            node: context.config.node,
+            replica: context.config.replica,
             members: members.clone(),
-            election_ticks: host.config.timing.election_ticks as usize,
-            heartbeat_ticks: host.config.timing.heartbeat_ticks as usize,
-            unapplied_bytes_max: host.config.limits.unapplied_bytes_max,
+            election_ticks: context.config.timing.election_ticks as usize,
+            heartbeat_ticks: context.config.timing.heartbeat_ticks as usize,
+            unapplied_bytes_max: context.config.limits.unapplied_bytes_max,
             vote_refusal_ms: VOTE_REFUSAL_MS,
             seed,
             #[cfg(feature = "planted")]
-            planted: host.config.planted,
+            planted: context.config.planted,
         };
-        let mut raft = RaftGroup::new(host.now.mono_ms, config, recovered)
+        let mut raft = RaftGroup::new(context.now.mono_ms, config, recovered)
             .map_err(|error| Fatal::Recover { group: id, reason: error.to_string() })?;
         if applied.index > 0 {
             raft.snapshot_available(applied, &members);
         }
-        let membership = Membership::new(members, host.config.own());
-        let mut group = Group::new(id, name, raft, membership, host.now.mono_ms);
+        let membership = Membership::new(members, context.config.own());
+        let mut group = Group::new(id, name, raft, membership, context.now.mono_ms);
         self.recover_differing(&mut group);
-        group.load_clock(host)?;
-        group.frontier = keyspace::frontier(host.store, id)?;
-        group.early.open = keyspace::acknowledges_early(host.store, id)?;
-        group.keep_copied_blocks(host);
+        group.load_clock(context)?;
+        group.frontier = keyspace::frontier(context.store, id)?;
+        group.early.open = keyspace::acknowledges_early(context.store, id)?;
+        group.keep_copied_blocks(context);
         self.groups.insert(Box::new(group));
-        types::planted!(planted::lose_records(host, id, raft_group::Planted::KeyApartFromEffect)?);
+        types::planted!(planted::lose_records(context, id, raft_group::Planted::KeyApartFromEffect)?);
         Ok(())
     }
 
@@ -216,65 +216,65 @@ impl RaftGroups {
     /// Handles a request: keeps it, answers it from this replica, or returns where to send it.
     pub fn take(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group_id: GroupId,
         id: u64,
         asked: &RoutedRequest,
     ) -> Result<NextStep, Fatal> {
-        types::planted!(if planted::keep_alive(self, host, group_id, id, asked)? {
+        types::planted!(if planted::keep_alive(self, context, group_id, id, asked)? {
             return Ok(NextStep::Done);
         });
         if group_id != GroupId::META {
-            self.key_use.note(host.now.mono_ms, &asked.request.op);
+            self.key_use.note(context.now.mono_ms, &asked.request.op);
         }
         if let Op::Fetch(fetch) = &asked.request.op {
-            return Ok(self.take_fetch(host, group_id, id, asked, fetch.wait_ms));
+            return Ok(self.take_fetch(context, group_id, id, asked, fetch.wait_ms));
         }
         if self.groups[group_id].differs().is_some() {
-            return Ok(self.route_around(host, id, group_id, asked));
+            return Ok(self.route_around(context, id, group_id, asked));
         }
-        if asked.may_read_here && self.read_here(host, id, group_id, &asked.request)? {
+        if asked.may_read_here && self.read_here(context, id, group_id, &asked.request)? {
             return Ok(NextStep::Done);
         }
-        let asks_leader = self.may_read_at_follower(host, asked, group_id);
+        let asks_leader = self.may_read_at_follower(context, asked, group_id);
         let group = self.groups.get_mut(group_id).expect("a keyspace's group runs");
         let stage = match (group.raft.role(), group.raft.leader()) {
             (Role::Leader, _) => match &asked.request.op {
                 Op::Command(command) | Op::Once(_, command) => {
-                    if let Some(problem) = host.refuse_for_space(group_id, group.raft.members(), command) {
-                        host.refuse(id, problem);
+                    if let Some(problem) = context.refuse_for_space(group_id, group.raft.members(), command) {
+                        context.refuse(id, problem);
                         return Ok(NextStep::Done);
                     }
                     group.proposing.push_back(id);
                     Stage::Queued
                 }
                 Op::Query(_) => {
-                    group.take_read(host, id, asked.from_peer.map(|peer| peer.from), &asked.request);
+                    group.take_read(context, id, asked.from_peer.map(|peer| peer.from), &asked.request);
                     Stage::Reading
                 }
-                Op::Redis(op) => match group.take_redis(host, id, asked, op) {
+                Op::Redis(op) => match group.take_redis(context, id, asked, op) {
                     Some(stage) => stage,
                     None => return Ok(NextStep::Done),
                 },
                 _ => unreachable!("the router answers it, or turns it into others"),
             },
             (_, leader) if asked.from_peer.is_some() => {
-                host.refuse(id, problems::not_leader(leader));
+                context.refuse(id, problems::not_leader(leader));
                 return Ok(NextStep::Done);
             }
-            (_, Some(leader)) if !group.leader_down && host.peers.seems_there(host.now, leader) => {
+            (_, Some(leader)) if !group.leader_down && context.peers.seems_there(context.now, leader) => {
                 if !asks_leader {
                     return Ok(NextStep::Forward(leader));
                 }
                 group.reads.for_read_index.push(id);
-                types::planted!(if host.has_bug(raft_group::Planted::QuestionJoined) {
+                types::planted!(if context.has_bug(raft_group::Planted::QuestionJoined) {
                     planted::join_read_index(&mut group.reads);
                 });
                 Stage::ReadIndex
             }
             _ => return Ok(NextStep::NoLeader),
         };
-        self.requests.insert(host.config.lane_of(group_id), id, ActiveRequest::new(asked, stage));
+        self.requests.insert(context.config.lane_of(group_id), id, ActiveRequest::new(asked, stage));
         Ok(NextStep::Kept)
     }
 
@@ -306,42 +306,42 @@ impl RaftGroups {
     /// Takes a peer's message for a group that runs here.
     pub fn step(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         id: GroupId,
         message: Message,
     ) -> Result<(), Fatal> {
         match message {
-            Message::Raft(raft) => self.on_raft(host, from, id, raft),
-            Message::Chunk(chunk) => self.on_snapshot_chunk(host, from, id, chunk)?,
-            Message::Block(block) => self.on_block(host, from, id, block)?,
-            Message::Ack(ack) => self.on_snapshot_ack(host, from, id, ack)?,
+            Message::Raft(raft) => self.on_raft(context, from, id, raft),
+            Message::Chunk(chunk) => self.on_snapshot_chunk(context, from, id, chunk)?,
+            Message::Block(block) => self.on_block(context, from, id, block)?,
+            Message::Ack(ack) => self.on_snapshot_ack(context, from, id, ack)?,
         }
         Ok(())
     }
 
-    fn on_raft(&mut self, host: &mut Host<'_>, from: NodeId, id: GroupId, mut raft: RaftMessage) {
+    fn on_raft(&mut self, context: &mut EngineContext<'_>, from: NodeId, id: GroupId, mut raft: RaftMessage) {
         if raft.kind == RaftKind::Snapshot as i32 {
-            return host.disconnect(from, "a snapshot was announced without its data");
+            return context.disconnect(from, "a snapshot was announced without its data");
         }
         let is_append = raft.kind == RaftKind::Append as i32 && !raft.entries.is_empty();
-        let memory_full = host.is_memory_full() || streams::appends::is_tail_full(host, id);
-        if is_append && self.list_before_append(host, id, &raft) {
+        let memory_full = context.is_memory_full() || streams::appends::is_tail_full(context, id);
+        if is_append && self.list_before_append(context, id, &raft) {
             types::mark!("append_waits_for_lost_list");
             return;
         }
         let group = self.groups.get_mut(id).expect("the caller found it");
         if matches!(raft.kind(), RaftKind::Append | RaftKind::Heartbeat) {
-            group.lost.heard(host.now);
-            group.clock.note_leader(raft.term, host.now.mono_ms);
+            group.lost.heard(context.now);
+            group.clock.note_leader(raft.term, context.now.mono_ms);
             group.leader_down = false;
             if raft.term >= group.raft.term() {
-                group.membership.catch_up.heard(raft.kind(), raft.commit, host.now.mono_ms);
+                group.membership.catch_up.heard(raft.kind(), raft.commit, context.now.mono_ms);
             }
         }
         let can_accept = !memory_full && group.raft.can_accept_entries();
         let held = if is_append { group.raft.held_of(&raft) } else { 0 };
-        let taken = if can_accept { host.entries_taken((id, &group.raft), &raft, held) } else { held };
+        let taken = if can_accept { context.entries_taken((id, &group.raft), &raft, held) } else { held };
         if is_append && taken < raft.entries.len() {
             // New entries stay unacknowledged, so the leader sends them again when there is room. The rest of the
             // append is answered, even if the answer only says where this log ends. A leader that does not know the end
@@ -349,8 +349,8 @@ impl RaftGroups {
             types::mark!("append_refused_for_room");
             raft.entries.truncate(taken);
         }
-        if let Err(error) = group.raft.step(host.now.mono_ms, from, raft) {
-            host.disconnect(from, error.to_string());
+        if let Err(error) = group.raft.step(context.now.mono_ms, from, raft) {
+            context.disconnect(from, error.to_string());
         }
     }
 
@@ -361,21 +361,21 @@ impl RaftGroups {
     }
 
     /// Handles a tick. Unless `takes_part` is set, this node neither campaigns nor answers.
-    pub fn tick(&mut self, host: &mut Host<'_>, takes_part: bool) -> Result<(), Fatal> {
-        self.tick_comparisons(host)?;
-        self.find_damage(host)?;
+    pub fn tick(&mut self, context: &mut EngineContext<'_>, takes_part: bool) -> Result<(), Fatal> {
+        self.tick_comparisons(context)?;
+        self.find_damage(context)?;
         self.groups.tick_all(|group| {
-            group.forget_applied(host.store);
+            group.forget_applied(context.store);
             if takes_part {
-                group.tick(host)?;
+                group.tick(context)?;
             }
             // A leader's turn checks the timers of leases, history and streams.
             Ok::<_, Fatal>(
                 group.raft.role() == Role::Leader || group.raft.has_output() || group.has_new_role(),
             )
         })?;
-        self.tick_programs(host);
-        self.tick_snapshots(host);
+        self.tick_programs(context);
+        self.tick_snapshots(context);
         Ok(())
     }
 
@@ -527,27 +527,27 @@ impl RaftGroups {
     }
 
     /// Refuses a request that is with the engine, if it still waits.
-    fn refuse(&mut self, host: &mut Host<'_>, id: u64, problem: Problem) {
+    fn refuse(&mut self, context: &mut EngineContext<'_>, id: u64, problem: Problem) {
         if self.requests.remove(id).is_some() {
-            host.refuse(id, problem);
+            context.refuse(id, problem);
         }
     }
 
     /// Returns a request that had no effect to the router.
-    fn retry(&mut self, host: &mut Host<'_>, id: u64) {
+    fn retry(&mut self, context: &mut EngineContext<'_>, id: u64) {
         if self.requests.remove(id).is_some() {
-            host.effects.push(crate::engine::Effect::Retry { id });
+            context.effects.push(crate::engine::Effect::Retry { id });
         }
     }
 
     /// Returns a request that may have taken effect to the router, if it is safe to repeat. Returns false if it is not.
-    fn retry_repeatable(&mut self, host: &mut Host<'_>, id: u64) -> bool {
+    fn retry_repeatable(&mut self, context: &mut EngineContext<'_>, id: u64) -> bool {
         let Some(taken) = self.requests.get(id) else { return true };
         if !taken.is_repeatable() {
             return false;
         }
         self.requests.remove(id);
-        host.effects.push(crate::engine::Effect::Repeat { id });
+        context.effects.push(crate::engine::Effect::Repeat { id });
         true
     }
 }

@@ -7,7 +7,7 @@ use types::{Acks, Applied, ErrorCode, Problem, Replica, Role, contract};
 
 use crate::{
     api::ReplyBody,
-    engine::Host,
+    engine::EngineContext,
     raft::{
         RaftGroups,
         apply::AckSummary,
@@ -31,8 +31,8 @@ pub(crate) struct PendingAck {
 }
 
 /// Whether a write's request or contract has `ack = all`.
-fn asks_for_all(host: &Host<'_>, taken: &ActiveRequest) -> bool {
-    let keyspace = host.directory.get(&taken.request.keyspace);
+fn asks_for_all(context: &EngineContext<'_>, taken: &ActiveRequest) -> bool {
+    let keyspace = context.directory.get(&taken.request.keyspace);
     let of_contract = keyspace.map_or(contract::Ack::Quorum, |keyspace| keyspace.contract.ack);
     taken.request.options.ack.unwrap_or(of_contract) == contract::Ack::All && !taken.is_query()
 }
@@ -48,7 +48,7 @@ impl RaftGroups {
     /// the present members, so that it does not wait for a voter that has left.
     pub(crate) fn answer_applied(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         role: Role,
         pending: PendingAck,
@@ -56,18 +56,18 @@ impl RaftGroups {
         let Some(taken) = self.requests.get(pending.id) else { return };
         let has_waited = matches!(taken.stage, Stage::PendingAck(_));
         let counts_present =
-            has_waited || types::has_bug!(host.has_bug(raft_group::Planted::AcksOfLaterMembers));
+            has_waited || types::has_bug!(context.has_bug(raft_group::Planted::AcksOfLaterMembers));
         let committers = group.committers(pending.index, pending.term);
         let members = if counts_present { group.raft.members() } else { committers };
         let quorum = members.quorum_size();
-        let (required, got, of) = if pending.needs_all || asks_for_all(host, taken) {
+        let (required, got, of) = if pending.needs_all || asks_for_all(context, taken) {
             let all = members.voter_count();
             (all, voters_with(group, members.all_voters(), pending.index), all)
         } else {
             let voters = members.larger_set();
             (quorum, voters_with(group, voters.iter().copied(), pending.index), voters.len() as u32)
         };
-        types::planted!(let got = super::planted::acks(host, got, required));
+        types::planted!(let got = super::planted::acks(context, got, required));
         // An applied entry is on a quorum of its committers, even when this node no longer leads and cannot count.
         let got = if has_waited { got } else { got.max(quorum) };
         if got < required {
@@ -78,21 +78,21 @@ impl RaftGroups {
         let acks = Acks { required, got, of, durable: got };
         let PendingAck { id, index, term, body, deduplicated, .. } = pending;
         let backing = AckSummary { acks, deduplicated, read_lease: None };
-        self.answer_from(host, id, group, body, (role, term, index), backing);
+        self.answer_from(context, id, group, body, (role, term, index), backing);
     }
 
     /// Answers the writes that every voter has by now, and those whose replicas this node can no longer count.
-    pub(crate) fn answer_pending(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    pub(crate) fn answer_pending(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         if group.pending_acks.is_empty() {
             return;
         }
         let (role, term) = (group.raft.role(), group.raft.term());
         for pending in std::mem::take(&mut group.pending_acks) {
             if role == Role::Leader && pending.term == term {
-                self.answer_applied(host, group, role, pending);
+                self.answer_applied(context, group, role, pending);
             } else {
                 let members = group.committers(pending.index, pending.term);
-                self.refuse(host, pending.id, not_on_all(members.quorum_size(), members.voter_count()));
+                self.refuse(context, pending.id, not_on_all(members.quorum_size(), members.voter_count()));
             }
         }
     }

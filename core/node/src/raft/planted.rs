@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     api::{Fatal, NodeConfig, Op, ReplyBody, Request},
-    engine::{Effect, Host},
+    engine::{Effect, EngineContext},
     request::Origin,
 };
 
@@ -34,32 +34,32 @@ pub(super) fn read(config: &NodeConfig, applied: u64, staleness_ms: Option<u64>)
 }
 
 /// The contract that a leader with a bug uses.
-pub(super) fn contract(host: &Host<'_>, contract: Contract, term: u64) -> Contract {
-    match host.config.planted {
+pub(super) fn contract(context: &EngineContext<'_>, contract: Contract, term: u64) -> Contract {
+    match context.config.planted {
         Some(Planted::QuotaForgotten) if term.is_multiple_of(2) => Contract { quota_bytes: None, ..contract },
         _ => contract,
     }
 }
 
 /// The replicas that a node with a bug believes to hold a write.
-pub(super) fn acks(host: &Host<'_>, got: u32, required: u32) -> u32 {
-    match host.config.planted {
+pub(super) fn acks(context: &EngineContext<'_>, got: u32, required: u32) -> u32 {
+    match context.config.planted {
         Some(Planted::AllMeansQuorum) => got.max(required),
         _ => got,
     }
 }
 
 /// The index up to which a leader with a bug believes its log to be durable.
-pub(super) fn durable(host: &Host<'_>, persisted: u64) -> u64 {
-    match host.config.planted {
+pub(super) fn durable(context: &EngineContext<'_>, persisted: u64) -> u64 {
+    match context.config.planted {
         Some(Planted::EarlyBeforeFsync) => u64::MAX,
         _ => persisted,
     }
 }
 
 /// The acknowledgements that a leader with a bug reports in the receipt of an early-acknowledged write.
-pub(super) fn early_acks(host: &Host<'_>, acks: Acks) -> Acks {
-    match host.config.planted {
+pub(super) fn early_acks(context: &EngineContext<'_>, acks: Acks) -> Acks {
+    match context.config.planted {
         Some(Planted::EarlyClaimsQuorum) => Acks { got: acks.of / 2 + 1, durable: acks.of / 2 + 1, ..acks },
         _ => acks,
     }
@@ -79,8 +79,8 @@ pub(super) fn query(config: &NodeConfig, query: &Query) -> Query {
 }
 
 /// For how long a leader with a bug keeps history.
-pub(super) fn history_ms(host: &Host<'_>, history_ms: u64) -> u64 {
-    match host.config.planted {
+pub(super) fn history_ms(context: &EngineContext<'_>, history_ms: u64) -> u64 {
+    match context.config.planted {
         Some(Planted::CompactsYoung) => history_ms / 2,
         _ => history_ms,
     }
@@ -88,12 +88,12 @@ pub(super) fn history_ms(host: &Host<'_>, history_ms: u64) -> u64 {
 
 /// The time from which a new leader with a bug counts, and the leases whose timers it restarts.
 pub(super) fn leases(
-    host: &Host<'_>,
+    context: &EngineContext<'_>,
     now: Now,
     known: &Leases,
     mut found: Vec<(LeaseId, LeaseRecord)>,
 ) -> (Now, Vec<(LeaseId, LeaseRecord)>) {
-    match host.config.planted {
+    match context.config.planted {
         Some(Planted::LeasesNotExtended) => {
             let longest = found.iter().map(|(_, record)| record.ttl_ms).max().unwrap_or(0);
             (Now { mono_ms: now.mono_ms.saturating_sub(longest), ..now }, found)
@@ -113,7 +113,7 @@ pub(super) fn leases(
 /// Whether a leader with a bug has answered a keep-alive at once.
 pub(super) fn keep_alive(
     engine: &mut RaftGroups,
-    host: &mut Host<'_>,
+    context: &mut EngineContext<'_>,
     id: GroupId,
     request: u64,
     asked: &RoutedRequest,
@@ -122,16 +122,30 @@ pub(super) fn keep_alive(
         return Ok(false);
     };
     let leads = engine.groups[id].raft.role() == Role::Leader;
-    if !host.has_bug(Planted::KeepAliveUnconfirmed) || !leads {
+    if !context.has_bug(Planted::KeepAliveUnconfirmed) || !leads {
         return Ok(false);
     }
     let mut group = engine.groups.take(id).expect("it was just there");
-    let mut answer = keyspace::answer(host.store, id, query)?;
-    if !matches!(group.tell_time(host, host.now.mono_ms, query, &mut answer), Some(LeaseWait::Expiry(_))) {
+    let mut answer = keyspace::answer(context.store, id, query)?;
+    if !matches!(
+        group.tell_time(context, context.now.mono_ms, query, &mut answer),
+        Some(LeaseWait::Expiry(_))
+    ) {
         let term = group.raft.term();
-        engine.requests.insert(host.config.lane_of(id), request, ActiveRequest::new(asked, Stage::Reading));
+        engine.requests.insert(
+            context.config.lane_of(id),
+            request,
+            ActiveRequest::new(asked, Stage::Reading),
+        );
         let acks = super::members::confirmed_by(group.raft.members());
-        engine.answer_confirmed(host, request, &group, ReplyBody::Answer(answer), (Role::Leader, term), acks);
+        engine.answer_confirmed(
+            context,
+            request,
+            &group,
+            ReplyBody::Answer(answer),
+            (Role::Leader, term),
+            acks,
+        );
     }
     engine.groups.insert(group);
     Ok(true)
@@ -148,9 +162,9 @@ pub(super) fn seed(config: &NodeConfig, seed: u64) -> u64 {
 }
 
 /// A leader with a bug considers itself confirmed, whatever became of its leadership.
-pub(super) fn unconfirmed(engine: &RaftGroups, host: &Host<'_>, group: &mut Group) {
+pub(super) fn unconfirmed(engine: &RaftGroups, context: &EngineContext<'_>, group: &mut Group) {
     let (index, term) = (group.raft.commit_index(), group.raft.term());
-    if !host.has_bug(Planted::ReadUnconfirmed) || index == 0 {
+    if !context.has_bug(Planted::ReadUnconfirmed) || index == 0 {
         return;
     }
     let asks_no_time = |id: &mut u64| {
@@ -161,7 +175,7 @@ pub(super) fn unconfirmed(engine: &RaftGroups, host: &Host<'_>, group: &mut Grou
     group.reads.confirmed.push_back(ConfirmedReads {
         index,
         term,
-        asked_ms: host.now.mono_ms,
+        asked_ms: context.now.mono_ms,
         ids,
         backing: ReadEvidence::Majority(super::members::confirmed_by(group.raft.members())),
     });
@@ -175,30 +189,30 @@ pub(super) fn join_read_index(reads: &mut Reads) {
 }
 
 /// The clock by which a leader with a bug counts the time of leases.
-pub(super) fn clock(host: &Host<'_>, now: Now) -> Now {
-    match host.config.planted {
+pub(super) fn clock(context: &EngineContext<'_>, now: Now) -> Now {
+    match context.config.planted {
         Some(Planted::LeasesByWallClock) => Now { mono_ms: now.wall_ms, ..now },
         _ => now,
     }
 }
 
 /// Converts the time of a keep-alive's round to the clock of a leader with a bug.
-pub(super) fn asked_ms(host: &Host<'_>, asked_ms: u64) -> u64 {
-    clock(host, host.now).mono_ms.saturating_sub(host.now.mono_ms - asked_ms)
+pub(super) fn asked_ms(context: &EngineContext<'_>, asked_ms: u64) -> u64 {
+    clock(context, context.now).mono_ms.saturating_sub(context.now.mono_ms - asked_ms)
 }
 
 /// Whether a deposed leader with a bug has kept its lease times, and used them to end leases that the next leader may
 /// have extended.
-pub(super) fn revoke(host: &mut Host<'_>, group: &mut Group) -> bool {
-    if !host.has_bug(Planted::RevokedByOldLeader) {
+pub(super) fn revoke(context: &mut EngineContext<'_>, group: &mut Group) -> bool {
+    if !context.has_bug(Planted::RevokedByOldLeader) {
         return false;
     }
-    let now = clock(host, host.now);
+    let now = clock(context, context.now);
     for (id, _) in group.leases.due(now.mono_ms) {
         group.leases.expiring(id);
         let revoke = Op::Command(Command::Lease(LeaseCommand::Revoke { id }));
         let (request, deadline_ms) = (Request::new(&group.name, revoke), now.mono_ms + 1_000);
-        host.effects.push(Effect::Ask {
+        context.effects.push(Effect::Ask {
             origin: Origin::Nobody,
             request,
             group: Some(group.id),
@@ -211,20 +225,24 @@ pub(super) fn revoke(host: &mut Host<'_>, group: &mut Group) -> bool {
 /// A node with a bug loses idempotency records without a trace in its state. In a crash it loses a group's newest
 /// record, as if that were written after its effect. In a snapshot it loses all records, as if the snapshot had only
 /// the clients' rows.
-pub(super) fn lose_records(host: &mut Host<'_>, group: GroupId, at: Planted) -> Result<(), Fatal> {
-    if host.config.planted != Some(at) {
+pub(super) fn lose_records(
+    context: &mut EngineContext<'_>,
+    group: GroupId,
+    at: Planted,
+) -> Result<(), Fatal> {
+    if context.config.planted != Some(at) {
         return Ok(());
     }
     let prefix = |kind| [&RESERVED_KEY_PREFIX[..], &[kind]].concat();
     let mut found = Vec::new();
-    host.store.scan_meta(group, &prefix(b'k'), Some(&prefix(b'k' + 1)), &mut |key, meta| {
+    context.store.scan_meta(group, &prefix(b'k'), Some(&prefix(b'k' + 1)), &mut |key, meta| {
         found.push((meta.mod_revision, key.to_vec()));
         true
     })?;
     found.sort();
     let lost = if at == Planted::KeyApartFromEffect { found.len().saturating_sub(1) } else { 0 };
-    found[lost..].iter().for_each(|(_, key)| host.store.delete(group, key));
-    host.store.set_state(group, host.store.state(group));
+    found[lost..].iter().for_each(|(_, key)| context.store.delete(group, key));
+    context.store.set_state(group, context.store.state(group));
     Ok(())
 }
 
@@ -237,8 +255,12 @@ pub(super) fn staleness(config: &NodeConfig, staleness_ms: Option<u64>) -> Optio
 }
 
 /// The idempotency key as a leader with a bug remembers it: no leader knows the keys of those before it.
-pub(super) fn remembered_key(host: &Host<'_>, group: &Group, key: &IdempotencyKey) -> IdempotencyKey {
-    if !host.has_bug(Planted::KeysForgottenByNextLeader) {
+pub(super) fn remembered_key(
+    context: &EngineContext<'_>,
+    group: &Group,
+    key: &IdempotencyKey,
+) -> IdempotencyKey {
+    if !context.has_bug(Planted::KeysForgottenByNextLeader) {
         return key.clone();
     }
     let of_term = [key.as_bytes(), &group.raft.term().to_le_bytes()].concat();

@@ -7,7 +7,7 @@
 use types::{GroupId, SessionToken};
 
 use super::{RaftGroups, group::Group};
-use crate::engine::Host;
+use crate::engine::EngineContext;
 
 /// Shortest interval between requests for the end of a group's log, in milliseconds.
 const ASK_EVERY_MS: u64 = 50;
@@ -43,8 +43,8 @@ impl Group {
 
 impl RaftGroups {
     /// Requests a proof that decides the positions which are in doubt.
-    pub fn ask_for_end(&mut self, host: &mut Host<'_>, group: GroupId) {
-        self.ask_for_proof(host, group, ASK_EVERY_MS);
+    pub fn ask_for_end(&mut self, context: &mut EngineContext<'_>, group: GroupId) {
+        self.ask_for_proof(context, group, ASK_EVERY_MS);
     }
 
     /// Begins the audit of these positions of a group's frontier.

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     api::{Fatal, Op, ReplyBody, Request, locks::needs_leader, space_level::SpaceLevel},
-    engine::Host,
+    engine::EngineContext,
     problems,
 };
 
@@ -36,65 +36,71 @@ const READS_ANSWERED_MAX: usize = 1_024;
 impl Group {
     /// Takes a strong read at the leader. The read waits for a confirmation, unless the follower that forwarded it
     /// completes a majority.
-    pub(super) fn take_read(&mut self, host: &Host<'_>, id: u64, sender: Option<NodeId>, request: &Request) {
+    pub(super) fn take_read(
+        &mut self,
+        context: &EngineContext<'_>,
+        id: u64,
+        sender: Option<NodeId>,
+        request: &Request,
+    ) {
         // With read leases, reads must go through the queue, since they renew the lease.
-        let is_confirmed = sender.is_some_and(|sender| self.is_quorum_with(host, sender))
-            && !host.directory.contract_of(request).lease_reads;
+        let is_confirmed = sender.is_some_and(|sender| self.is_quorum_with(context, sender))
+            && !context.directory.contract_of(request).lease_reads;
         let Some(index) = self.raft.committed_in_term().filter(|_| is_confirmed) else {
             return self.reads.waiting.push(id);
         };
         types::mark!("read_confirmed_by_forward");
-        let (term, asked_ms) = (self.raft.term(), host.now.mono_ms);
+        let (term, asked_ms) = (self.raft.term(), context.now.mono_ms);
         let backing = ReadEvidence::Majority(members::confirmed_by(self.raft.members()));
         self.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids: vec![id], backing });
     }
 
     /// Whether this leader and the sender of a read are a quorum. The sender's node number may still stand for an
     /// earlier disk in the members, and then does not count.
-    fn is_quorum_with(&self, host: &Host<'_>, sender: NodeId) -> bool {
+    fn is_quorum_with(&self, context: &EngineContext<'_>, sender: NodeId) -> bool {
         let members = self.raft.members();
-        types::planted!(if host.has_bug(raft_group::Planted::FollowerIsMajority)
-            || (host.has_bug(raft_group::Planted::LearnerConfirmsRead) && !members.is_voter(sender))
+        types::planted!(if context.has_bug(raft_group::Planted::FollowerIsMajority)
+            || (context.has_bug(raft_group::Planted::LearnerConfirmsRead) && !members.is_voter(sender))
         {
             return true;
         });
-        members.is_quorum(|node| node == host.config.node || node == sender)
-            && members.replica_of(sender) == host.directory.topology().replica_of(sender)
+        members.is_quorum(|node| node == context.config.node || node == sender)
+            && members.replica_of(sender) == context.directory.topology().replica_of(sender)
     }
 }
 
 impl RaftGroups {
     /// Confirms the leadership for the waiting reads, by the lease or by a round.
-    pub(super) fn ask_reads(&mut self, host: &mut Host<'_>, group: &mut Group) {
-        if group.reads.len() > 2 * host.pending_requests + READS_ANSWERED_MAX {
+    pub(super) fn ask_reads(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
+        if group.reads.len() > 2 * context.pending_requests + READS_ANSWERED_MAX {
             group.reads.keep(|id| self.requests.get(id).is_some());
         }
-        self.repeat_late_read(host, group);
-        self.read_by_lease(host, group);
-        types::planted!(super::planted::unconfirmed(self, host, group));
-        self.begin_read_round(host, group);
+        self.repeat_late_read(context, group);
+        self.read_by_lease(context, group);
+        types::planted!(super::planted::unconfirmed(self, context, group));
+        self.begin_read_round(context, group);
     }
 
     /// Begins a round for the waiting reads, unless they should wait for a round that is under way.
-    pub(super) fn begin_read_round(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    pub(super) fn begin_read_round(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         let ends_soon = |(asked_ms, _): &(u64, _)| {
-            group.reads.last_round_ms < QUICK_ROUND_MS && host.now.mono_ms < asked_ms + QUICK_ROUND_MS
+            group.reads.last_round_ms < QUICK_ROUND_MS && context.now.mono_ms < asked_ms + QUICK_ROUND_MS
         };
         let rounds = &group.reads.asked;
         if group.reads.waiting.is_empty() || rounds.len() >= READ_ROUNDS_MAX || rounds.values().any(ends_soon)
         {
             return;
         }
-        match group.raft.read_index(host.now.mono_ms) {
+        match group.raft.read_index(context.now.mono_ms) {
             Ok(read) => {
                 let ids = std::mem::take(&mut group.reads.waiting);
                 types::planted!(let ids = [group.reads.asked.remove(&read).unwrap_or_default().1, ids].concat());
-                group.reads.asked.insert(read, (host.now.mono_ms, ids));
+                group.reads.asked.insert(read, (context.now.mono_ms, ids));
             }
             Err(ReadError::NotReady) => {}
             Err(ReadError::NotLeader { .. }) => {
                 for id in std::mem::take(&mut group.reads.waiting) {
-                    self.retry(host, id);
+                    self.retry(context, id);
                 }
             }
         }
@@ -102,54 +108,60 @@ impl RaftGroups {
 
     /// Begins another round if the newest one is late, since its messages may be lost. The confirmation of a round also
     /// confirms the rounds before it.
-    fn repeat_late_read(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    fn repeat_late_read(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         let newest_ms = group.reads.asked.values().map(|(asked_ms, _)| *asked_ms).max();
         let Some(newest_ms) = newest_ms.map(|newest_ms| newest_ms.max(group.reads.repeated_ms)) else {
             return;
         };
-        if host.now.mono_ms >= newest_ms + READ_RETRY_MS && group.raft.read_index(host.now.mono_ms).is_ok() {
+        if context.now.mono_ms >= newest_ms + READ_RETRY_MS
+            && group.raft.read_index(context.now.mono_ms).is_ok()
+        {
             types::mark!("read_round_repeated");
-            group.reads.repeated_ms = host.now.mono_ms;
+            group.reads.repeated_ms = context.now.mono_ms;
         }
     }
 
     /// Answers the reads whose index the state has reached.
-    pub(super) fn answer_reads(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
+    pub(super) fn answer_reads(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+    ) -> Result<(), Fatal> {
         group.release_unchanged();
         if group.reads.confirmed.is_empty() {
             return Ok(());
         }
-        let applied = host.store.state(group.id).applied_index;
+        let applied = context.store.state(group.id).applied_index;
         while group.reads.confirmed.front().is_some_and(|confirmed| confirmed.index <= applied) {
             let confirmed = group.reads.confirmed.pop_front().expect("the front was just seen");
             for &id in &confirmed.ids {
                 let Some(waiting) = self.requests.get(id) else { continue };
                 let Op::Query(query) = &waiting.request.op else {
-                    if let Some(body) = self.body_of_confirmed(host, group, id, &confirmed)? {
-                        self.answer_read(host, group, id, body, &confirmed);
+                    if let Some(body) = self.body_of_confirmed(context, group, id, &confirmed)? {
+                        self.answer_read(context, group, id, body, &confirmed);
                     }
                     continue;
                 };
-                if let Some(problem) = refuse_records(host.store, group.id, &waiting.request)? {
-                    self.refuse(host, id, problem);
+                if let Some(problem) = refuse_records(context.store, group.id, &waiting.request)? {
+                    self.refuse(context, id, problem);
                     continue;
                 }
-                types::planted!(let query = &super::planted::query(host.config, query));
-                let mut answer = group.counts.answer(host.store, group.id, query)?;
+                types::planted!(let query = &super::planted::query(context.config, query));
+                let mut answer = group.counts.answer(context.store, group.id, query)?;
                 let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;
                 if needs_leader(query) && !leads {
-                    self.retry(host, id);
+                    self.retry(context, id);
                     continue;
                 }
                 if !ends_wait(query, &answer) {
-                    self.block(host, group, id)?;
+                    self.block(context, group, id)?;
                     continue;
                 }
                 let asked_ms = confirmed.asked_ms;
-                let wait = match group.tell_time(host, asked_ms, query, &mut answer) {
+                let wait = match group.tell_time(context, asked_ms, query, &mut answer) {
                     Some(expiry @ LeaseWait::Expiry(_)) => Some(expiry),
                     own => own.or(shared_keep_alives::renew(
-                        host,
+                        context,
                         group,
                         asked_ms,
                         &waiting.request,
@@ -159,8 +171,8 @@ impl RaftGroups {
                 if let Some(wait) = wait {
                     match wait {
                         LeaseWait::Expiry(lease) => group.leases.hold(lease, id),
-                        LeaseWait::Log if host.room() < SpaceLevel::Freeing => {
-                            self.refuse(host, id, problems::no_space_left(host.config.node));
+                        LeaseWait::Log if context.room() < SpaceLevel::Freeing => {
+                            self.refuse(context, id, problems::no_space_left(context.config.node));
                         }
                         LeaseWait::Log => {
                             group.leases.hold_for_log(ConfirmedReads { ids: vec![id], ..confirmed })
@@ -168,7 +180,7 @@ impl RaftGroups {
                     }
                     continue;
                 }
-                self.answer_read(host, group, id, ReplyBody::Answer(answer), &confirmed);
+                self.answer_read(context, group, id, ReplyBody::Answer(answer), &confirmed);
             }
         }
         Ok(())
@@ -176,7 +188,7 @@ impl RaftGroups {
 
     fn answer_read(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &Group,
         id: u64,
         body: ReplyBody,
@@ -184,12 +196,12 @@ impl RaftGroups {
     ) {
         match confirmed.backing {
             ReadEvidence::Majority(acks) => {
-                self.answer_confirmed(host, id, group, body, (Role::Leader, confirmed.term), acks);
+                self.answer_confirmed(context, id, group, body, (Role::Leader, confirmed.term), acks);
             }
-            ReadEvidence::Lease(lease) => self.answer_leased(host, id, group, body, confirmed.term, lease),
+            ReadEvidence::Lease(lease) => self.answer_leased(context, id, group, body, confirmed.term, lease),
             ReadEvidence::ReadIndex { acks, .. } => {
                 types::mark!("strong_read_at_follower");
-                self.answer_confirmed(host, id, group, body, (Role::Follower, confirmed.term), acks);
+                self.answer_confirmed(context, id, group, body, (Role::Follower, confirmed.term), acks);
             }
         }
     }

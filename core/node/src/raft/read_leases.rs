@@ -15,7 +15,7 @@ use types::{ReadLease, Role, limits::READ_LEASE_DRIFT};
 
 use crate::{
     api::{Op, ReplyBody},
-    engine::Host,
+    engine::EngineContext,
     raft::{
         RaftGroups,
         apply::AckSummary,
@@ -28,14 +28,14 @@ const RENEW_LEFT_MS: u64 = 200;
 
 impl RaftGroups {
     /// Removes the reads that the lease covers from those that wait for a round.
-    pub(crate) fn read_by_lease(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    pub(crate) fn read_by_lease(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         let has_lease_reads =
-            || host.directory.get(&group.name).is_some_and(|keyspace| keyspace.contract.lease_reads);
+            || context.directory.get(&group.name).is_some_and(|keyspace| keyspace.contract.lease_reads);
         if group.reads.waiting.is_empty() || !has_lease_reads() {
             return;
         }
         // All waiting reads arrived before this poll began, and `now` was read after the poll began.
-        let Some(leased) = group.raft.read_by_lease(host.now.mono_ms) else { return };
+        let Some(leased) = group.raft.read_by_lease(context.now.mono_ms) else { return };
         let is_allowed = |id: &mut u64| {
             self.requests.get(*id).is_some_and(|taken| match &taken.request.op {
                 Op::Query(Query::Lease(query)) => matches!(query, LeaseQuery::KeepAlive { .. }),
@@ -46,11 +46,11 @@ impl RaftGroups {
         if ids.is_empty() {
             return;
         }
-        let applied = host.store.state(group.id).applied_index;
-        group.staleness.prove(leased.index, host.now.mono_ms, applied);
+        let applied = context.store.state(group.id).applied_index;
+        group.staleness.prove(leased.index, context.now.mono_ms, applied);
         let lease =
             ReadLease { left_ms: leased.left_ms, clock_drift_percent_max: (100 / READ_LEASE_DRIFT) as u32 };
-        let (index, term, asked_ms) = (leased.index, group.raft.term(), host.now.mono_ms);
+        let (index, term, asked_ms) = (leased.index, group.raft.term(), context.now.mono_ms);
         group.reads.confirmed.push_back(ConfirmedReads {
             index,
             term,
@@ -60,24 +60,24 @@ impl RaftGroups {
         });
         if leased.left_ms < RENEW_LEFT_MS
             && group.reads.asked.is_empty()
-            && let Ok(round) = group.raft.read_index(host.now.mono_ms)
+            && let Ok(round) = group.raft.read_index(context.now.mono_ms)
         {
-            group.reads.asked.insert(round, (host.now.mono_ms, Vec::new()));
+            group.reads.asked.insert(round, (context.now.mono_ms, Vec::new()));
         }
     }
 
     /// Answers a read of a leader that had a lease in this term.
     pub(crate) fn answer_leased(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: u64,
         group: &Group,
         body: ReplyBody,
         term: u64,
         lease: ReadLease,
     ) {
-        let at = (Role::Leader, term, host.store.state(group.id).applied_index);
+        let at = (Role::Leader, term, context.store.state(group.id).applied_index);
         let backing = AckSummary { acks: group.local_acks(), deduplicated: false, read_lease: Some(lease) };
-        self.answer_from(host, id, group, body, at, backing);
+        self.answer_from(context, id, group, body, at, backing);
     }
 }

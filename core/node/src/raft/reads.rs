@@ -20,7 +20,7 @@ use super::{
 use crate::{
     api::{Fatal, NodeConfig, Op, ReplyBody, Request},
     directory::Directory,
-    engine::{Effect, Host, ReceiptFacts},
+    engine::{Effect, EngineContext, ReceiptFacts},
     request::Origin,
 };
 
@@ -182,45 +182,51 @@ impl RaftGroups {
     /// Answers a read from this replica if that meets the requested level. Returns whether it did.
     pub(super) fn read_here(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: u64,
         group: GroupId,
         request: &Request,
     ) -> Result<bool, Fatal> {
-        let replicas =
-            Replicas { config: host.config, directory: host.directory, store: host.store, raft: self };
-        let (response, work_us) = replicas.answer_here(host.now, &self.groups[group], id, request)?;
+        let replicas = Replicas {
+            config: context.config,
+            directory: context.directory,
+            store: context.store,
+            raft: self,
+        };
+        let (response, work_us) = replicas.answer_here(context.now, &self.groups[group], id, request)?;
         self.budget.spend(work_us);
         let Some((body, facts)) = response else { return Ok(false) };
-        host.answer(id, body, facts);
-        self.ask_for_proof(host, group, PROOF_EVERY_MS);
+        context.answer(id, body, facts);
+        self.ask_for_proof(context, group, PROOF_EVERY_MS);
         Ok(true)
     }
 
     /// Keeps a recent proof for each replica that may degrade, so that it can state its age once it is cut off.
-    pub fn keep_ages_known(&mut self, host: &mut Host<'_>) {
-        let degrading =
-            host.directory.values().filter(|keyspace| keyspace.contract.on_partition == OnPartition::Degrade);
+    pub fn keep_ages_known(&mut self, context: &mut EngineContext<'_>) {
+        let degrading = context
+            .directory
+            .values()
+            .filter(|keyspace| keyspace.contract.on_partition == OnPartition::Degrade);
         for group in degrading.flat_map(|keyspace| keyspace.groups()) {
-            self.ask_for_proof(host, group, STANDBY_PROOF_EVERY_MS);
+            self.ask_for_proof(context, group, STANDBY_PROOF_EVERY_MS);
         }
     }
 
     /// Requests a proof of this replica's age from the leader, unless there is a recent proof.
-    pub(super) fn ask_for_proof(&mut self, host: &mut Host<'_>, id: GroupId, every_ms: u64) {
+    pub(super) fn ask_for_proof(&mut self, context: &mut EngineContext<'_>, id: GroupId, every_ms: u64) {
         // The read that was just answered still counts as pending.
-        if !self.groups.get(id).is_some_and(|group| group.is_proof_due(host.now, every_ms))
-            || host.pending_requests > host.config.limits.pending_requests_max
+        if !self.groups.get(id).is_some_and(|group| group.is_proof_due(context.now, every_ms))
+            || context.pending_requests > context.config.limits.pending_requests_max
         {
             return;
         }
         let group = self.groups.get_mut(id).expect("it was just there");
-        group.staleness.asked(host.now.mono_ms);
-        host.effects.push(Effect::ProbeLeader {
+        group.staleness.asked(context.now.mono_ms);
+        context.effects.push(Effect::ProbeLeader {
             origin: Origin::Probe { group: id },
             keyspace: group.name.clone(),
             group: id,
-            deadline_ms: host.now.mono_ms + PROOF_TIMEOUT_MS,
+            deadline_ms: context.now.mono_ms + PROOF_TIMEOUT_MS,
             leader: None,
         });
     }

@@ -8,7 +8,7 @@ use keyspace::{LeaseAnswer, LeaseQuery, LeaseRecord, Query, QueryAnswer, clock::
 use types::LeaseId;
 
 use super::{group::Group, leases::KeepAliveOutcome};
-use crate::engine::Host;
+use crate::engine::EngineContext;
 
 /// Time that a logged renewal records beyond its promise. After a failover, a renewed lease may end this much later.
 pub(super) const RENEWAL_SLACK_MS: u64 = 5_000;
@@ -47,7 +47,7 @@ impl Group {
     /// Returns the event that the answer has to wait for, if there is one.
     pub(super) fn tell_time(
         &mut self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         asked_ms: u64,
         query: &Query,
         answer: &mut QueryAnswer,
@@ -57,19 +57,19 @@ impl Group {
             return None;
         };
         match *query {
-            LeaseQuery::KeepAlive { id } => match self.keep_alive(host, id, asked_ms) {
+            LeaseQuery::KeepAlive { id } => match self.keep_alive(context, id, asked_ms) {
                 KeepAliveOutcome::Alive(ttl_ms) => {
                     *remaining_ms = Some(ttl_ms);
-                    self.log_renewal(host, id, lease, asked_ms).then_some(LeaseWait::Log)
+                    self.log_renewal(context, id, lease, asked_ms).then_some(LeaseWait::Log)
                 }
                 KeepAliveOutcome::Ending => Some(LeaseWait::Expiry(id)),
                 KeepAliveOutcome::Unknown => None,
             },
             LeaseQuery::Show { id } => {
-                let now = host.now;
-                types::planted!(let now = super::planted::clock(host, now));
+                let now = context.now;
+                types::planted!(let now = super::planted::clock(context, now));
                 let recorded_ms =
-                    lease.ends_ms.unwrap_or(u64::MAX).saturating_sub(self.clock.at(host.now.mono_ms));
+                    lease.ends_ms.unwrap_or(u64::MAX).saturating_sub(self.clock.at(context.now.mono_ms));
                 *remaining_ms =
                     self.leases.remaining_ms(id, now.mono_ms).map(|left_ms| left_ms.min(recorded_ms));
                 (lease.ends_ms.is_some() && !self.clock.is_stamped_in(self.raft.term()))
@@ -80,8 +80,13 @@ impl Group {
     }
 
     /// Restarts the timer of a lease from `asked_ms`.
-    pub(super) fn keep_alive(&mut self, _host: &Host<'_>, id: LeaseId, asked_ms: u64) -> KeepAliveOutcome {
-        types::planted!(let asked_ms = super::planted::asked_ms(_host, asked_ms));
+    pub(super) fn keep_alive(
+        &mut self,
+        _context: &EngineContext<'_>,
+        id: LeaseId,
+        asked_ms: u64,
+    ) -> KeepAliveOutcome {
+        types::planted!(let asked_ms = super::planted::asked_ms(_context, asked_ms));
         self.leases.keep_alive(id, asked_ms)
     }
 
@@ -89,7 +94,7 @@ impl Group {
     /// response has to wait for that entry.
     pub(super) fn log_renewal(
         &mut self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         id: LeaseId,
         lease: &LeaseRecord,
         asked_ms: u64,
@@ -97,8 +102,8 @@ impl Group {
         let needed_ms = self.clock.at(asked_ms).saturating_add(lease.ttl_ms).saturating_add(DRIFT_MARGIN_MS);
         let is_covered = lease.ends_ms >= Some(needed_ms) && self.clock.is_stamped_in(self.raft.term());
         if is_covered
-            || !self.clock.is_logged(host)
-            || types::has_bug!(host.has_bug(raft_group::Planted::RenewalNotLogged))
+            || !self.clock.is_logged(context)
+            || types::has_bug!(context.has_bug(raft_group::Planted::RenewalNotLogged))
         {
             return false;
         }

@@ -5,7 +5,7 @@ use types::{NodeId, Role};
 use super::{RaftGroups, group::Group, slow_log::SETTLED_MS};
 use crate::{
     api::NodeEvent,
-    engine::{Effect, Host},
+    engine::{Effect, EngineContext},
 };
 
 impl Group {
@@ -18,10 +18,10 @@ impl Group {
 impl RaftGroups {
     /// Follows all groups' roles. Call it before requests are routed, so that the requests which a change releases find
     /// the new leader.
-    pub fn follow_roles(&mut self, host: &mut Host<'_>) {
+    pub fn follow_roles(&mut self, context: &mut EngineContext<'_>) {
         let changed = self.groups.active().filter(|group| group.has_new_role());
         for id in changed.map(Group::id).collect::<Vec<_>>() {
-            self.with_group(id, |engine, group| engine.follow_role(host, group));
+            self.with_group(id, |engine, group| engine.follow_role(context, group));
         }
     }
 
@@ -31,11 +31,11 @@ impl RaftGroups {
     }
 
     /// Handles a change of role or leader: emits an event, and routes the requests that left no trace again.
-    fn follow_role(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    fn follow_role(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         let seen = role_of(group);
         let (role, term, leader) = seen;
         match (leader, group.no_leader_since_ms) {
-            (None, None) => group.no_leader_since_ms = Some(host.now.mono_ms),
+            (None, None) => group.no_leader_since_ms = Some(context.now.mono_ms),
             (Some(_), Some(_)) => group.no_leader_since_ms = None,
             _ => {}
         }
@@ -47,12 +47,12 @@ impl RaftGroups {
         if role == Role::Leader && !leads_on {
             // The leader's last entry either opens its term, or was proposed later.
             let opened = group.raft.first_index_of_term().unwrap_or(group.raft.last_index());
-            group.lost.elected(host.now, term, opened);
-            group.settled_at_ms = host.now.mono_ms + SETTLED_MS;
+            group.lost.elected(context.now, term, opened);
+            group.settled_at_ms = context.now.mono_ms + SETTLED_MS;
         }
         if !leads_on {
             for id in group.take_unstarted() {
-                self.retry(host, id);
+                self.retry(context, id);
             }
             let ended = self.sending.drop_where(|at, _| at == group.id);
             for end in ended {
@@ -62,9 +62,9 @@ impl RaftGroups {
         if let Some(leader) = leader {
             // Reads, and writes with an idempotency key, are safe to repeat. They need not wait for an old leader that
             // may be gone.
-            host.effects.push(Effect::LeaderKnown { group: group.id, leader });
+            context.effects.push(Effect::LeaderKnown { group: group.id, leader });
         }
-        host.event(NodeEvent::Role { group: group.id, role, term, leader });
+        context.event(NodeEvent::Role { group: group.id, role, term, leader });
     }
 }
 

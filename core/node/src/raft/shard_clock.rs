@@ -12,7 +12,7 @@ use storage::{ReadRows, StoreError};
 use types::{Entry, GroupId, Role, versions};
 
 use super::group::Group;
-use crate::{api::space_level::SpaceLevel, engine::Host};
+use crate::{api::space_level::SpaceLevel, engine::EngineContext};
 
 /// Longest time between stamps while a shard has leases or deadlines. It bounds the clock's loss in a restart.
 const STAMP_EVERY_MS: u64 = 10_000;
@@ -70,8 +70,8 @@ impl ShardClock {
 
     /// Whether times are recorded in the log. A stamp proves the cluster's version to a node that has not learned it
     /// yet. Such a node must log renewals too, since the next leader trusts the recorded ends.
-    pub(super) fn is_logged(&self, host: &Host<'_>) -> bool {
-        self.stamp.is_some() || host.cluster_version >= versions::SEVENTH
+    pub(super) fn is_logged(&self, context: &EngineContext<'_>) -> bool {
+        self.stamp.is_some() || context.cluster_version >= versions::SEVENTH
     }
 
     /// Whether a stamp of this term is applied. Before that, the next leader's clock may be ahead of this clock.
@@ -122,43 +122,43 @@ impl Group {
     }
 
     /// The shard's clock, if this node leads and may read it.
-    pub(super) fn clock_ms(&self, host: &Host<'_>) -> Option<u64> {
+    pub(super) fn clock_ms(&self, context: &EngineContext<'_>) -> Option<u64> {
         let runs = self.clock.led.as_ref().is_some_and(|led| led.term == self.raft.term());
-        (runs && self.raft.role() == Role::Leader).then(|| self.clock.at(host.now.mono_ms))
+        (runs && self.raft.role() == Role::Leader).then(|| self.clock.at(context.now.mono_ms))
     }
 
     /// The stamp for an entry that this node proposes now.
-    pub(super) fn stamp_ms(&self, host: &Host<'_>) -> Option<u64> {
-        self.clock_ms(host).filter(|_| self.clock.is_logged(host))
+    pub(super) fn stamp_ms(&self, context: &EngineContext<'_>) -> Option<u64> {
+        self.clock_ms(context).filter(|_| self.clock.is_logged(context))
     }
 
     /// Whether entries that need a stamp must wait, since this leader may not read the clock yet.
-    pub(super) fn awaits_clock(&self, host: &Host<'_>) -> bool {
-        self.raft.role() == Role::Leader && self.clock.is_logged(host) && self.clock_ms(host).is_none()
+    pub(super) fn awaits_clock(&self, context: &EngineContext<'_>) -> bool {
+        self.raft.role() == Role::Leader && self.clock.is_logged(context) && self.clock_ms(context).is_none()
     }
 
     /// Continues from the stamp in the replica's state, after a start or a snapshot.
-    pub(super) fn load_clock(&mut self, host: &Host<'_>) -> Result<(), StoreError> {
-        self.clock = ShardClock::new(clock::stamp(host.store, self.id)?, host.now.mono_ms);
+    pub(super) fn load_clock(&mut self, context: &EngineContext<'_>) -> Result<(), StoreError> {
+        self.clock = ShardClock::new(clock::stamp(context.store, self.id)?, context.now.mono_ms);
         Ok(())
     }
 
     /// Proposes a [`ClockEntry`] if this node leads and has something to record. Returns whether it did.
-    pub(super) fn record_clock(&mut self, host: &Host<'_>) -> Result<bool, StoreError> {
-        let Some(now_ms) = self.stamp_ms(host) else { return Ok(false) };
-        self.clock.note_leader(self.raft.term(), host.now.mono_ms);
+    pub(super) fn record_clock(&mut self, context: &EngineContext<'_>) -> Result<bool, StoreError> {
+        let Some(now_ms) = self.stamp_ms(context) else { return Ok(false) };
+        self.clock.note_leader(self.raft.term(), context.now.mono_ms);
         let Some(Leadership { since_ms, outage, is_proposed: false, check_ms, .. }) = self.clock.led else {
             return Ok(false);
         };
-        let has_room = || host.room() >= SpaceLevel::Freeing && !host.is_memory_full();
+        let has_room = || context.room() >= SpaceLevel::Freeing && !context.is_memory_full();
         if (now_ms < check_ms && !self.leases.has_unlogged()) || !has_room() {
             return Ok(false);
         }
-        let every_ms = self.stamp_interval_ms(host, now_ms - since_ms)?;
+        let every_ms = self.stamp_interval_ms(context, now_ms - since_ms)?;
         let stamped_ms = self.clock.stamp.map_or(0, |stamp| stamp.now_ms);
         let is_due = every_ms.is_some_and(|every_ms| outage.is_some() || now_ms >= stamped_ms + every_ms);
-        let revision = self.revision_to_record(host, now_ms)?;
-        let leases = self.leases.ends_to_log(host.now.mono_ms, now_ms);
+        let revision = self.revision_to_record(context, now_ms)?;
+        let leases = self.leases.ends_to_log(context.now.mono_ms, now_ms);
         let is_needed = is_due || revision.is_some() || !leases.is_empty();
         let entry = ClockEntry { now_ms, outage, revision, leases };
         // If the proposal is rejected, a later turn tries again.
@@ -175,26 +175,26 @@ impl Group {
     }
 
     /// Whether a key is about to expire, and the last stamp is not recent. A busy shard thus needs no scan.
-    fn lacks_stamp_for_deadline(&self, host: &Host<'_>) -> Result<bool, StoreError> {
-        let (now_ms, cleanup) = (self.clock.at(host.now.mono_ms), &self.programs.cleanup);
+    fn lacks_stamp_for_deadline(&self, context: &EngineContext<'_>) -> Result<bool, StoreError> {
+        let (now_ms, cleanup) = (self.clock.at(context.now.mono_ms), &self.programs.cleanup);
         let is_recent = self.clock.stamp.is_some_and(|stamp| now_ms < stamp.now_ms + STAMP_OFTEN_MS);
         Ok(!is_recent
             && cleanup.has_deadlines()
-            && cleanup.is_any_due_at(host, self.id, now_ms + STAMP_EVERY_MS)?)
+            && cleanup.is_any_due_at(context, self.id, now_ms + STAMP_EVERY_MS)?)
     }
 
     /// Longest time between stamps, in a term of this age. `None` if nothing in the shard ages.
-    fn stamp_interval_ms(&self, host: &Host<'_>, led_ms: u64) -> Result<Option<u64>, StoreError> {
+    fn stamp_interval_ms(&self, context: &EngineContext<'_>, led_ms: u64) -> Result<Option<u64>, StoreError> {
         let is_young = led_ms < STAMP_EVERY_MS;
-        if self.programs.cleanup.has_deadlines() || keyspace::lease::count(host.store, self.id)? > 0 {
-            let ends_soon = self.leases.any_ends_by(host.now.mono_ms + STAMP_EVERY_MS)
-                || self.lacks_stamp_for_deadline(host)?;
+        if self.programs.cleanup.has_deadlines() || keyspace::lease::count(context.store, self.id)? > 0 {
+            let ends_soon = self.leases.any_ends_by(context.now.mono_ms + STAMP_EVERY_MS)
+                || self.lacks_stamp_for_deadline(context)?;
             return Ok(Some(if is_young || ends_soon { STAMP_OFTEN_MS } else { STAMP_EVERY_MS }));
         }
         // Later in the term, the ticks of the streams are stamps.
-        if is_young && stream::needs_clock(host.store, self.id)? {
+        if is_young && stream::needs_clock(context.store, self.id)? {
             return Ok(Some(STAMP_OFTEN_MS));
         }
-        self.history_stamp_interval_ms(host)
+        self.history_stamp_interval_ms(context)
     }
 }

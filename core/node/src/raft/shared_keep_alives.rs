@@ -15,7 +15,7 @@ use types::LeaseId;
 use super::{group::Group, leases::KeepAliveOutcome, renewals::LeaseWait};
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
-    engine::Host,
+    engine::EngineContext,
 };
 
 /// Most other leases that one keep-alive renews. The leader ignores further leases.
@@ -52,7 +52,7 @@ pub fn reply_for(id: LeaseId, shared: &Reply) -> Option<Reply> {
 /// Renews the other leases of a keep-alive whose confirmation began at `asked_ms`, and adds them to its answer.
 /// Returns the event that the answer has to wait for, if there is one.
 pub(super) fn renew(
-    host: &Host<'_>,
+    context: &EngineContext<'_>,
     group: &mut Group,
     asked_ms: u64,
     request: &Request,
@@ -62,14 +62,14 @@ pub(super) fn renew(
     else {
         return Ok(None);
     };
-    types::planted!(let asked_ms = if host.has_bug(raft_group::Planted::SharedLeasesNotRenewed) { 0 } else { asked_ms });
+    types::planted!(let asked_ms = if context.has_bug(raft_group::Planted::SharedLeasesNotRenewed) { 0 } else { asked_ms });
     let mut awaits_log = false;
     for &id in request.options.also_renew.iter().take(LEASES_MAX) {
-        let found = keyspace::answer(host.store, group.id, &Query::Lease(LeaseQuery::KeepAlive { id }))?;
+        let found = keyspace::answer(context.store, group.id, &Query::Lease(LeaseQuery::KeepAlive { id }))?;
         if let QueryAnswer::Lease(LeaseAnswer::Lease { lease: Some(lease), .. }) = found
-            && group.keep_alive(host, id, asked_ms) == KeepAliveOutcome::Alive(lease.ttl_ms)
+            && group.keep_alive(context, id, asked_ms) == KeepAliveOutcome::Alive(lease.ttl_ms)
         {
-            awaits_log |= group.log_renewal(host, id, &lease, asked_ms);
+            awaits_log |= group.log_renewal(context, id, &lease, asked_ms);
             also_renewed.push((id, lease));
         }
     }

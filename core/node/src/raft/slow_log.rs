@@ -21,7 +21,7 @@ use types::{GroupId, NodeId, Role};
 use super::{RaftGroups, transfer::keeps_vote};
 use crate::{
     api::{NodeEvent, space_level::SpaceLevel},
-    engine::Host,
+    engine::EngineContext,
 };
 
 pub use crate::disk::log_speed::{LogSpeed, SECONDS};
@@ -59,28 +59,34 @@ impl RaftGroups {
     }
 
     /// Transfers the leadership of this node's groups if its log takes `own_us` to sync, and others are much faster.
-    pub fn transfer_when_slow(&mut self, host: &mut Host<'_>, own_us: Option<u64>) {
+    pub fn transfer_when_slow(&mut self, context: &mut EngineContext<'_>, own_us: Option<u64>) {
         let Some(own_us) = own_us.filter(|own_us| *own_us >= SLOW_US) else { return };
         // A log that waits for disk space is handled separately.
-        if host.room() < SpaceLevel::Everything {
+        if context.room() < SpaceLevel::Everything {
             return;
         }
-        let peers = host.peers.status(host.now, host.directory.topology().peers_of(host.config.node));
+        let peers =
+            context.peers.status(context.now, context.directory.topology().peers_of(context.config.node));
         let peers = peers.into_iter().filter(|peer| !peer.suspected);
         let logs = peers.filter_map(|peer| Some((peer.node, peer.log_sync_us?)));
-        types::planted!(let logs = logs.map(|(node, sync_us)| (node, super::planted::speed(host.config, sync_us))));
+        types::planted!(let logs = logs.map(|(node, sync_us)| (node, super::planted::speed(context.config, sync_us))));
         let fast: BTreeMap<NodeId, u64> =
             logs.filter(|(_, sync_us)| sync_us.saturating_mul(TIMES) <= own_us).collect();
         let led = self.groups.values().filter(|group| group.raft.role() == Role::Leader);
-        let settled = led.filter(|group| host.now.mono_ms >= group.settled_at_ms);
+        let settled = led.filter(|group| context.now.mono_ms >= group.settled_at_ms);
         let moves = settled.filter_map(|group| Some((group.id, successor(group.id, &group.raft, &fast)?)));
         for (id, to) in moves.collect::<Vec<_>>() {
             let group = self.groups.get_mut(id).expect("its id was just listed");
-            group.settled_at_ms = host.now.mono_ms + SETTLED_MS;
+            group.settled_at_ms = context.now.mono_ms + SETTLED_MS;
             group.raft.transfer_leader(to);
             self.slow_log =
-                LeadershipTransfers { count: self.slow_log.count + 1, last_ms: Some(host.now.mono_ms) };
-            host.event(NodeEvent::LogIsSlow { group: group.id, to, sync_us: own_us, to_sync_us: fast[&to] });
+                LeadershipTransfers { count: self.slow_log.count + 1, last_ms: Some(context.now.mono_ms) };
+            context.event(NodeEvent::LogIsSlow {
+                group: group.id,
+                to,
+                sync_us: own_us,
+                to_sync_us: fast[&to],
+            });
         }
     }
 }

@@ -7,32 +7,32 @@ use keyspace::{Command, Terms, entry::encode_entry, history::MARK_SPAN_MS};
 use types::{GroupId, Now};
 
 use super::group::Group;
-use crate::engine::Host;
+use crate::engine::EngineContext;
 
 impl Group {
     /// The mark for an entry that this node proposes now, if the entry may change keys.
-    pub(super) fn due_mark_ms(&self, host: &Host<'_>) -> Option<u64> {
-        if self.id == GroupId::META || !self.clock.is_logged(host) {
+    pub(super) fn due_mark_ms(&self, context: &EngineContext<'_>) -> Option<u64> {
+        if self.id == GroupId::META || !self.clock.is_logged(context) {
             return None;
         }
         let last = self.marked.filter(|(term, _)| *term == self.raft.term());
-        next_mark_ms(last.map(|(_, at)| at), host.now)
+        next_mark_ms(last.map(|(_, at)| at), context.now)
     }
 
     /// Proposes commands of the leader itself, the first with a mark if one is due. Returns whether it did.
     pub(super) fn propose_marked(
         &mut self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         commands: impl Iterator<Item = Command>,
     ) -> bool {
-        let due_ms = self.due_mark_ms(host);
+        let due_ms = self.due_mark_ms(context);
         let entries = commands.enumerate().map(|(number, command)| {
             let terms = Terms { mark_ms: due_ms.filter(|_| number == 0), ..Terms::default() };
             encode_entry(&terms, &command).into()
         });
         let Ok(proposed) = self.raft.propose(entries.collect()) else { return false };
         if due_ms.is_some() {
-            self.marked = Some((proposed.term, host.now));
+            self.marked = Some((proposed.term, context.now));
         }
         true
     }

@@ -12,7 +12,7 @@ use types::{GroupId, NodeId, Now, Problem, Role};
 use super::{RaftGroups, group::Group};
 use crate::{
     api::{NodeConfig, space_level::SpaceLevel},
-    engine::Host,
+    engine::EngineContext,
     members::Peers,
     problems,
 };
@@ -58,13 +58,13 @@ impl RaftGroups {
     }
 
     /// Transfers the leadership of all groups that this node leads, since it is about to stop.
-    pub fn transfer_to_stop(&mut self, host: &Host<'_>) {
-        types::planted!(if host.has_bug(raft_group::Planted::StopsAsLeader) {
+    pub fn transfer_to_stop(&mut self, context: &EngineContext<'_>) {
+        types::planted!(if context.has_bug(raft_group::Planted::StopsAsLeader) {
             return;
         });
         let leads = |group: &Group| group.raft.role() == Role::Leader && !group.raft.is_transferring();
         for group in self.groups.values_mut().filter(|group| leads(group)) {
-            if let Some(to) = heir(host.now, host.config, host.peers, &group.raft) {
+            if let Some(to) = heir(context.now, context.config, context.peers, &group.raft) {
                 group.raft.transfer_leader(to);
             }
         }
@@ -78,14 +78,14 @@ impl RaftGroups {
     }
 
     /// Transfers the leadership of this node's groups to nodes with room, while its disk is full.
-    pub fn transfer_when_full(&mut self, host: &Host<'_>) {
-        if host.room() == SpaceLevel::Everything || host.now.mono_ms < self.transfer_not_before_ms {
+    pub fn transfer_when_full(&mut self, context: &EngineContext<'_>) {
+        if context.room() == SpaceLevel::Everything || context.now.mono_ms < self.transfer_not_before_ms {
             return;
         }
-        self.transfer_not_before_ms = host.now.mono_ms + TRANSFER_EVERY_MS;
-        let has_room = |to: NodeId| host.peer_room(to) == SpaceLevel::Everything;
+        self.transfer_not_before_ms = context.now.mono_ms + TRANSFER_EVERY_MS;
+        let has_room = |to: NodeId| context.peer_room(to) == SpaceLevel::Everything;
         for group in self.groups.values_mut().filter(|group| group.raft.role() == Role::Leader) {
-            if let Some(to) = successor(&group.raft, host.config.node, has_room) {
+            if let Some(to) = successor(&group.raft, context.config.node, has_room) {
                 group.raft.transfer_leader(to);
             }
         }

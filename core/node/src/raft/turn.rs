@@ -13,14 +13,14 @@ use super::{
 };
 use crate::{
     api::Fatal,
-    engine::{Host, SPARE_ITEMS_MAX},
+    engine::{EngineContext, SPARE_ITEMS_MAX},
 };
 
 impl RaftGroups {
     /// Gives a group its turn: everything that has become possible is done.
-    pub fn poll(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
-        self.request_blocks(host, id)?;
-        self.with_group(id, |engine, group| engine.turn(host, group))?;
+    pub fn poll(&mut self, context: &mut EngineContext<'_>, id: GroupId) -> Result<(), Fatal> {
+        self.request_blocks(context, id)?;
+        self.with_group(id, |engine, group| engine.turn(context, group))?;
         self.groups.put_to_rest(id);
         Ok(())
     }
@@ -36,50 +36,50 @@ impl RaftGroups {
         done
     }
 
-    fn turn(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
-        self.take_read_index_answers(host, group);
-        let commands_wait = self.propose(host, group);
-        self.serve_programs(host, group)?;
+    fn turn(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> Result<(), Fatal> {
+        self.take_read_index_answers(context, group);
+        let commands_wait = self.propose(context, group);
+        self.serve_programs(context, group)?;
         let queued = group.programs.queued();
-        self.keep_time(host, group)?;
-        self.keep_history(host, group)?;
-        self.ask_reads(host, group);
-        self.run_engine(host, group, commands_wait)?;
-        self.answer_early(host, group);
-        self.count_leases(host, group)?;
-        self.answer_pending(host, group);
-        group.appended.note(group.raft.role(), group.raft.last_index(), host.now.mono_ms);
+        self.keep_time(context, group)?;
+        self.keep_history(context, group)?;
+        self.ask_reads(context, group);
+        self.run_engine(context, group, commands_wait)?;
+        self.answer_early(context, group);
+        self.count_leases(context, group)?;
+        self.answer_pending(context, group);
+        group.appended.note(group.raft.role(), group.raft.last_index(), context.now.mono_ms);
         if group.comparing.differs().is_some() {
-            self.leave_to_others(host, group);
+            self.leave_to_others(context, group);
         }
-        self.answer_reads(host, group)?;
+        self.answer_reads(context, group)?;
         // Reads have just met due keys, and should not wait for the next poll.
         if group.programs.queued() > queued {
-            self.serve_programs(host, group)?;
-            self.ask_reads(host, group);
-            self.run_engine(host, group, false)?;
-            self.answer_reads(host, group)?;
+            self.serve_programs(context, group)?;
+            self.ask_reads(context, group);
+            self.run_engine(context, group, false)?;
+            self.answer_reads(context, group)?;
         }
         // Keep-alives have just requested their renewals, which should not wait for the next poll.
-        if group.record_clock(host)? {
-            self.run_engine(host, group, false)?;
+        if group.record_clock(context)? {
+            self.run_engine(context, group, false)?;
         }
-        let touched = host.store.take_touched();
-        self.answer_fetches(host, group, touched)?;
-        Ok(self.answer_blocked(host, group)?)
+        let touched = context.store.take_touched();
+        self.answer_fetches(context, group, touched)?;
+        Ok(self.answer_blocked(context, group)?)
     }
 
     /// Polls the consensus engine until it has no output. Proposes waiting commands in between.
     fn run_engine(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         mut commands_wait: bool,
     ) -> Result<(), Fatal> {
         let mut output = self.spare_output.take().unwrap_or_default();
         group.raft.poll(&mut output);
-        while self.carry_out(host, group, &mut output)? {
-            commands_wait = commands_wait && self.propose(host, group);
+        while self.carry_out(context, group, &mut output)? {
+            commands_wait = commands_wait && self.propose(context, group);
             group.raft.poll(&mut output);
         }
         output.committed.shrink_to(SPARE_ITEMS_MAX);
@@ -90,14 +90,14 @@ impl RaftGroups {
     /// Carries out the engine's output. Returns whether there was any.
     fn carry_out(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         output: &mut GroupOutput,
     ) -> Result<bool, Fatal> {
         let mut progressed = false;
         for (to, message) in output.messages.drain(..) {
-            if !host.keeps_back((group.id, &group.raft), to, &message) {
-                host.send(group.id, to, PeerBody::Raft(message));
+            if !context.keeps_back((group.id, &group.raft), to, &message) {
+                context.send(group.id, to, PeerBody::Raft(message));
             }
         }
         // The rounds were confirmed before the entries below can change the members.
@@ -105,14 +105,14 @@ impl RaftGroups {
         // Entries come before a snapshot in the same round, never after it.
         if !output.committed.is_empty() {
             progressed = true;
-            self.apply(host, group, &output.committed)?;
+            self.apply(context, group, &output.committed)?;
             output.committed.clear();
         }
         if let Some((ready, position)) = output.install.take() {
-            self.begin_install(host, group, position)?;
+            self.begin_install(context, group, position)?;
             for write in output.writes.drain(..) {
                 if write.ready < ready {
-                    host.log.push(write);
+                    context.log.push(write);
                 } else {
                     group.installing.as_mut().expect("it was just begun").held.push(write);
                 }
@@ -124,15 +124,15 @@ impl RaftGroups {
                     types::mark!("write_held_for_snapshot");
                     installing.held.push(write);
                 }
-                None => host.log.push(write),
+                None => context.log.push(write),
             }
         }
         let next_round_is_due = !output.reads.is_empty() && !group.reads.waiting.is_empty();
         for (read, index) in output.reads.drain(..) {
             if let Some(((asked_ms, ids), acks)) = group.reads.asked.remove(&read).zip(confirmed) {
-                let applied = host.store.state(group.id).applied_index;
+                let applied = context.store.state(group.id).applied_index;
                 group.staleness.prove(index, asked_ms, applied);
-                group.reads.last_round_ms = host.now.mono_ms.saturating_sub(asked_ms);
+                group.reads.last_round_ms = context.now.mono_ms.saturating_sub(asked_ms);
                 let term = group.raft.term();
                 group.reads.confirmed.push_back(ConfirmedReads {
                     index,
@@ -144,7 +144,7 @@ impl RaftGroups {
             }
         }
         if next_round_is_due {
-            self.begin_read_round(host, group);
+            self.begin_read_round(context, group);
             progressed = true;
         }
         for (to, announce) in output.send_snapshot.drain(..) {
@@ -154,7 +154,7 @@ impl RaftGroups {
             }
             match &mut self.postponed_snapshots {
                 Some(postponed) => postponed.push((group.id, to, announce)),
-                None => self.start_sending(host, group, to, announce)?,
+                None => self.start_sending(context, group, to, announce)?,
             }
         }
         group.wants_checkpoint |= std::mem::take(&mut output.wants_checkpoint);

@@ -222,7 +222,7 @@ fn start_peers(
                     } => members.arrived(from, &bytes),
                     PeerEvent::Message {
                         from,
-                        message: PeerMessage { body: Some(PeerBody::Access(bytes)), .. },
+                        message: PeerMessage { body: Some(PeerBody::Question(bytes)), .. },
                     } => access(from, bytes),
                     PeerEvent::Message { from, message } => inbox.push_peer(from, message).await,
                     PeerEvent::Up(peer) => tracing::info!(%peer, "connected to peer"),

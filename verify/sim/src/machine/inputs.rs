@@ -47,7 +47,7 @@ impl std::fmt::Display for InputSummary<'_> {
                     }
                     Some(wire::PeerBody::Published(_)) => f.write_str("a message on a channel"),
                     Some(wire::PeerBody::Members(_)) => f.write_str("a message about members"),
-                    Some(wire::PeerBody::Access(_)) => f.write_str("a message about users"),
+                    Some(wire::PeerBody::Question(_)) => f.write_str("a message about users"),
                     Some(wire::PeerBody::LeaderlessPart(part)) => {
                         write!(f, "a part at byte {}", part.position)
                     }

@@ -30,7 +30,7 @@ use wire::{PeerBody, message::Compare};
 
 use crate::{
     api::{Fatal, NodeEvent},
-    engine::Host,
+    engine::EngineContext,
     raft::{RaftGroups, group::Group},
 };
 
@@ -184,14 +184,14 @@ impl RaftGroups {
     }
 
     /// Requests a checkpoint of a group's present state, and a comparison of its replicas if the group has leaders.
-    pub fn begin_verify(&mut self, host: &mut Host<'_>, id: GroupId) {
+    pub fn begin_verify(&mut self, context: &mut EngineContext<'_>, id: GroupId) {
         let Some(mut group) = self.groups.take(id) else {
             // A checkpoint covers all groups.
             self.request_checkpoint();
             return;
         };
         (group.comparing.anew, group.wants_checkpoint) = (true, true);
-        self.urge(host, &mut group);
+        self.urge(context, &mut group);
         self.groups.insert(group);
     }
 
@@ -201,13 +201,13 @@ impl RaftGroups {
     }
 
     /// Begins the comparisons that are due, and advances pending replacements of states.
-    pub(crate) fn tick_comparisons(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
+    pub(crate) fn tick_comparisons(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         let members = |group: &Group| group.raft.members().all().count();
         let leads = |group: &Group| group.raft.role() == Role::Leader && members(group) > 1;
         let due = |group: &Group| {
             group.comparing.is_replaced()
                 || (leads(group)
-                    && group.comparing.is_due(host.now, group.raft.last_index(), members(group))
+                    && group.comparing.is_due(context.now, group.raft.last_index(), members(group))
                     && !group.raft.has_pending_members())
         };
         let due: Vec<GroupId> =
@@ -215,9 +215,9 @@ impl RaftGroups {
         for id in due {
             let mut group = self.groups.take(id).expect("its number was just listed");
             let done = if leads(&group) && !group.comparing.is_replaced() {
-                self.begin_comparison(host, &mut group)
+                self.begin_comparison(context, &mut group)
             } else {
-                self.replace_state(host, &mut group);
+                self.replace_state(context, &mut group);
                 Ok(())
             };
             self.groups.insert(group);
@@ -227,15 +227,17 @@ impl RaftGroups {
     }
 
     /// Asks a group's leader for a comparison, once a second at most.
-    fn urge(&mut self, host: &mut Host<'_>, group: &mut Group) {
-        let Some(leader) = group.raft.leader().filter(|leader| *leader != host.config.node) else { return };
-        if group.comparing.urged_ms.is_none_or(|urged_ms| host.now.mono_ms >= urged_ms + ANEW_MS) {
-            group.comparing.urged_ms = Some(host.now.mono_ms);
-            host.send(group.id, leader, PeerBody::Compare(Compare::default()));
+    fn urge(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
+        let Some(leader) = group.raft.leader().filter(|leader| *leader != context.config.node) else {
+            return;
+        };
+        if group.comparing.urged_ms.is_none_or(|urged_ms| context.now.mono_ms >= urged_ms + ANEW_MS) {
+            group.comparing.urged_ms = Some(context.now.mono_ms);
+            context.send(group.id, leader, PeerBody::Compare(Compare::default()));
         }
     }
 
-    fn begin_comparison(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
+    fn begin_comparison(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> Result<(), Fatal> {
         let index = group.raft.last_index();
         // Some replicas did not answer, but the hashes of the others still count.
         let over = group.comparing.result.as_ref().map(|(index, ..)| *index);
@@ -244,18 +246,18 @@ impl RaftGroups {
             hashes.len() > 1 && (disagree(hashes) || majority(hashes, group.raft.members()).is_some())
         };
         let unfinished = unfinished.filter(|(index, hashes)| over != Some(*index) && says(hashes));
-        (group.comparing.begun_ms, group.comparing.anew) = (Some(host.now.mono_ms), false);
+        (group.comparing.begun_ms, group.comparing.anew) = (Some(context.now.mono_ms), false);
         if let Some((before, hashes)) = unfinished {
-            self.conclude(host, group, before, hashes)?;
+            self.conclude(context, group, before, hashes)?;
         }
-        self.tell_replicas(host, group, &Compare { index, ..Compare::default() });
-        self.ask_hash(host, group, index, host.config.node)
+        self.tell_replicas(context, group, &Compare { index, ..Compare::default() });
+        self.ask_hash(context, group, index, context.config.node)
     }
 
-    fn tell_replicas(&mut self, host: &mut Host<'_>, group: &Group, compare: &Compare) {
+    fn tell_replicas(&mut self, context: &mut EngineContext<'_>, group: &Group, compare: &Compare) {
         for Replica { node: to, .. } in group.raft.members().all() {
-            if to != host.config.node {
-                host.send(group.id, to, PeerBody::Compare(compare.clone()));
+            if to != context.config.node {
+                context.send(group.id, to, PeerBody::Compare(compare.clone()));
             }
         }
     }
@@ -264,33 +266,37 @@ impl RaftGroups {
     /// it is already past the entry.
     fn ask_hash(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         index: u64,
         by: NodeId,
     ) -> Result<(), Fatal> {
-        let applied = host.store.state(group.id).applied_index;
+        let applied = context.store.state(group.id).applied_index;
         group.comparing.asked = (applied <= index).then_some((index, by));
-        if applied == index { self.tell_hash(host, group) } else { Ok(()) }
+        if applied == index { self.tell_hash(context, group) } else { Ok(()) }
     }
 
     /// Sends this replica's hash. The state must be the one after the requested entry.
-    pub(crate) fn tell_hash(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
+    pub(crate) fn tell_hash(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+    ) -> Result<(), Fatal> {
         let Some((index, by)) = group.comparing.asked.take() else { return Ok(()) };
-        let hash = host.store.state(group.id).state_hash;
+        let hash = context.store.state(group.id).state_hash;
         group.comparing.last_sent = Some((index, hash));
-        if by == host.config.node {
-            return self.collect_hash(host, group, index, (by, hash));
+        if by == context.config.node {
+            return self.collect_hash(context, group, index, (by, hash));
         }
-        let hashes = encode(&Hashes::from([(host.config.node, hash)]));
-        host.send(group.id, by, PeerBody::Compare(Compare { index, hashes, collected: false }));
+        let hashes = encode(&Hashes::from([(context.config.node, hash)]));
+        context.send(group.id, by, PeerBody::Compare(Compare { index, hashes, collected: false }));
         Ok(())
     }
 
     /// Records a replica's hash.
     fn collect_hash(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         index: u64,
         (node, hash): (NodeId, u128),
@@ -308,32 +314,32 @@ impl RaftGroups {
         if hashes.len() < members.all().count() && !differs {
             return Ok(());
         }
-        self.conclude(host, group, index, hashes)
+        self.conclude(context, group, index, hashes)
     }
 
     fn conclude(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         index: u64,
         hashes: Hashes,
     ) -> Result<(), Fatal> {
-        self.tell_replicas(host, group, &Compare { index, hashes: encode(&hashes), collected: true });
-        self.learn_hashes(host, group, index, hashes)
+        self.tell_replicas(context, group, &Compare { index, hashes: encode(&hashes), collected: true });
+        self.learn_hashes(context, group, index, hashes)
     }
 
     /// Takes a peer's step of a comparison.
     pub(crate) fn on_compare(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         id: GroupId,
         compare: &Compare,
     ) -> Result<(), Fatal> {
         // This replica may not know the present members. They may include voters that the topology has removed.
-        let members_max = host.config.founders.len() + NODES_MAX + VOTERS_MAX;
+        let members_max = context.config.founders.len() + NODES_MAX + VOTERS_MAX;
         let Some(hashes) = decode(&compare.hashes).filter(|hashes| hashes.len() <= members_max) else {
-            host.disconnect(from, "state hashes that cannot be read");
+            context.disconnect(from, "state hashes that cannot be read");
             return Ok(());
         };
         let Some(mut group) = self.groups.take(id) else { return Ok(()) };
@@ -342,13 +348,13 @@ impl RaftGroups {
                 group.comparing.anew = true;
                 Ok(())
             }
-            _ if compare.collected => self.learn_hashes(host, &mut group, compare.index, hashes),
-            Some(hash) => self.collect_hash(host, &mut group, compare.index, (from, *hash)),
+            _ if compare.collected => self.learn_hashes(context, &mut group, compare.index, hashes),
+            Some(hash) => self.collect_hash(context, &mut group, compare.index, (from, *hash)),
             None => {
                 if group.raft.leader() == Some(from) {
                     group.comparing.leader_term = group.raft.term();
                 }
-                self.ask_hash(host, &mut group, compare.index, from)
+                self.ask_hash(context, &mut group, compare.index, from)
             }
         };
         self.groups.insert(group);
@@ -359,12 +365,12 @@ impl RaftGroups {
     /// the replica's state may have been replaced meanwhile.
     fn learn_hashes(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         index: u64,
         hashes: Hashes,
     ) -> Result<(), Fatal> {
-        let own = hashes.get(&host.config.node).map(|hash| (index, *hash));
+        let own = hashes.get(&context.config.node).map(|hash| (index, *hash));
         let newer = group.comparing.result.as_ref().is_some_and(|(known, ..)| *known > index);
         let members = group.raft.members();
         if newer || members.index > index || (own.is_some() && own != group.comparing.last_sent) {
@@ -374,21 +380,21 @@ impl RaftGroups {
         group.comparing.right = right;
         group.comparing.note_learners(&hashes, members);
         let differ = disagree(&hashes);
-        let before = group.comparing.result.replace((index, host.now.mono_ms, hashes));
+        let before = group.comparing.result.replace((index, context.now.mono_ms, hashes));
         if differ && !before.is_some_and(|(_, _, hashes)| disagree(&hashes)) {
-            self.tell_of_difference(host, group);
+            self.tell_of_difference(context, group);
         }
-        types::planted!(if host.has_bug(raft_group::Planted::DifferenceIgnored) {
+        types::planted!(if context.has_bug(raft_group::Planted::DifferenceIgnored) {
             return Ok(());
         });
         match (right, own) {
-            (Some(right), Some((_, own))) if own != right => self.take_out(host, group, index),
-            (Some(_), Some(_)) if group.comparing.differs.is_some() => self.take_in(host, group),
+            (Some(right), Some((_, own))) if own != right => self.take_out(context, group, index),
+            (Some(_), Some(_)) if group.comparing.differs.is_some() => self.take_in(context, group),
             _ => Ok(()),
         }
     }
 
-    fn tell_of_difference(&mut self, host: &mut Host<'_>, group: &Group) {
+    fn tell_of_difference(&mut self, context: &mut EngineContext<'_>, group: &Group) {
         let Some((index, _, hashes)) = &group.comparing.result else { return };
         let right = group.comparing.right;
         let nodes = hashes.iter().filter(|(_, hash)| right != Some(**hash)).map(|(node, _)| *node).collect();
@@ -399,7 +405,7 @@ impl RaftGroups {
             nodes,
             majority: right.is_some(),
         };
-        host.event(event);
+        context.event(event);
     }
 }
 

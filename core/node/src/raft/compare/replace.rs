@@ -7,7 +7,7 @@ use wire::{PeerBody, message::Compare};
 
 use crate::{
     api::Fatal,
-    engine::{Effect, Host},
+    engine::{Effect, EngineContext},
     problems,
     raft::{NextStep, RaftGroups, RoutedRequest, group::Group, transfer::keeps_vote},
 };
@@ -31,7 +31,7 @@ impl RaftGroups {
     /// Takes this replica out of service because it differs: nothing is answered from its state any more.
     pub(super) fn take_out(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         index: u64,
     ) -> Result<(), Fatal> {
@@ -41,38 +41,42 @@ impl RaftGroups {
         types::mark!("replica_taken_out");
         group.comparing.differs = Some(index);
         group.raft.stand_aside(true);
-        match differing::note(&*host.store.files(), group.id, index) {
+        match differing::note(&*context.store.files(), group.id, index) {
             // Without disk space, a restart forgets the difference until the next comparison.
             Ok(()) | Err(DiskError::NoSpace) => {}
             Err(error) => return Err(StoreError::from(error).into()),
         }
-        self.leave_to_others(host, group);
+        self.leave_to_others(context, group);
         let proposed = std::mem::take(&mut group.proposed).into_values();
         let pending = std::mem::take(&mut group.pending_acks);
         for id in proposed.chain(pending.into_iter().map(|pending| pending.id)) {
-            if !self.retry_repeatable(host, id) {
-                self.refuse(host, id, problems::decided_by_differing(&group.name));
+            if !self.retry_repeatable(context, id) {
+                self.refuse(context, id, problems::decided_by_differing(&group.name));
             }
         }
-        let problem = problems::replica_differs(&group.name, host.config.node);
-        host.effects.push(Effect::EndWatches { group: group.id, problem });
+        let problem = problems::replica_differs(&group.name, context.config.node);
+        context.effects.push(Effect::EndWatches { group: group.id, problem });
         Ok(())
     }
 
     /// Returns the waiting requests to the router, since this replica's state must not be read.
-    pub(crate) fn leave_to_others(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    pub(crate) fn leave_to_others(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         let confirmed =
             group.reads.confirmed.drain(..).flat_map(|confirmed| confirmed.ids).collect::<Vec<_>>();
         for id in group.take_unstarted().into_iter().chain(confirmed) {
-            self.retry(host, id);
+            self.retry(context, id);
         }
     }
 
     /// Puts this replica back into service: its state was replaced, or a comparison found it correct.
-    pub(super) fn take_in(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
+    pub(super) fn take_in(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+    ) -> Result<(), Fatal> {
         (group.comparing.differs, group.comparing.ordered) = (None, false);
         group.raft.stand_aside(false);
-        differing::clear(&*host.store.files(), group.id).map_err(|error| StoreError::from(error).into())
+        differing::clear(&*context.store.files(), group.id).map_err(|error| StoreError::from(error).into())
     }
 
     /// Forgets that a replica differs, because its keyspace was deleted.
@@ -86,15 +90,19 @@ impl RaftGroups {
     }
 
     /// A snapshot replaced this replica's state: hashes of the old state no longer count.
-    pub(crate) fn state_replaced(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
+    pub(crate) fn state_replaced(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        id: GroupId,
+    ) -> Result<(), Fatal> {
         let Some(mut group) = self.groups.take(id) else { return Ok(()) };
         (group.comparing.asked, group.comparing.last_sent) = (None, None);
         let done = if group.comparing.is_replaced() {
             types::mark!("replica_rebuilt");
             if let Some(leader) = group.raft.leader() {
-                host.send(id, leader, PeerBody::Compare(Compare::default()));
+                context.send(id, leader, PeerBody::Compare(Compare::default()));
             }
-            self.take_in(host, &mut group)
+            self.take_in(context, &mut group)
         } else {
             Ok(())
         };
@@ -105,29 +113,30 @@ impl RaftGroups {
     /// Takes the next step towards replacing the state: transfers leadership, then requests a snapshot from the leader.
     /// Unless an operator ordered the replacement, the request waits until all other voters are heard, because this
     /// replica acknowledges no writes until the snapshot arrives.
-    pub(super) fn replace_state(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    pub(super) fn replace_state(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         if group.raft.role() == Role::Leader {
-            if let Some(to) = self.good_successor(host, group) {
+            if let Some(to) = self.good_successor(context, group) {
                 group.raft.transfer_leader(to);
             }
             return;
         }
-        let is_heard = |node: NodeId| node == host.config.node || host.peers.seems_there(host.now, node);
+        let is_heard =
+            |node: NodeId| node == context.config.node || context.peers.seems_there(context.now, node);
         let safe = group.comparing.ordered
             || !group.raft.is_voter()
             || group.raft.members().all_voters().all(|voter| is_heard(voter.node));
         if group.comparing.leader_term != group.raft.term() {
-            self.urge(host, group);
+            self.urge(context, group);
         } else if safe && group.raft.leader().is_some() {
             group.raft.request_snapshot();
         }
     }
 
     /// The live voter with the longest log, of those that do not differ.
-    fn good_successor(&self, host: &Host<'_>, group: &Group) -> Option<NodeId> {
+    fn good_successor(&self, context: &EngineContext<'_>, group: &Group) -> Option<NodeId> {
         let good = |node: NodeId| keeps_vote(&group.raft, node) && group.comparing.is_sound(node);
         let others =
-            group.raft.status().progress.into_iter().filter(|replica| replica.node != host.config.node);
+            group.raft.status().progress.into_iter().filter(|replica| replica.node != context.config.node);
         let live = others.filter(|replica| replica.recent_active && good(replica.node));
         live.max_by_key(|replica| replica.matched).map(|replica| replica.node)
     }
@@ -135,21 +144,21 @@ impl RaftGroups {
     /// Forwards a request for an out-of-service replica to the leader, refuses it, or lets it wait.
     pub(crate) fn route_around(
         &self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: u64,
         group_id: GroupId,
         asked: &RoutedRequest,
     ) -> NextStep {
         let group = &self.groups[group_id];
-        let leader = group.raft.leader().filter(|leader| *leader != host.config.node);
-        let silent_ms = group.no_leader_ms(host.now);
+        let leader = group.raft.leader().filter(|leader| *leader != context.config.node);
+        let silent_ms = group.no_leader_ms(context.now);
         match leader {
-            leader if asked.from_peer.is_some() => host.refuse(id, problems::not_leader(leader)),
-            Some(leader) if !group.leader_down && host.peers.seems_there(host.now, leader) => {
+            leader if asked.from_peer.is_some() => context.refuse(id, problems::not_leader(leader)),
+            Some(leader) if !group.leader_down && context.peers.seems_there(context.now, leader) => {
                 return NextStep::Forward(leader);
             }
-            _ if silent_ms.is_some_and(|silent_ms| silent_ms >= host.config.timing.no_quorum_after_ms) => {
-                host.refuse(id, problems::replica_differs(&group.name, host.config.node));
+            _ if silent_ms.is_some_and(|silent_ms| silent_ms >= context.config.timing.no_quorum_after_ms) => {
+                context.refuse(id, problems::replica_differs(&group.name, context.config.node));
             }
             _ => {}
         }

@@ -15,7 +15,7 @@ use types::{GroupId, Now, Replica, Role, Topology, limits::TXN_OPS_MAX, topology
 use super::{change_list, records};
 use crate::{
     api::{Fatal, lost_writes::LostBound},
-    engine::Host,
+    engine::EngineContext,
     raft::{RaftGroups, group::Group},
     request::Origin,
 };
@@ -77,18 +77,18 @@ impl Group {
 impl RaftGroups {
     /// Lists the bounds of the groups that this node leads, and removes them when all nodes are back. Called on every
     /// tick.
-    pub(crate) fn bound_lost(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
+    pub(crate) fn bound_lost(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         let due = |group: &Group| {
             let leads =
                 |led: &LeaderTenure| group.raft.role() == Role::Leader && group.raft.term() == led.term;
             let led = group.lost.bound.led.filter(|led| !led.done && group.early.open).filter(leads)?;
-            let is_late = host.now.mono_ms >= led.due_ms;
+            let is_late = context.now.mono_ms >= led.due_ms;
             (is_late && group.id != GroupId::META && group.lost.reporting.is_none())
                 .then_some((group.id, led))
         };
         for (id, led) in self.groups.values().filter_map(due).collect::<Vec<_>>() {
             let group = self.groups.get_mut(id).expect("its id was just listed");
-            let topology = host.directory.topology();
+            let topology = context.directory.topology();
             let missing = missing(group, topology, led.after_index + 1);
             let has_lost = !topology.lost.is_empty() || topology.in_state(NodeState::Lost).next().is_some();
             let change = match (missing.is_empty(), led.listed) {
@@ -96,12 +96,12 @@ impl RaftGroups {
                 (true, _) if topology.revision < group.raft.members().topology_revision => continue,
                 (true, _)
                     if has_lost
-                        && !types::has_bug!(host.has_bug(raft_group::Planted::BoundEndsWithRemoval)) =>
+                        && !types::has_bug!(context.has_bug(raft_group::Planted::BoundEndsWithRemoval)) =>
                 {
                     // This node's replica of the list may lag, so the check is repeated.
-                    let due_ms = host.now.mono_ms + GRACE_MS;
+                    let due_ms = context.now.mono_ms + GRACE_MS;
                     group.lost.bound.led = Some(LeaderTenure { due_ms, is_recorded: true, ..led });
-                    remove_ended(host, id)?;
+                    remove_ended(context, id)?;
                     continue;
                 }
                 (true, _) => TxnOp::delete(Keys::Range(records::bounds_of(id))),
@@ -122,7 +122,7 @@ impl RaftGroups {
             let now_led = LeaderTenure { listed: true, done: matches!(change, TxnOp::Delete { .. }), ..led };
             group.lost.bound.led = Some(now_led);
             let txn = Txn { then: vec![change], ..Txn::default() };
-            change_list(host, Origin::LostBound { group: id }, txn);
+            change_list(context, Origin::LostBound { group: id }, txn);
         }
         Ok(())
     }
@@ -152,17 +152,17 @@ fn missing(group: &Group, topology: &Topology, opened: u64) -> Vec<Replica> {
 }
 
 /// Removes those bounds of a group that name no lost replica. Call it when all members have rejoined.
-fn remove_ended(host: &mut Host<'_>, group: GroupId) -> Result<(), Fatal> {
-    let (range, topology) = (records::bounds_of(group), host.directory.topology());
+fn remove_ended(context: &mut EngineContext<'_>, group: GroupId) -> Result<(), Fatal> {
+    let (range, topology) = (records::bounds_of(group), context.directory.topology());
     let mut then = Vec::new();
-    host.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
+    context.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
         if !records::replicas_of_bound(&row.value).into_iter().any(|replica| topology.is_lost(replica)) {
             then.push(TxnOp::delete(Keys::One(key.to_vec())));
         }
         then.len() < TXN_OPS_MAX
     })?;
     if !then.is_empty() {
-        change_list(host, Origin::Nobody, Txn { then, ..Txn::default() });
+        change_list(context, Origin::Nobody, Txn { then, ..Txn::default() });
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use crate::{
         Fatal,
         lost_writes::{LostItem, LostWrite},
     },
-    engine::Host,
+    engine::EngineContext,
     raft::{RaftGroups, group::Group},
     request::Origin,
 };
@@ -33,9 +33,9 @@ impl Group {
 
 impl RaftGroups {
     /// Decides the items of the list that can be decided, if it changed. Called on every tick.
-    pub(crate) fn decide_lost(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
+    pub(crate) fn decide_lost(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         if self.lost.dirty {
-            self.look_at_list(host)?;
+            self.look_at_list(context)?;
         }
         let leads = self.groups[GroupId::META].raft.role() == Role::Leader;
         if !leads || self.lost.open == 0 || self.lost.deciding {
@@ -44,9 +44,9 @@ impl RaftGroups {
         let mut txn = Txn::default();
         let mut failed = None;
         let range = records::all_writes();
-        host.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
+        context.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
             let Some(LostItem::Write(write)) = LostItem::decode(key, &row.value) else { return true };
-            match self.fate(host, &write) {
+            match self.fate(context, &write) {
                 Ok(Some(op)) => {
                     // The compare fails if the item was acknowledged by an operator, or decided, in the meantime.
                     txn.compares.push(Compare {
@@ -66,16 +66,16 @@ impl RaftGroups {
         }
         if !txn.then.is_empty() {
             self.lost.deciding = true;
-            change_list(host, Origin::LostReport { group: None }, txn);
+            change_list(context, Origin::LostReport { group: None }, txn);
         }
         Ok(())
     }
 
     /// The change of the list for a write that can be decided by now.
-    fn fate(&self, host: &Host<'_>, write: &LostWrite) -> Result<Option<TxnOp>, Fatal> {
+    fn fate(&self, context: &EngineContext<'_>, write: &LostWrite) -> Result<Option<TxnOp>, Fatal> {
         let key = write.row_key();
         let decided = || TxnOp::put(key.clone(), LostWrite { decided: true, ..write.clone() }.row_value());
-        if host.is_deleted(write.group) {
+        if context.is_deleted(write.group) {
             types::mark!("lost_with_its_keyspace");
             // The keyspace is deleted, with all its data.
             return Ok(Some(TxnOp::delete(Keys::One(key))));
@@ -85,9 +85,9 @@ impl RaftGroups {
         }
         // Terms never decrease along a log. If a higher term is committed at or before the entry's index, the entry can
         // never be committed.
-        let applied = host.store.state(write.group).applied_index.min(write.index);
+        let applied = context.store.state(write.group).applied_index.min(write.index);
         let reached = applied == write.index;
-        Ok(match keyspace::term_of(host.store, write.group, applied)? {
+        Ok(match keyspace::term_of(context.store, write.group, applied)? {
             TermLookup::Term(term) if term > write.term => {
                 types::mark!("listed_write_is_lost");
                 Some(decided())
@@ -102,13 +102,13 @@ impl RaftGroups {
         })
     }
 
-    fn look_at_list(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
+    fn look_at_list(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         let (mut writes, mut open) = (0, 0);
         let range = records::all_writes();
-        host.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
+        context.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
             if let Some(LostItem::Write(write)) = LostItem::decode(key, &row.value) {
                 writes += 1;
-                open += u64::from(!write.decided || host.is_deleted(write.group));
+                open += u64::from(!write.decided || context.is_deleted(write.group));
             }
             true
         })?;

@@ -30,7 +30,7 @@ use types::{ErrorCode, GroupId, Problem, contract::Read, limits::TXN_OPS_MAX};
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
     directory::META_NAME,
-    engine::{Effect, Host},
+    engine::{Effect, EngineContext},
     problems::not_understood,
     raft::RaftGroups,
     request::{Origin, Submission},
@@ -161,10 +161,10 @@ impl RaftGroups {
 }
 
 /// Asks the meta group for a change of the list.
-fn change_list(host: &mut Host<'_>, origin: Origin, txn: Txn) {
+fn change_list(context: &mut EngineContext<'_>, origin: Origin, txn: Txn) {
     let request = Request::new(META_NAME, Op::Command(Command::Txn(txn)));
-    let deadline_ms = host.now.mono_ms + REPORT_TIMEOUT_MS;
-    host.effects.push(Effect::Ask { origin, request, group: None, deadline_ms });
+    let deadline_ms = context.now.mono_ms + REPORT_TIMEOUT_MS;
+    context.effects.push(Effect::Ask { origin, request, group: None, deadline_ms });
 }
 
 fn lost_request(op: &LostOp) -> Result<Op, Problem> {

@@ -11,7 +11,7 @@ use wire::message::RaftMessage;
 use super::{change_list, records::LOST_WRITES_MAX};
 use crate::{
     api::lost_writes::{LostWrite, UnlistedLosses},
-    engine::Host,
+    engine::EngineContext,
     raft::{RaftGroups, group::Group},
     request::Origin,
 };
@@ -26,42 +26,42 @@ impl RaftGroups {
     /// call requests their listing, and the append's sender repeats the append.
     pub(crate) fn list_before_append(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: GroupId,
         append: &RaftMessage,
     ) -> bool {
         let Some(group) = self.groups.get(id) else { return false };
-        types::planted!(if host.has_bug(raft_group::Planted::LostForgottenAtAppend) {
+        types::planted!(if context.has_bug(raft_group::Planted::LostForgottenAtAppend) {
             return false;
         });
-        let doomed = self.unlisted(host, group, group.raft.overwritten_by(append));
-        self.list_first(host, id, doomed)
+        let doomed = self.unlisted(context, group, group.raft.overwritten_by(append));
+        self.list_first(context, id, doomed)
     }
 
     /// Lists the early writes that a snapshot replaces: all in the log that are not known to be committed.
-    pub(crate) fn list_before_snapshot(&mut self, host: &mut Host<'_>, id: GroupId) -> bool {
+    pub(crate) fn list_before_snapshot(&mut self, context: &mut EngineContext<'_>, id: GroupId) -> bool {
         let Some(group) = self.groups.get(id) else { return false };
-        let doomed = self.unlisted(host, group, uncommitted(&group.raft));
-        self.list_first(host, id, doomed)
+        let doomed = self.unlisted(context, group, uncommitted(&group.raft));
+        self.list_first(context, id, doomed)
     }
 
     /// Writes among these entries that this node may have acknowledged early and that are not listed.
     fn unlisted<'a>(
         &self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         group: &Group,
         doomed: impl Iterator<Item = &'a Entry>,
     ) -> Vec<LostWrite> {
         let unlisted = doomed.filter(|entry| !group.lost.listed.contains(&(entry.term, entry.index)));
-        unlisted.filter_map(|entry| self.lost_write(host, group, entry)).collect()
+        unlisted.filter_map(|entry| self.lost_write(context, group, entry)).collect()
     }
 
-    fn lost_write(&self, host: &Host<'_>, group: &Group, entry: &Entry) -> Option<LostWrite> {
+    fn lost_write(&self, context: &EngineContext<'_>, group: &Group, entry: &Entry) -> Option<LostWrite> {
         if !is_early(&entry.data) {
             return None;
         }
         let decoded = decode_entry(&entry.data).ok()?;
-        let early = decoded.terms.early.filter(|early| early.leader == host.config.node)?;
+        let early = decoded.terms.early.filter(|early| early.leader == context.config.node)?;
         let (key, deletes) = match decoded.command {
             Command::Put { key, .. } => (key, false),
             Command::Delete { key, .. } => (key, true),
@@ -83,7 +83,7 @@ impl RaftGroups {
         })
     }
 
-    fn list_first(&mut self, host: &mut Host<'_>, id: GroupId, doomed: Vec<LostWrite>) -> bool {
+    fn list_first(&mut self, context: &mut EngineContext<'_>, id: GroupId, doomed: Vec<LostWrite>) -> bool {
         if doomed.is_empty() {
             return false;
         }
@@ -96,7 +96,7 @@ impl RaftGroups {
         types::mark!("lost_write_listed");
         group.lost.reporting = Some(reported);
         let txn = Txn { then: puts, ..Txn::default() };
-        change_list(host, Origin::LostReport { group: Some(id) }, txn);
+        change_list(context, Origin::LostReport { group: Some(id) }, txn);
         true
     }
 }

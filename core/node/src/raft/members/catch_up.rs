@@ -7,7 +7,7 @@ use types::{NodeId, Role, topology::NodeReport};
 use wire::message::RaftKind;
 
 use crate::{
-    engine::Host,
+    engine::EngineContext,
     raft::{RaftGroups, group::Group},
 };
 
@@ -42,15 +42,16 @@ impl CatchUp {
 }
 
 /// The lag from which a replica has not caught up, in milliseconds.
-pub(super) fn lag_ms_max(host: &Host<'_>) -> u64 {
-    LAG_MS_MAX.max(host.config.timing.election_min_ms())
+pub(super) fn lag_ms_max(context: &EngineContext<'_>) -> u64 {
+    LAG_MS_MAX.max(context.config.timing.election_min_ms())
 }
 
 /// Whether a node is this node, or has sent a message within an election timeout.
-pub(super) fn is_heard(host: &Host<'_>, node: NodeId) -> bool {
-    let within_ms = host.config.timing.election_min_ms();
-    node == host.config.node
-        || (host.peers.seems_there(host.now, node) && host.peers.has_heard_within(host.now, node, within_ms))
+pub(super) fn is_heard(context: &EngineContext<'_>, node: NodeId) -> bool {
+    let within_ms = context.config.timing.election_min_ms();
+    node == context.config.node
+        || (context.peers.seems_there(context.now, node)
+            && context.peers.has_heard_within(context.now, node, within_ms))
 }
 
 impl Group {
@@ -60,19 +61,19 @@ impl Group {
     }
 
     /// Measures this replica's lag, and lets a new replica serve once it has caught up.
-    pub(in crate::raft) fn follow_catch_up(&mut self, host: &Host<'_>) {
+    pub(in crate::raft) fn follow_catch_up(&mut self, context: &EngineContext<'_>) {
         let (applied, catch_up) = (self.raft.applied_index(), &mut self.membership.catch_up);
         if let Some((_, at_ms)) = catch_up.awaited.take_if(|(index, _)| *index <= applied) {
             catch_up.reached_ms = Some(at_ms);
         }
-        if self.is_new() && (self.raft.is_voter() || self.is_current(host)) {
+        if self.is_new() && (self.raft.is_voter() || self.is_current(context)) {
             self.membership.catch_up.may_serve = true;
         }
     }
 
     /// Whether this replica has applied its own addition, and everything that its leader had committed a moment ago.
-    fn is_current(&self, host: &Host<'_>) -> bool {
-        let is_recent = |at_ms: u64| host.now.mono_ms < at_ms + lag_ms_max(host);
+    fn is_current(&self, context: &EngineContext<'_>) -> bool {
+        let is_recent = |at_ms: u64| context.now.mono_ms < at_ms + lag_ms_max(context);
         let follows = self.raft.leader().is_some()
             && self.membership.catch_up.reached_ms.is_some_and(is_recent)
             && self.receiving.is_none()
@@ -83,12 +84,13 @@ impl Group {
 
 impl RaftGroups {
     /// The part of this node's report that is about its Raft groups.
-    pub fn report(&mut self, host: &mut Host<'_>) -> NodeReport {
-        let goal = host.directory.topology().goal_voters();
+    pub fn report(&mut self, context: &mut EngineContext<'_>) -> NodeReport {
+        let goal = context.directory.topology().goal_voters();
         let mut report = NodeReport::default();
         for group in self.groups.values() {
             let members = group.raft.members();
-            let is_caught_up = group.is_current(host) && !group.is_replaced() && group.has_all_blocks(host);
+            let is_caught_up =
+                group.is_current(context) && !group.is_replaced() && group.has_all_blocks(context);
             // The goal may have returned to these voters, while a change away from them is already in the log.
             let is_settled = !members.is_joint()
                 && members.voters == goal

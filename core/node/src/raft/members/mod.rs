@@ -13,7 +13,7 @@ use types::{Acks, Entry, GroupId, Members, Replica, Role};
 use super::group::Group;
 use crate::{
     api::{Fatal, NodeEvent},
-    engine::Host,
+    engine::EngineContext,
 };
 use catch_up::CatchUp;
 
@@ -64,9 +64,9 @@ impl Membership {
 }
 
 /// The members in this node's rows of a group.
-pub(super) fn stored(host: &Host<'_>, group: GroupId) -> Result<Members, Fatal> {
-    let stored = keyspace::members::read(&*host.store, group)?;
-    Ok(stored.unwrap_or_else(|| host.directory.topology().first_members(group)))
+pub(super) fn stored(context: &EngineContext<'_>, group: GroupId) -> Result<Members, Fatal> {
+    let stored = keyspace::members::read(&*context.store, group)?;
+    Ok(stored.unwrap_or_else(|| context.directory.topology().first_members(group)))
 }
 
 /// The acknowledgements of a read that a quorum of these members confirmed.
@@ -101,8 +101,12 @@ impl Group {
     }
 
     /// Follows an applied entry that may have changed the members. An outdated change has no effect.
-    pub(super) fn apply_members(&mut self, host: &mut Host<'_>, entry: &Entry) -> Result<(), Fatal> {
-        let members = stored(host, self.id)?;
+    pub(super) fn apply_members(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        entry: &Entry,
+    ) -> Result<(), Fatal> {
+        let members = stored(context, self.id)?;
         if members.index != entry.index {
             return Ok(());
         }
@@ -114,25 +118,25 @@ impl Group {
         self.raft.apply_members(&members);
         // A snapshot must list its receiver, and a node reports only members that survive a crash.
         self.wants_checkpoint = true;
-        self.record_members(host, members);
+        self.record_members(context, members);
         Ok(())
     }
 
     /// Follows the members of an installed snapshot.
-    pub(crate) fn members_installed(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        let members = stored(host, self.id)?;
+    pub(crate) fn members_installed(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
+        let members = stored(context, self.id)?;
         if self.membership.history.last() != Some(&members) {
             self.membership.replaced = None;
-            self.record_members(host, members);
+            self.record_members(context, members);
         }
-        self.membership.checkpointed(host.store.state(self.id).applied_index);
+        self.membership.checkpointed(context.store.state(self.id).applied_index);
         Ok(())
     }
 
-    fn record_members(&mut self, host: &mut Host<'_>, members: Members) {
+    fn record_members(&mut self, context: &mut EngineContext<'_>, members: Members) {
         self.membership.history.push(members.clone());
         self.comparing.members_changed(&members);
-        self.follow_catch_up(host);
-        host.event(NodeEvent::MembersChanged { group: self.id, members: Box::new(members) });
+        self.follow_catch_up(context);
+        context.event(NodeEvent::MembersChanged { group: self.id, members: Box::new(members) });
     }
 }

@@ -7,14 +7,14 @@ use super::{
     catch_up::{is_heard, lag_ms_max},
     goal::{self, LeaderView},
 };
-use crate::{engine::Host, raft::group::Group};
+use crate::{engine::EngineContext, raft::group::Group};
 
 impl Group {
     /// Takes the next step, if this node leads and the previous step is applied.
-    pub(in crate::raft) fn move_members(&mut self, host: &Host<'_>) {
-        let topology = host.directory.topology();
+    pub(in crate::raft) fn move_members(&mut self, context: &EngineContext<'_>) {
+        let topology = context.directory.topology();
         let is_due = self.raft.role() == Role::Leader
-            && (self.raft.members().is_joint() || (topology.revision > 0 && !self.is_at_goal(host)));
+            && (self.raft.members().is_joint() || (topology.revision > 0 && !self.is_at_goal(context)));
         if !is_due
             || self.raft.committed_in_term().is_none()
             || self.raft.has_pending_members()
@@ -22,23 +22,24 @@ impl Group {
         {
             return;
         }
-        types::planted!(if host.has_bug(raft_group::Planted::JointNeverLeft)
+        types::planted!(if context.has_bug(raft_group::Planted::JointNeverLeft)
             && self.raft.members().is_joint()
             && self.raft.term_at(self.raft.members().index) != Some(self.raft.term())
         {
             return;
         });
         let progress = self.raft.status().progress;
-        let view = self.leader_view(host, &progress);
+        let view = self.leader_view(context, &progress);
         let Some(next) = goal::next_members(self.raft.members(), topology, &view) else {
-            return self.hasten_comparison(host);
+            return self.hasten_comparison(context);
         };
-        if !next.voters.contains(&host.config.own()) && self.transfer_before_demotion(host, &next, &progress)
+        if !next.voters.contains(&context.config.own())
+            && self.transfer_before_demotion(context, &next, &progress)
         {
             return;
         }
         types::planted!(
-            let next = if host.has_bug(raft_group::Planted::JointSkipped) { goal::left(&next) } else { next }
+            let next = if context.has_bug(raft_group::Planted::JointSkipped) { goal::left(&next) } else { next }
         );
         // A rejected change is computed again on the next tick.
         if self.raft.propose_members(next).is_ok() {
@@ -47,8 +48,8 @@ impl Group {
     }
 
     /// Whether the members are exactly the bound nodes, and exactly the active nodes vote.
-    fn is_at_goal(&self, host: &Host<'_>) -> bool {
-        let (members, topology) = (self.raft.members(), host.directory.topology());
+    fn is_at_goal(&self, context: &EngineContext<'_>) -> bool {
+        let (members, topology) = (self.raft.members(), context.directory.topology());
         let is_learner =
             |replica: &Replica| topology.state_of(*replica).is_some_and(|at| at != NodeState::Active);
         members.voters.iter().copied().eq(topology.in_state(NodeState::Active))
@@ -56,18 +57,18 @@ impl Group {
             && members.voters.len() + members.learners.len() == topology.nodes.len()
     }
 
-    fn leader_view(&self, host: &Host<'_>, progress: &[Progress]) -> LeaderView {
+    fn leader_view(&self, context: &EngineContext<'_>, progress: &[Progress]) -> LeaderView {
         let members = self.raft.members();
-        let active = host.directory.topology().in_state(NodeState::Active);
+        let active = context.directory.topology().in_state(NodeState::Active);
         let mut view = LeaderView {
-            running: active.filter(|replica| is_heard(host, replica.node)).collect(),
+            running: active.filter(|replica| is_heard(context, replica.node)).collect(),
             keeps_lost: self.owes_lost_bound(),
             ..LeaderView::default()
         };
-        for at in progress.iter().filter(|at| at.recent_active && is_heard(host, at.node)) {
+        for at in progress.iter().filter(|at| at.recent_active && is_heard(context, at.node)) {
             let Some(replica) = members.all().find(|replica| replica.node == at.node) else { continue };
             view.answering.push(replica);
-            if at.is_learner && self.has_caught_up(host, at) && self.comparing.has_matched(replica) {
+            if at.is_learner && self.has_caught_up(context, at) && self.comparing.has_matched(replica) {
                 view.ready.push(replica);
             }
         }
@@ -79,16 +80,16 @@ impl Group {
         progress.state == "replicate" || progress.matched == self.raft.last_index()
     }
 
-    fn has_caught_up(&self, host: &Host<'_>, progress: &Progress) -> bool {
+    fn has_caught_up(&self, context: &EngineContext<'_>, progress: &Progress) -> bool {
         self.is_replicating(progress)
             && progress.matched >= self.raft.members().index
-            && self.lag_ms(progress.matched, host.now) < lag_ms_max(host)
+            && self.lag_ms(progress.matched, context.now) < lag_ms_max(context)
     }
 
     /// Requests a comparison while a promotion waits for one.
-    fn hasten_comparison(&mut self, host: &Host<'_>) {
+    fn hasten_comparison(&mut self, context: &EngineContext<'_>) {
         let waits = |learner: &Replica| {
-            host.directory.topology().state_of(*learner) == Some(NodeState::Active)
+            context.directory.topology().state_of(*learner) == Some(NodeState::Active)
                 && !self.comparing.has_matched(*learner)
         };
         if self.raft.members().learners.iter().any(waits) {
@@ -98,7 +99,12 @@ impl Group {
 
     /// Begins to transfer the leadership to a voter that stays. Returns whether it did. A leader tries that once before
     /// each of the two steps of its demotion, since writes wait during a transfer. After the second step it steps down.
-    fn transfer_before_demotion(&mut self, host: &Host<'_>, next: &Members, progress: &[Progress]) -> bool {
+    fn transfer_before_demotion(
+        &mut self,
+        context: &EngineContext<'_>,
+        next: &Members,
+        progress: &[Progress],
+    ) -> bool {
         let attempt = Some((self.raft.term(), self.raft.members().index));
         if self.membership.transfer_tried == attempt {
             return false;
@@ -108,7 +114,7 @@ impl Group {
             !at.is_learner
                 && stays(at.node)
                 && self.is_replicating(at)
-                && host.peers.keeps_running(host.now, at.node)
+                && context.peers.keeps_running(context.now, at.node)
                 && self.comparing.is_sound(at.node)
         });
         // The choice among equal logs varies by group, so that not all groups move to one node.

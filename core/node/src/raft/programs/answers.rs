@@ -7,7 +7,7 @@ use types::{Acks, Entry, ErrorCode, Guarantee, LogPosition, Problem, Role};
 
 use crate::{
     api::{Op, ReplyBody, redis::RedisAnswer},
-    engine::{Effect, Host, ReceiptFacts},
+    engine::{Effect, EngineContext, ReceiptFacts},
     raft::{
         RaftGroups,
         group::{ConfirmedReads, Group},
@@ -44,17 +44,23 @@ fn refusal(outcome: &Outcome) -> Option<Problem> {
 
 impl Group {
     /// Follows an applied entry that has an outcome. If this node forwarded its program, the entry answers the request.
-    pub(in crate::raft) fn follow_outcome(&mut self, host: &mut Host<'_>, entry: &Entry, outcome: &Outcome) {
+    pub(in crate::raft) fn follow_outcome(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        entry: &Entry,
+        outcome: &Outcome,
+    ) {
         if !program::is_program_entry(&entry.data) {
             return self.programs.waiters.note_unknown_changes();
         }
-        let is_own = |origin: &program::Origin| (origin.node, origin.boot) == (host.config.node, host.boot);
+        let is_own =
+            |origin: &program::Origin| (origin.node, origin.boot) == (context.config.node, context.boot);
         let Some(origin) = program::origin_in(&entry.data).filter(is_own) else { return };
         if self.differs().is_some() {
-            return host.effects.push(Effect::LogSkipped { group: self.id });
+            return context.effects.push(Effect::LogSkipped { group: self.id });
         }
         if let Some(problem) = refusal(outcome) {
-            return host.refuse(origin.number, problem);
+            return context.refuse(origin.number, problem);
         }
         let acks = members::confirmed_by(self.committers(entry.index, entry.term));
         let acks = Acks { durable: acks.got, ..acks };
@@ -71,7 +77,7 @@ impl Group {
             .filter(|result| !result.is_empty())
             .and_then(|result| ProgramResult::decode(result).ok());
         let answer = result.map(|result| (ReplyBody::Redis(RedisAnswer::Ran(result)), Box::new(facts)));
-        host.effects.push(Effect::ProgramApplied { id: origin.number, answer });
+        context.effects.push(Effect::ProgramApplied { id: origin.number, answer });
     }
 
     /// Returns the confirmed programs whose entries are applied by now to the confirmed reads.
@@ -85,13 +91,18 @@ impl Group {
 
 impl RaftGroups {
     /// Follows the first applied entry of a term: no program of an earlier term takes effect from here on.
-    pub(in crate::raft) fn follow_term(&mut self, host: &mut Host<'_>, group: &mut Group, term: u64) {
+    pub(in crate::raft) fn follow_term(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        term: u64,
+    ) {
         let is_program = |id: u64| self.requests.get(id).is_some_and(|taken| taken.held.is_some());
         let replaced = group.proposed.extract_if(.., |(_, of), id| *of < term && is_program(*id));
         for (_, id) in replaced.collect::<Vec<_>>() {
-            self.retry(host, id);
+            self.retry(context, id);
         }
-        host.effects.push(Effect::TermApplied { group: group.id, term });
+        context.effects.push(Effect::TermApplied { group: group.id, term });
     }
 
     /// The answer to a request whose entry is applied with this outcome.
@@ -116,7 +127,7 @@ impl RaftGroups {
     /// The answer to a program for which the leader is confirmed. `None` if the program continues elsewhere.
     pub(in crate::raft) fn body_of_confirmed(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         id: u64,
         confirmed: &ConfirmedReads,
@@ -125,7 +136,7 @@ impl RaftGroups {
         let leads = group.raft.role() == Role::Leader;
         match (taken.held.as_ref().map(|held| held.position), &taken.request.op) {
             (Some(LogPosition { index, term }), _) if leads && group.raft.term() == term => {
-                if index <= host.store.state(group.id).applied_index {
+                if index <= context.store.state(group.id).applied_index {
                     return Ok(self.release_answer(id));
                 }
                 types::mark!("unchanged_program_awaits_entries");
@@ -133,12 +144,12 @@ impl RaftGroups {
             }
             (None, Op::Redis(op)) => {
                 let replicas = Replicas {
-                    config: host.config,
-                    directory: host.directory,
-                    store: host.store,
+                    config: context.config,
+                    directory: context.directory,
+                    store: context.store,
                     raft: self,
                 };
-                let read = replicas.read_program(host.now, group, id, op)?;
+                let read = replicas.read_program(context.now, group, id, op)?;
                 self.budget.spend(read.work_us);
                 match read.body {
                     Some(body) => return Ok(Some(body)),
@@ -146,10 +157,10 @@ impl RaftGroups {
                         group.programs.queue.push_back(id);
                         self.requests.place(id, Stage::Queued);
                     }
-                    None => self.retry(host, id),
+                    None => self.retry(context, id),
                 }
             }
-            _ => self.retry(host, id),
+            _ => self.retry(context, id),
         }
         Ok(None)
     }

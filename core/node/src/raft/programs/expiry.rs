@@ -15,7 +15,7 @@ use types::GroupId;
 
 use crate::{
     api::{Fatal, space_level::SpaceLevel},
-    engine::Host,
+    engine::EngineContext,
     raft::group::Group,
 };
 
@@ -45,14 +45,19 @@ impl Cleanup {
     }
 
     /// Whether a key is due at this time on the shard's clock.
-    pub fn is_any_due_at(&self, host: &Host<'_>, group: GroupId, clock_ms: u64) -> Result<bool, StoreError> {
-        Ok(!program::due_keys(host.store, group, self.scanned_to.as_ref(), clock_ms, 1)?.is_empty())
+    pub fn is_any_due_at(
+        &self,
+        context: &EngineContext<'_>,
+        group: GroupId,
+        clock_ms: u64,
+    ) -> Result<bool, StoreError> {
+        Ok(!program::due_keys(context.store, group, self.scanned_to.as_ref(), clock_ms, 1)?.is_empty())
     }
 }
 
 impl Group {
     /// Proposes the next deletions, if a check is due. After a rejected proposal, the next tick tries again.
-    pub(super) fn clean_up(&mut self, host: &Host<'_>, clock_ms: u64) -> Result<(), Fatal> {
+    pub(super) fn clean_up(&mut self, context: &EngineContext<'_>, clock_ms: u64) -> Result<(), Fatal> {
         let (cleanup, applied) = (&mut self.programs.cleanup, self.raft.applied_index());
         if self.id == GroupId::META
             || applied < cleanup.proposed_index
@@ -61,14 +66,14 @@ impl Group {
             return Ok(());
         }
         if cleanup.totals.0 != applied {
-            cleanup.totals = (applied, program::totals(host.store, self.id)?);
+            cleanup.totals = (applied, program::totals(context.store, self.id)?);
         }
         let (_, totals) = cleanup.totals;
-        if host.room() < SpaceLevel::Freeing || host.is_memory_full() {
+        if context.room() < SpaceLevel::Freeing || context.is_memory_full() {
             return Ok(());
         }
         if totals.deadlines > 0 {
-            self.expire_keys(host, clock_ms)?;
+            self.expire_keys(context, clock_ms)?;
         }
         let reclaim = || vec![encode_command(&Command::ReclaimPages { pages_max: RECLAIM_PAGES_MAX }).into()];
         if totals.dropped > 0
@@ -80,12 +85,12 @@ impl Group {
         Ok(())
     }
 
-    fn expire_keys(&mut self, host: &Host<'_>, clock_ms: u64) -> Result<(), Fatal> {
-        self.reach_log_end(host)?;
+    fn expire_keys(&mut self, context: &EngineContext<'_>, clock_ms: u64) -> Result<(), Fatal> {
+        self.reach_log_end(context)?;
         let (rows, after) =
-            (self.programs.pending.over(host.store), self.programs.cleanup.scanned_to.as_ref());
+            (self.programs.pending.over(context.store), self.programs.cleanup.scanned_to.as_ref());
         let due = program::due_keys(&rows, self.id, after, clock_ms, EXPIRED_KEYS_MAX)?;
-        if !due.is_empty() && !self.propose_expiry(host, &due) {
+        if !due.is_empty() && !self.propose_expiry(context, &due) {
             return Ok(());
         }
         // Later entries add no deadline before the present time.
@@ -99,17 +104,20 @@ impl Group {
     }
 
     /// Proposes the deletion of keys that are due at the end of the log. Returns whether it entered the log.
-    fn propose_expiry(&mut self, host: &Host<'_>, due: &[DueKey]) -> bool {
+    fn propose_expiry(&mut self, context: &EngineContext<'_>, due: &[DueKey]) -> bool {
         let changes: Vec<Change> = due.iter().map(|due| Change::Delete { key: due.key.clone() }).collect();
         self.programs.waiters.note_changes(&changes);
         let index = self.raft.last_index() + 1;
-        let terms =
-            Terms { clock_ms: self.stamp_ms(host), mark_ms: self.due_mark_ms(host), ..Terms::default() };
+        let terms = Terms {
+            clock_ms: self.stamp_ms(context),
+            mark_ms: self.due_mark_ms(context),
+            ..Terms::default()
+        };
         let entry = encode_entry(&terms, &Command::Program(ProgramEntry { index, changes, origin: None }));
         let Ok(proposed) = self.raft.propose(vec![entry.into()]) else { return false };
         types::mark!("keys_expired");
         if terms.mark_ms.is_some() {
-            self.marked = Some((proposed.term, host.now));
+            self.marked = Some((proposed.term, context.now));
         }
         self.programs.cleanup.proposed_index = index;
         self.programs.counts.expired_keys += due.len() as u64;

@@ -45,7 +45,7 @@ use crate::{
         Fatal,
         redis::{RedisOp, RedisStatus},
     },
-    engine::Host,
+    engine::EngineContext,
 };
 
 /// A group's programs and blocked clients. Only a leader has any.
@@ -94,7 +94,7 @@ impl Group {
     /// Takes an operation at the leader. Returns its stage, unless it has ended.
     pub(super) fn take_redis(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: u64,
         asked: &RoutedRequest,
         op: &RedisOp,
@@ -103,25 +103,25 @@ impl Group {
         self.programs.waiters.note_request_from(node);
         match op {
             RedisOp::Run { .. } if op.as_read().is_some() => {
-                self.take_read(host, id, node, &asked.request);
+                self.take_read(context, id, node, &asked.request);
                 Some(Stage::Reading)
             }
             RedisOp::Run { .. } => {
                 self.programs.queue.push_back(id);
                 Some(Stage::Queued)
             }
-            RedisOp::Wait { wait, ticket } => self.take_wait(host, id, asked, wait, *ticket),
+            RedisOp::Wait { wait, ticket } => self.take_wait(context, id, asked, wait, *ticket),
             RedisOp::Leave { ticket, .. } => {
-                self.take_leave(host, id, *ticket);
+                self.take_leave(context, id, *ticket);
                 None
             }
         }
     }
 
     /// The clock of deadlines, if this node leads and may read it.
-    fn deadline_clock_ms(&self, host: &Host<'_>) -> Option<u64> {
-        let clock_ms = self.clock_ms(host)?;
-        types::planted!(let clock_ms = planted::clock_ms(host, self, clock_ms));
+    fn deadline_clock_ms(&self, context: &EngineContext<'_>) -> Option<u64> {
+        let clock_ms = self.clock_ms(context)?;
+        types::planted!(let clock_ms = planted::clock_ms(context, self, clock_ms));
         Some(clock_ms)
     }
 
@@ -130,12 +130,12 @@ impl Group {
     }
 
     /// Applies the log's remaining entries to the pending rows. All of them are of this leader's term.
-    fn reach_log_end(&mut self, host: &Host<'_>) -> Result<(), Fatal> {
-        let mut rows = self.programs.pending.over(host.store);
+    fn reach_log_end(&mut self, context: &EngineContext<'_>) -> Result<(), Fatal> {
+        let mut rows = self.programs.pending.over(context.store);
         for index in rows.state(self.id).applied_index + 1..=self.raft.last_index() {
             let data = self.raft.data_at(index).expect("unapplied entries stay in memory");
             types::mark!("pending_built_from_log");
-            types::planted!(let data = planted::pending_entry(host, data));
+            types::planted!(let data = planted::pending_entry(context, data));
             keyspace::apply(&mut rows, self.id, LogPosition { index, term: self.raft.term() }, data)
                 .map_err(|error| fatal(self.id, index, error))?;
         }
@@ -157,24 +157,28 @@ impl Group {
 
 impl RaftGroups {
     /// Does a leader's work at the end of its log: it deletes due keys, runs programs, and wakes blocked clients.
-    pub(super) fn serve_programs(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
+    pub(super) fn serve_programs(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+    ) -> Result<(), Fatal> {
         let postponed_ms = group.programs.postponed_ms.take();
-        let Some(clock_ms) = group.deadline_clock_ms(host) else { return Ok(()) };
+        let Some(clock_ms) = group.deadline_clock_ms(context) else { return Ok(()) };
         if group.differs().is_some() || group.awaits_large_entry() {
             return Ok(());
         }
         group.programs.pending.release(group.raft.applied_index());
         if !group.raft.is_transferring() {
-            group.clean_up(host, clock_ms)?;
-            self.run_programs(host, group, clock_ms, postponed_ms)?;
+            group.clean_up(context, clock_ms)?;
+            self.run_programs(context, group, clock_ms, postponed_ms)?;
         }
-        if group.awaits_large_entry() { Ok(()) } else { self.wake_waiters(host, group, clock_ms) }
+        if group.awaits_large_entry() { Ok(()) } else { self.wake_waiters(context, group, clock_ms) }
     }
 
     /// Grants programs the time of a tick.
-    pub(super) fn tick_programs(&mut self, host: &Host<'_>) {
+    pub(super) fn tick_programs(&mut self, context: &EngineContext<'_>) {
         let postponed =
             self.groups.active().filter_map(|group| Some((group.programs.postponed_ms?, group.id)));
-        self.budget.tick(host.config, postponed.min().map(|(_, id)| id));
+        self.budget.tick(context.config, postponed.min().map(|(_, id)| id));
     }
 }

@@ -6,31 +6,31 @@ use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
 use types::{GroupId, Role};
 
 use crate::{
-    engine::Host,
+    engine::EngineContext,
     raft::{RaftGroups, group::Group, members},
 };
 
 /// The clock by which a leader with a bug sets and checks deadlines.
-pub(super) fn clock_ms(host: &Host<'_>, group: &Group, clock_ms: u64) -> u64 {
-    match host.config.planted {
-        Some(Planted::ClockFromWall) => host.now.wall_ms,
+pub(super) fn clock_ms(context: &EngineContext<'_>, group: &Group, clock_ms: u64) -> u64 {
+    match context.config.planted {
+        Some(Planted::ClockFromWall) => context.now.wall_ms,
         Some(Planted::ClockRestarts) => clock_ms - group.clock.led_since_ms(),
         _ => clock_ms,
     }
 }
 
 /// An unapplied entry as the programs of a leader with a bug see it.
-pub(super) fn pending_entry<'a>(host: &Host<'_>, data: &'a [u8]) -> &'a [u8] {
-    if host.has_bug(Planted::PendingSkipsPuts) && !is_program_entry(data) { &[] } else { data }
+pub(super) fn pending_entry<'a>(context: &EngineContext<'_>, data: &'a [u8]) -> &'a [u8] {
+    if context.has_bug(Planted::PendingSkipsPuts) && !is_program_entry(data) { &[] } else { data }
 }
 
 /// A leader with a bug answers a program without changes at once.
-pub(super) fn answer_early(engine: &mut RaftGroups, host: &mut Host<'_>, group: &Group, id: u64) {
-    if host.has_bug(Planted::UnchangedAnsweredEarly)
+pub(super) fn answer_early(engine: &mut RaftGroups, context: &mut EngineContext<'_>, group: &Group, id: u64) {
+    if context.has_bug(Planted::UnchangedAnsweredEarly)
         && let Some(body) = engine.release_answer(id)
     {
         let acks = members::confirmed_by(group.raft.members());
-        engine.answer_confirmed(host, id, group, body, (Role::Leader, group.raft.term()), acks);
+        engine.answer_confirmed(context, id, group, body, (Role::Leader, group.raft.term()), acks);
     }
 }
 

@@ -17,7 +17,7 @@ use crate::{
         Fatal, Op, Request,
         redis::{FORWARDED_RESULT_BYTES_MAX, PLACE_KEPT_MS, RedisAnswer, RedisOp, Ticket},
     },
-    engine::Host,
+    engine::EngineContext,
     problems,
     raft::{
         RaftGroups,
@@ -59,7 +59,7 @@ impl RaftGroups {
     /// Runs queued programs within the budget. The first of them has been postponed since `postponed_ms`, if at all.
     pub(super) fn run_programs(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         clock_ms: u64,
         mut postponed_ms: Option<u64>,
@@ -68,39 +68,39 @@ impl RaftGroups {
             return Ok(());
         }
         let (shard, mut batch) =
-            (ShardContext::new(host.directory, host.now, group, clock_ms), Batch::default());
+            (ShardContext::new(context.directory, context.now, group, clock_ms), Batch::default());
         while let Some(&id) = group.programs.queue.front()
             && batch.bytes < PROPOSE_BYTES_MAX
             && !batch.is_large
             && group.pace.has_room_for_keys(batch.bytes)
-            && has_memory(host, group)
+            && has_memory(context, group)
         {
-            if !self.budget.admit(host.config, group.id) {
+            if !self.budget.admit(context.config, group.id) {
                 types::mark!("program_postponed");
-                group.programs.postponed_ms = postponed_ms.or(Some(host.now.mono_ms));
+                group.programs.postponed_ms = postponed_ms.or(Some(context.now.mono_ms));
                 break;
             }
             postponed_ms = None;
             group.programs.queue.pop_front();
-            if let Err(problem) = self.run_request(host, group, shard, id, &mut batch)? {
-                self.refuse(host, id, problem);
+            if let Err(problem) = self.run_request(context, group, shard, id, &mut batch)? {
+                self.refuse(context, id, problem);
             }
         }
-        self.propose_batch(host, group, batch);
+        self.propose_batch(context, group, batch);
         Ok(())
     }
 
     /// Runs a request's program, and adds it to the batch unless it is refused.
     fn run_request(
         &mut self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         group: &mut Group,
         shard: ShardContext,
         id: u64,
         batch: &mut Batch,
     ) -> Result<Result<(), Problem>, Fatal> {
         // A request that was answered meanwhile, or is about to be refused, must no longer take effect.
-        let Some(taken) = self.requests.get(id).filter(|taken| taken.deadline_ms > host.late_ms()) else {
+        let Some(taken) = self.requests.get(id).filter(|taken| taken.deadline_ms > context.late_ms()) else {
             return Ok(Ok(()));
         };
         let (request, peer, term) = (taken.request.clone(), taken.from_peer, group.raft.term());
@@ -113,8 +113,8 @@ impl RaftGroups {
         };
         group.programs.counts.programs += 1;
         let ticket = ticket.unwrap_or(Ticket { term, number: group.programs.counts.programs });
-        group.reach_log_end(host)?;
-        let ran = self.execute(host, group, shard, id, program, ticket)?;
+        group.reach_log_end(context)?;
+        let ran = self.execute(context, group, shard, id, program, ticket)?;
         group.programs.waiters.remove(ticket);
         let (mut result, changes) = match ran {
             Ok(ran) => ran,
@@ -128,19 +128,20 @@ impl RaftGroups {
             let peer = peer.filter(|_| result.wait.is_none() && program.may_write());
             let index = group.raft.last_index() + batch.entries.len() as u64 + 1;
             let is_large = changes.len() > PENDING_CHANGES_MAX;
-            let command = origin(host, peer, &result)
-                .and_then(|origin| checked(host, group, &request, ProgramEntry { index, changes, origin }));
+            let command = origin(context, peer, &result).and_then(|origin| {
+                checked(context, group, &request, ProgramEntry { index, changes, origin })
+            });
             match command {
                 Ok(command) => {
                     batch.is_large = is_large;
-                    batch.add(host, group, (id, &request), LogPosition { index, term }, &command)?
+                    batch.add(context, group, (id, &request), LogPosition { index, term }, &command)?
                 }
                 Err(problem) => return Ok(Err(problem)),
             }
         }
         let answer = match result.wait.take() {
             Some(wait) => {
-                let (node, until_ms) = (peer.map(|peer| peer.from), host.now.mono_ms + PLACE_KEPT_MS);
+                let (node, until_ms) = (peer.map(|peer| peer.from), context.now.mono_ms + PLACE_KEPT_MS);
                 group
                     .programs
                     .waiters
@@ -149,7 +150,7 @@ impl RaftGroups {
             }
             None => RedisAnswer::Ran(result),
         };
-        let state = group.programs.pending.over(host.store).state(group.id);
+        let state = group.programs.pending.over(context.store).state(group.id);
         let position = LogPosition { index: state.applied_index, term };
         if let Some(taken) = self.requests.get_mut(id) {
             taken.held =
@@ -161,7 +162,7 @@ impl RaftGroups {
     /// Runs a program on the pending rows, unless it is a blocking command that queues behind older tickets.
     fn execute(
         &mut self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         group: &mut Group,
         shard: ShardContext,
         id: u64,
@@ -169,8 +170,8 @@ impl RaftGroups {
         ticket: Ticket,
     ) -> Result<RunResult, StoreError> {
         let (programs, leases, group) = (&mut group.programs, &group.leases, group.id);
-        let rows: &dyn ReadRows = &programs.pending.over(host.store);
-        types::planted!(programs.has_run = host.has_bug(raft_group::Planted::PendingSurvivesTerm));
+        let rows: &dyn ReadRows = &programs.pending.over(context.store);
+        types::planted!(programs.has_run = context.has_bug(raft_group::Planted::PendingSurvivesTerm));
         types::planted!(let base = super::planted::NothingApplied(rows));
         types::planted!(let stale = programs.earlier_pending.as_mut().map(|pending| pending.over(&base)));
         types::planted!(let rows = stale.as_ref().map_or(rows, |stale| stale));
@@ -181,8 +182,8 @@ impl RaftGroups {
             types::mark!("pop_queued_behind_waiters");
             return Ok(Ok((ProgramResult { wait: Some(wait), ..ProgramResult::default() }, Vec::new())));
         }
-        let lease_left_ms = |lease| leases.remaining_ms(lease, host.now.mono_ms);
-        let mut scripts = self.scripts.of(host.config, group, &mut programs.counts);
+        let lease_left_ms = |lease| leases.remaining_ms(lease, context.now.mono_ms);
+        let mut scripts = self.scripts.of(context.config, group, &mut programs.counts);
         let scripts = scripts.as_mut().map(|scripts| scripts as &mut dyn Scripts);
         let ran = redis::run(program, shard.with(rows, id, &lease_left_ms), scripts)?;
         programs.counts.whole_bytes_written += ran.whole_bytes;
@@ -191,13 +192,13 @@ impl RaftGroups {
     }
 
     /// Proposes a batch's entries, and requests a confirmation of this leader for its other programs.
-    fn propose_batch(&mut self, host: &mut Host<'_>, group: &mut Group, batch: Batch) {
+    fn propose_batch(&mut self, context: &mut EngineContext<'_>, group: &mut Group, batch: Batch) {
         match (!batch.entries.is_empty()).then(|| group.raft.propose(batch.entries)) {
             None => {}
             Some(Ok(proposed)) => {
                 group.pace.proposed_keys(batch.bytes);
                 if batch.is_marked {
-                    group.marked = Some((proposed.term, host.now));
+                    group.marked = Some((proposed.term, context.now));
                 }
                 if batch.is_large {
                     group.programs.large_index = group.raft.last_index();
@@ -209,23 +210,23 @@ impl RaftGroups {
             }
             Some(Err(error)) => {
                 group.programs.pending = keyspace::Pending::default();
-                let limit = host.config.limits.unapplied_bytes_max;
+                let limit = context.config.limits.unapplied_bytes_max;
                 for id in batch.changed {
                     match error {
                         ProposeError::Overloaded => {
-                            self.refuse(host, id, problems::overloaded("writes not applied yet", limit))
+                            self.refuse(context, id, problems::overloaded("writes not applied yet", limit))
                         }
-                        _ => self.retry(host, id),
+                        _ => self.retry(context, id),
                     }
                 }
-                return batch.unchanged.into_iter().for_each(|id| self.retry(host, id));
+                return batch.unchanged.into_iter().for_each(|id| self.retry(context, id));
             }
         }
         for id in batch.unchanged {
-            types::planted!(super::planted::answer_early(self, host, group, id));
+            types::planted!(super::planted::answer_early(self, context, group, id));
             if let Some(ActiveRequest { request, from_peer, stage, .. }) = self.requests.get_mut(id) {
                 *stage = Stage::Reading;
-                group.take_read(host, id, from_peer.map(|peer| peer.from), request);
+                group.take_read(context, id, from_peer.map(|peer| peer.from), request);
             }
         }
     }
@@ -235,7 +236,7 @@ impl Batch {
     /// Adds a request's entry, and applies it to the pending rows unless it is large.
     fn add(
         &mut self,
-        host: &Host<'_>,
+        context: &EngineContext<'_>,
         group: &mut Group,
         (id, request): (u64, &Request),
         position: LogPosition,
@@ -243,16 +244,16 @@ impl Batch {
     ) -> Result<(), Fatal> {
         let terms = Terms {
             seen: if request.op.is_query() { Default::default() } else { seen_elsewhere(group, request) },
-            quota_bytes: quota_of(host, group),
+            quota_bytes: quota_of(context, group),
             fence: request.options.fence.clone(),
-            clock_ms: group.stamp_ms(host),
-            mark_ms: group.due_mark_ms(host).filter(|_| !self.is_marked),
+            clock_ms: group.stamp_ms(context),
+            mark_ms: group.due_mark_ms(context).filter(|_| !self.is_marked),
             ..Terms::default()
         };
         // The log cache counts only the length of an entry, and a copy has no spare capacity.
         let entry = Bytes::copy_from_slice(&encode_entry(&terms, command));
         if !self.is_large {
-            keyspace::apply(&mut group.programs.pending.over(host.store), group.id, position, &entry)
+            keyspace::apply(&mut group.programs.pending.over(context.store), group.id, position, &entry)
                 .map_err(|error| fatal(group.id, position.index, error))?;
         }
         self.is_marked |= terms.mark_ms.is_some();
@@ -265,7 +266,7 @@ impl Batch {
 
 /// The origin for the entry of a forwarded program. A result that cannot reach the peer prevents the entry.
 fn origin(
-    host: &Host<'_>,
+    context: &EngineContext<'_>,
     peer: Option<ForwardId>,
     result: &ProgramResult,
 ) -> Result<Option<Origin>, Problem> {
@@ -275,7 +276,7 @@ fn origin(
         return Err(problems::too_long_to_forward(
             encoded.len(),
             FORWARDED_RESULT_BYTES_MAX,
-            host.config.node,
+            context.config.node,
         ));
     }
     let result = if encoded.len() <= LOGGED_RESULT_BYTES_MAX { encoded.into() } else { Bytes::new() };
@@ -284,21 +285,21 @@ fn origin(
 
 /// Whether memory has room for another batch. A short command can rewrite a long value, and Redis' clients do not retry.
 /// Programs therefore wait below the limits at which writes are refused.
-fn has_memory(host: &Host<'_>, group: &Group) -> bool {
-    let (limits, unapplied) = (&host.config.limits, group.raft.unapplied_bytes());
+fn has_memory(context: &EngineContext<'_>, group: &Group) -> bool {
+    let (limits, unapplied) = (&context.config.limits, group.raft.unapplied_bytes());
     unapplied <= limits.unapplied_bytes_max / 2
-        && host.store.memtable_bytes() + unapplied < 2 * limits.overlay_bytes - limits.overlay_bytes / 4
+        && context.store.memtable_bytes() + unapplied < 2 * limits.overlay_bytes - limits.overlay_bytes / 4
 }
 
 /// The command of an entry, if the keyspace and the disks accept it.
 fn checked(
-    host: &Host<'_>,
+    context: &EngineContext<'_>,
     group: &Group,
     request: &Request,
     entry: ProgramEntry,
 ) -> Result<Command, Problem> {
     let command = Command::Program(entry);
-    refuse_command(host.directory.contract_of(request).values, &command)
-        .or_else(|| host.refuse_for_space(group.id, group.raft.members(), &command))
+    refuse_command(context.directory.contract_of(request).values, &command)
+        .or_else(|| context.refuse_for_space(group.id, group.raft.members(), &command))
         .map_or(Ok(command), Err)
 }

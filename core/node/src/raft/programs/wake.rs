@@ -12,7 +12,7 @@ use crate::{
         Fatal, ReplyBody,
         redis::{RedisAnswer, Ticket},
     },
-    engine::Host,
+    engine::EngineContext,
     problems,
     raft::{RaftGroups, RoutedRequest, early_acks::receipt_facts, group::Group, requests::Stage},
 };
@@ -24,7 +24,7 @@ impl Group {
     /// Lets a request wait in the place of its ticket. Returns its stage, unless it is refused.
     pub(super) fn take_wait(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: u64,
         asked: &RoutedRequest,
         wait: &Wait,
@@ -34,26 +34,26 @@ impl Group {
             wait: wait.clone(),
             node: asked.from_peer.map(|peer| peer.from),
             request: Some(id),
-            until_ms: asked.deadline_ms.saturating_sub(EARLY_TICKS * host.config.timing.tick_ms),
+            until_ms: asked.deadline_ms.saturating_sub(EARLY_TICKS * context.config.timing.tick_ms),
         };
         if self.programs.waiters.insert(ticket, waiter) {
             return Some(Stage::Queued);
         }
-        host.refuse(id, problems::overloaded("blocked clients of the shard", WAITERS_MAX));
+        context.refuse(id, problems::overloaded("blocked clients of the shard", WAITERS_MAX));
         None
     }
 
-    pub(super) fn take_leave(&mut self, host: &mut Host<'_>, id: u64, ticket: Ticket) {
+    pub(super) fn take_leave(&mut self, context: &mut EngineContext<'_>, id: u64, ticket: Ticket) {
         self.programs.waiters.remove(ticket);
-        types::planted!(if host.has_bug(raft_group::Planted::WakeNotPassedOn) {
+        types::planted!(if context.has_bug(raft_group::Planted::WakeNotPassedOn) {
             self.programs.waiters.forget_changes();
         });
-        self.answer_waiter(host, id, RedisAnswer::NotWoken);
+        self.answer_waiter(context, id, RedisAnswer::NotWoken);
     }
 
-    fn answer_waiter(&self, host: &mut Host<'_>, id: u64, answer: RedisAnswer) {
+    fn answer_waiter(&self, context: &mut EngineContext<'_>, id: u64, answer: RedisAnswer) {
         let facts = receipt_facts(self.local_acks(), self.raft.role(), self.raft.term());
-        host.answer(id, ReplyBody::Redis(answer), facts);
+        context.answer(id, ReplyBody::Redis(answer), facts);
     }
 }
 
@@ -61,24 +61,24 @@ impl RaftGroups {
     /// Answers the waiters that can be served, and those whose request ends.
     pub(super) fn wake_waiters(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         clock_ms: u64,
     ) -> Result<(), Fatal> {
         types::planted!(let had_changes = group.programs.waiters.has_changes());
-        group.programs.waiters.expire(host.now.mono_ms);
-        types::planted!(if host.has_bug(raft_group::Planted::WakeNotPassedOn) && !had_changes {
+        group.programs.waiters.expire(context.now.mono_ms);
+        types::planted!(if context.has_bug(raft_group::Planted::WakeNotPassedOn) && !had_changes {
             group.programs.waiters.forget_changes();
         });
         if group.programs.waiters.has_changes() {
-            group.reach_log_end(host)?;
-            let shard = ShardContext::new(host.directory, host.now, group, clock_ms);
-            let rows = group.programs.pending.over(host.store);
-            group.programs.waiters.wake(&|wait, key| shard.supply(&rows, wait, key), host.now.mono_ms)?;
+            group.reach_log_end(context)?;
+            let shard = ShardContext::new(context.directory, context.now, group, clock_ms);
+            let rows = group.programs.pending.over(context.store);
+            group.programs.waiters.wake(&|wait, key| shard.supply(&rows, wait, key), context.now.mono_ms)?;
         }
         for (id, answer) in group.programs.waiters.take_ended() {
             if self.requests.remove(id).is_some() {
-                group.answer_waiter(host, id, answer);
+                group.answer_waiter(context, id, answer);
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use wire::{
 use super::transfer::{ChunkStep, IncomingSnapshot, TransferResult};
 use crate::{
     api::{Fatal, NodeEvent, Output},
-    engine::{Effect, Host},
+    engine::{Effect, EngineContext},
     problems,
     raft::{
         RaftGroups,
@@ -28,12 +28,12 @@ impl RaftGroups {
     /// The engine wants a follower to get a snapshot instead of entries.
     pub(in crate::raft) fn start_sending(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         to: NodeId,
         announce: RaftMessage,
     ) -> Result<(), Fatal> {
-        if host.space.keeps_snapshot_back(host.now, group.id, to) {
+        if context.space.keeps_snapshot_back(context.now, group.id, to) {
             types::mark!("snapshot_kept_back");
             // The engine asks again with the next heartbeat.
             group.raft.report_snapshot(to, false);
@@ -44,7 +44,7 @@ impl RaftGroups {
             group.raft.report_snapshot(to, false);
             return Ok(());
         }
-        let reader = host.store.open_snapshot(group.id, host.config.limits.snapshot_chunk_bytes)?;
+        let reader = context.store.open_snapshot(group.id, context.config.limits.snapshot_chunk_bytes)?;
         let position = reader.position();
         // The checkpoint may have moved on since the engine last heard of it. The announcement names the earlier
         // members, so the engine has to ask again if they have changed.
@@ -54,15 +54,15 @@ impl RaftGroups {
         }
         let announce =
             RaftMessage { snapshot_index: position.index, snapshot_term: position.term, ..announce };
-        let sends = self.sending.start(host.now.mono_ms, group.id, to, announce, reader)?;
+        let sends = self.sending.start(context.now.mono_ms, group.id, to, announce, reader)?;
         for body in sends {
-            host.send(group.id, to, body);
+            context.send(group.id, to, body);
         }
         if !group.raft.members().is_voter(to) {
             group.pace.learners.on_snapshot_begun(to);
         }
         let event = NodeEvent::SnapshotSending { group: group.id, to, index: position.index };
-        host.event(event);
+        context.event(event);
         Ok(())
     }
 
@@ -85,7 +85,7 @@ impl RaftGroups {
 
     pub(in crate::raft) fn on_snapshot_chunk(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         id: GroupId,
         chunk: SnapshotChunk,
@@ -101,13 +101,13 @@ impl RaftGroups {
                 types::mark!("snapshot_chunk_while_installing");
                 // Keeps the sender waiting: it repeats the last chunk until the installation is done.
                 let ack = SnapshotAck { transfer, next: last, failed: false, done: false, no_space: false };
-                host.send(id, from, PeerBody::SnapshotAck(ack));
+                context.send(id, from, PeerBody::SnapshotAck(ack));
             }
             return Ok(());
         }
         let announce = chunk.announce.as_ref().filter(|announce| announce.kind == RaftKind::Snapshot as i32);
         let Some(announce) = announce.cloned() else {
-            host.disconnect(from, "a snapshot chunk without its announcement");
+            context.disconnect(from, "a snapshot chunk without its announcement");
             return Ok(());
         };
         if announce.term < group.raft.term() {
@@ -115,31 +115,31 @@ impl RaftGroups {
             // The chunk is from a deposed leader: the engine would not accept it.
             return Ok(());
         }
-        match IncomingSnapshot::step(group.receiving.as_ref(), host.now.mono_ms, from, &chunk) {
+        match IncomingSnapshot::step(group.receiving.as_ref(), context.now.mono_ms, from, &chunk) {
             ChunkStep::Ignore => return Ok(()),
             ChunkStep::Repeat(next) => {
                 if let Some(copying) =
                     group.receiving.as_mut().filter(|receiving| !receiving.blocks.is_empty())
                 {
-                    copying.heard_ms = host.now.mono_ms;
+                    copying.heard_ms = context.now.mono_ms;
                 }
                 let ack = SnapshotAck { transfer, next, failed: false, done: false, no_space: false };
-                host.send(id, from, PeerBody::SnapshotAck(ack));
+                context.send(id, from, PeerBody::SnapshotAck(ack));
                 return Ok(());
             }
             ChunkStep::Begin => {
                 group.abandon_snapshot()?;
                 // The sender of a snapshot without room tries again at growing intervals.
                 let may_wait = id != GroupId::META && !group.raft.is_voter();
-                if !host.space.has_room_for_snapshot(0) || may_wait && self.incoming() >= INCOMING_MAX {
-                    return self.refuse_snapshot(host, id, from, transfer, DiskError::NoSpace.into());
+                if !context.space.has_room_for_snapshot(0) || may_wait && self.incoming() >= INCOMING_MAX {
+                    return self.refuse_snapshot(context, id, from, transfer, DiskError::NoSpace.into());
                 }
                 let group = self.groups.get_mut(id).expect("the caller found it");
-                let staging = match host.store.begin_staging(id) {
+                let staging = match context.store.begin_staging(id) {
                     Ok(staging) => staging,
-                    Err(error) => return self.refuse_snapshot(host, id, from, transfer, error),
+                    Err(error) => return self.refuse_snapshot(context, id, from, transfer, error),
                 };
-                let heard_ms = host.now.mono_ms;
+                let heard_ms = context.now.mono_ms;
                 group.receiving = Some(IncomingSnapshot {
                     from,
                     transfer,
@@ -155,31 +155,31 @@ impl RaftGroups {
         let group = self.groups.get_mut(id).expect("the caller found it");
         let receiving = group.receiving.as_mut().expect("a transfer is under way");
         if let Err(error) = receiving.staging.append(&chunk.data) {
-            return self.fail_snapshot(host, id, error);
+            return self.fail_snapshot(context, id, error);
         }
-        for block in host.store.missing_blocks(&mut receiving.staging)? {
+        for block in context.store.missing_blocks(&mut receiving.staging)? {
             receiving.blocks.add(block);
         }
         receiving.next += 1;
-        receiving.heard_ms = host.now.mono_ms;
+        receiving.heard_ms = context.now.mono_ms;
         let next = receiving.next;
-        let required_bytes = receiving.staging.required_bytes(host.store.file_bytes());
-        if !host.space.has_room_for_snapshot(required_bytes) {
-            return self.fail_snapshot(host, id, DiskError::NoSpace.into());
+        let required_bytes = receiving.staging.required_bytes(context.store.file_bytes());
+        if !context.space.has_room_for_snapshot(required_bytes) {
+            return self.fail_snapshot(context, id, DiskError::NoSpace.into());
         }
         if !chunk.last {
             let ack = SnapshotAck { transfer, next, failed: false, done: false, no_space: false };
-            host.send(id, from, PeerBody::SnapshotAck(ack));
+            context.send(id, from, PeerBody::SnapshotAck(ack));
             return Ok(());
         }
         let announced = LogPosition { index: announce.snapshot_index, term: announce.snapshot_term };
         if !receiving.staging.is_complete() || receiving.staging.position() != Some(announced) {
             group.abandon_snapshot()?;
-            host.disconnect(from, "a snapshot is not what its announcement says");
+            context.disconnect(from, "a snapshot is not what its announcement says");
             return Ok(());
         }
         receiving.announce = Some(announce);
-        self.offer_snapshot(host, id)
+        self.offer_snapshot(context, id)
     }
 
     /// Number of snapshots that are being received or installed. Their groups are never idle.
@@ -188,32 +188,36 @@ impl RaftGroups {
     }
 
     /// Gives the announcement to the consensus engine, if the staged snapshot is whole and all its blocks are here.
-    pub(in crate::raft) fn offer_snapshot(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
+    pub(in crate::raft) fn offer_snapshot(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        id: GroupId,
+    ) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
         let Some(receiving) = group.receiving.as_mut().filter(|receiving| receiving.blocks.is_empty()) else {
             return Ok(());
         };
         let Some(announce) = receiving.announce.take() else { return Ok(()) };
         let IncomingSnapshot { from, transfer, next, .. } = *receiving;
-        if self.list_before_snapshot(host, id) {
+        if self.list_before_snapshot(context, id) {
             types::mark!("snapshot_waits_for_lost_list");
             let group = self.groups.get_mut(id).expect("the caller found it");
             group.abandon_snapshot()?;
             let ack = SnapshotAck { transfer, next: 0, failed: true, done: false, no_space: false };
-            host.send(id, from, PeerBody::SnapshotAck(ack));
+            context.send(id, from, PeerBody::SnapshotAck(ack));
             return Ok(());
         }
         let group = self.groups.get_mut(id).expect("the caller found it");
         // The snapshot is complete, so the engine may see it. If the engine accepts it, the next poll begins the
         // installation.
-        if let Err(error) = group.raft.step(host.now.mono_ms, from, announce) {
+        if let Err(error) = group.raft.step(context.now.mono_ms, from, announce) {
             group.abandon_snapshot()?;
-            host.disconnect(from, error.to_string());
+            context.disconnect(from, error.to_string());
         } else if !group.raft.is_installing() {
             types::mark!("snapshot_not_needed");
             group.abandon_snapshot()?;
             let ack = SnapshotAck { transfer, next, failed: false, done: true, no_space: false };
-            host.send(id, from, PeerBody::SnapshotAck(ack));
+            context.send(id, from, PeerBody::SnapshotAck(ack));
         }
         Ok(())
     }
@@ -221,21 +225,21 @@ impl RaftGroups {
     /// Gives up the snapshot that is being received, and notifies its sender.
     pub(in crate::raft) fn fail_snapshot(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: GroupId,
         error: StoreError,
     ) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
         let Some(IncomingSnapshot { from, transfer, .. }) = group.receiving else { return Ok(()) };
         group.abandon_snapshot()?;
-        self.refuse_snapshot(host, id, from, transfer, error)
+        self.refuse_snapshot(context, id, from, transfer, error)
     }
 
     /// Handles a chunk that could not be staged. Damage comes from the sender or the network, so the sender may try
     /// again. A disk failure is this node's, and stops it.
     fn refuse_snapshot(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         id: GroupId,
         from: NodeId,
         transfer: u64,
@@ -245,7 +249,7 @@ impl RaftGroups {
             StoreError::Disk(DiskError::NoSpace) | StoreError::BadSnapshot { .. } => {
                 let no_space = matches!(error, StoreError::Disk(_));
                 let ack = SnapshotAck { transfer, next: 0, failed: true, done: false, no_space };
-                host.send(id, from, PeerBody::SnapshotAck(ack));
+                context.send(id, from, PeerBody::SnapshotAck(ack));
                 Ok(())
             }
             error => Err(error.into()),
@@ -258,50 +262,54 @@ impl RaftGroups {
     /// When nothing is staged: the engine only ever sees announcements of whole snapshots.
     pub(in crate::raft) fn begin_install(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         position: LogPosition,
     ) -> Result<(), Fatal> {
         let receiving = group.receiving.take().expect("an accepted snapshot was staged first");
         for id in std::mem::take(&mut group.proposed).into_values() {
-            if !self.retry_repeatable(host, id) {
-                self.refuse(host, id, problems::replaced_by_snapshot());
+            if !self.retry_repeatable(context, id) {
+                self.refuse(context, id, problems::replaced_by_snapshot());
             }
         }
-        host.effects.push(Effect::LogSkipped { group: group.id });
+        context.effects.push(Effect::LogSkipped { group: group.id });
         let IncomingSnapshot { from, transfer, next, staging, .. } = receiving;
         group.installing = Some(Installation { position, from, transfer, last: next - 1, held: Vec::new() });
-        let job = host.store.begin_install(group.id, staging, position)?;
-        host.effects.push(Effect::Output(Output::Install(Box::new(job))));
+        let job = context.store.begin_install(group.id, staging, position)?;
+        context.effects.push(Effect::Output(Output::Install(Box::new(job))));
         Ok(())
     }
 
     /// Handles an installed snapshot. Returns whether its group still runs.
-    pub fn on_install_done(&mut self, host: &mut Host<'_>, done: InstallDone) -> Result<bool, Fatal> {
+    pub fn on_install_done(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        done: InstallDone,
+    ) -> Result<bool, Fatal> {
         let id = done.group();
-        host.store.finish_install(done);
+        context.store.finish_install(done);
         types::planted!(crate::raft::planted::lose_records(
-            host,
+            context,
             id,
             raft_group::Planted::SnapshotWithoutKeys
         )?);
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
         let installing = group.installing.take().expect("an installation was begun");
         assert_eq!(
-            host.store.state(id).applied_index,
+            context.store.state(id).applied_index,
             installing.position.index,
             "the snapshot is of another index"
         );
         for write in installing.held {
-            host.log.push(write);
+            context.log.push(write);
         }
         group.wake_fetches();
         group.counts = keyspace::KeyCounts::default();
-        group.load_clock(host)?;
-        group.members_installed(host)?;
-        group.frontier = keyspace::frontier(host.store, id)?;
-        group.shorten_frontier(host.directory);
-        group.early.open = keyspace::acknowledges_early(host.store, id)?;
+        group.load_clock(context)?;
+        group.members_installed(context)?;
+        group.frontier = keyspace::frontier(context.store, id)?;
+        group.shorten_frontier(context.directory);
+        group.early.open = keyspace::acknowledges_early(context.store, id)?;
         let ack = SnapshotAck {
             transfer: installing.transfer,
             next: 0,
@@ -309,12 +317,12 @@ impl RaftGroups {
             done: true,
             no_space: false,
         };
-        host.send(id, installing.from, PeerBody::SnapshotAck(ack));
+        context.send(id, installing.from, PeerBody::SnapshotAck(ack));
         let event = NodeEvent::SnapshotInstalled { group: id, index: installing.position.index };
-        host.event(event);
-        self.state_replaced(host, id)?;
+        context.event(event);
+        self.state_replaced(context, id)?;
         if id == GroupId::META {
-            host.effects.push(Effect::KeyspacesChanged);
+            context.effects.push(Effect::KeyspacesChanged);
         }
         Ok(true)
     }
@@ -322,27 +330,27 @@ impl RaftGroups {
     /// A receiver acknowledges chunks, or the whole snapshot.
     pub(in crate::raft) fn on_snapshot_ack(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         id: GroupId,
         ack: SnapshotAck,
     ) -> Result<(), Fatal> {
         if ack.no_space {
-            host.space.snapshot_refused(host.now, id, from);
+            context.space.snapshot_refused(context.now, id, from);
         }
-        let (sends, ended) = self.sending.on_ack(host.now.mono_ms, id, from, ack)?;
+        let (sends, ended) = self.sending.on_ack(context.now.mono_ms, id, from, ack)?;
         for body in sends {
-            host.send(id, from, body);
+            context.send(id, from, body);
         }
         self.report_ended(ended);
         Ok(())
     }
 
     /// Repeats chunks, and gives up transfers whose receivers are silent.
-    pub(in crate::raft) fn tick_snapshots(&mut self, host: &mut Host<'_>) {
-        let (sends, ended) = self.sending.on_tick(host.now.mono_ms);
+    pub(in crate::raft) fn tick_snapshots(&mut self, context: &mut EngineContext<'_>) {
+        let (sends, ended) = self.sending.on_tick(context.now.mono_ms);
         for (group, to, body) in sends {
-            host.send(group, to, body);
+            context.send(group, to, body);
         }
         self.report_ended(ended);
     }

@@ -7,7 +7,7 @@ use types::{GroupId, Now, Role};
 
 use crate::{
     api::{Op, space_level::SpaceLevel},
-    engine::Host,
+    engine::EngineContext,
     raft::{RaftGroups, group::Group},
     request::streams::streams_of,
 };
@@ -57,48 +57,54 @@ pub(in crate::raft) fn is_ordered(op: &Op) -> bool {
 }
 
 /// Whether a follower has no memory for further batches of a group before a checkpoint ends.
-pub(in crate::raft) fn is_tail_full(host: &Host<'_>, group: GroupId) -> bool {
-    host.store.tail_bytes() >= 3 * host.config.limits.overlay_bytes && host.store.has_tail(group)
+pub(in crate::raft) fn is_tail_full(context: &EngineContext<'_>, group: GroupId) -> bool {
+    context.store.tail_bytes() >= 3 * context.config.limits.overlay_bytes && context.store.has_tail(group)
 }
 
 /// Whether a request appends to a stream with `ack = all`.
 pub(in crate::raft) fn needs_all_replicas(
-    host: &Host<'_>,
+    context: &EngineContext<'_>,
     group: GroupId,
     op: &Op,
 ) -> Result<bool, StoreError> {
     let (Op::Command(command) | Op::Once(_, command)) = op else { return Ok(false) };
     streams_of(command)
         .into_iter()
-        .try_fold(false, |all, name| Ok(all || stream::needs_all_replicas(host.store, group, name)?))
+        .try_fold(false, |all, name| Ok(all || stream::needs_all_replicas(context.store, group, name)?))
 }
 
 impl RaftGroups {
     /// Proposes a tick if a timer is due. The check runs once per tick of the node, and as soon as the last tick entry
     /// is applied.
-    pub(in crate::raft) fn keep_time(&self, host: &Host<'_>, group: &mut Group) -> Result<(), StoreError> {
-        if group.id == GroupId::META || group.raft.role() != Role::Leader || group.awaits_clock(host) {
+    pub(in crate::raft) fn keep_time(
+        &self,
+        context: &EngineContext<'_>,
+        group: &mut Group,
+    ) -> Result<(), StoreError> {
+        if group.id == GroupId::META || group.raft.role() != Role::Leader || group.awaits_clock(context) {
             group.streams.ticks.proposed = None;
             return Ok(());
         }
-        let clock_ms = group.stamp_ms(host);
+        let clock_ms = group.stamp_ms(context);
         let (term, ticks) = (group.raft.term(), &mut group.streams.ticks);
         match ticks.proposed {
-            Some(proposed) if proposed > (term, host.store.state(group.id).applied_index) => return Ok(()),
+            Some(proposed) if proposed > (term, context.store.state(group.id).applied_index) => return Ok(()),
             None if ticks.is_checked => return Ok(()),
             _ => *ticks = Ticks { proposed: None, is_checked: true },
         }
-        let has_room =
-            host.room() >= SpaceLevel::Freeing && !host.is_memory_full() && !is_tail_full(host, group.id);
+        let has_room = context.room() >= SpaceLevel::Freeing
+            && !context.is_memory_full()
+            && !is_tail_full(context, group.id);
         // At wall time 0 no delayed record is due.
-        let (change, now) = match host.room() {
-            SpaceLevel::Everything => (Change::Tick, host.now),
-            _ => (Change::Expire, Now { wall_ms: 0, ..host.now }),
+        let (change, now) = match context.room() {
+            SpaceLevel::Everything => (Change::Tick, context.now),
+            _ => (Change::Expire, Now { wall_ms: 0, ..context.now }),
         };
-        if has_room && stream::wants_tick(host.store, group.id, term, stream::by_shard_clock(now, clock_ms))?
+        if has_room
+            && stream::wants_tick(context.store, group.id, term, stream::by_shard_clock(now, clock_ms))?
         {
-            let stream_rules = RuleSet::of_cluster(host.cluster_version);
-            let terms = Terms { now: Some(host.now), clock_ms, stream_rules, ..Terms::default() };
+            let stream_rules = RuleSet::of_cluster(context.cluster_version);
+            let terms = Terms { now: Some(context.now), clock_ms, stream_rules, ..Terms::default() };
             let entry = encode_entry(&terms, &Command::Stream(change.into()));
             ticks.proposed = group.raft.propose(vec![entry.into()]).ok().map(|at| (at.term, at.first_index));
         }

@@ -15,7 +15,7 @@ use wire::{PeerBody, PeerMessage, message::SegmentBlock};
 use super::budget::ByteBudget;
 use crate::{
     api::{BlockResponse, Fatal, NodeEvent, Output},
-    engine::{Effect, Host},
+    engine::{Effect, EngineContext},
     raft::{RaftGroups, group::Group},
 };
 
@@ -61,8 +61,8 @@ pub(super) fn request_for(Block { file, position, bytes, checksum }: Block) -> S
 }
 
 /// Whether this node has not been promoted. It then votes in no group.
-fn is_learner(host: &Host<'_>) -> bool {
-    host.directory.topology().state_of(host.config.own()) == Some(NodeState::Learner)
+fn is_learner(context: &EngineContext<'_>) -> bool {
+    context.directory.topology().state_of(context.config.own()) == Some(NodeState::Learner)
 }
 
 /// The nodes that may have a block. Every bound node has a replica of each Raft group. The group's members would not
@@ -99,24 +99,30 @@ impl MissingBlocks {
     /// Sends the requests that are due. Returns false if a block was given up. A block that the snapshot's sender lacks
     /// too counts as damaged instead, since one lost block must not keep a voter out of the majority. No majority needs
     /// a learner, so a learner asks until every replica has answered that it lacks the block.
-    pub fn request(&mut self, host: &mut Host<'_>, group: GroupId, budget: &mut ByteBudget) -> bool {
-        let (now_ms, is_learner) = (host.now.mono_ms, is_learner(host));
+    pub fn request(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: GroupId,
+        budget: &mut ByteBudget,
+    ) -> bool {
+        let (now_ms, is_learner) = (context.now.mono_ms, is_learner(context));
         let mut bytes: u64 = self.requested.keys().map(|block| u64::from(block.bytes)).sum();
         for _ in self.requested.len()..IN_FLIGHT.0 {
             let has_room = bytes < IN_FLIGHT.1 && (!is_learner || budget.has_room(now_ms));
             let Some(block) = has_room.then(|| self.queued.pop_first()).flatten() else { break };
             bytes += u64::from(block.bytes);
             self.queued_bytes -= u64::from(block.bytes);
-            if !host.store.segments().adopt(group, block) {
+            if !context.store.segments().adopt(group, block) {
                 self.requested.insert(block, BlockRequest::default());
                 if is_learner {
-                    budget.spend(now_ms, block.bytes.into(), host.config.limits.move_bytes_per_s);
+                    budget.spend(now_ms, block.bytes.into(), context.config.limits.move_bytes_per_s);
                 }
             }
         }
-        let (directory, own, mut continues) = (host.directory, host.config.node, true);
+        let (directory, own, mut continues) = (context.directory, context.config.node, true);
         let peers = || other_replicas(directory.topology(), own);
-        let is_patient = is_learner && !types::has_bug!(host.has_bug(raft_group::Planted::LastBlockDeleted));
+        let is_patient =
+            is_learner && !types::has_bug!(context.has_bug(raft_group::Planted::LastBlockDeleted));
         self.requested.retain(|block, requested| {
             if requested.again_ms > now_ms {
                 return true;
@@ -125,7 +131,7 @@ impl MissingBlocks {
             if requested.tries >= ROUNDS * (peers().count() + 1) && !awaits_peer {
                 let sender_lacks = self.sender.is_some_and(|sender| requested.lacking.contains(&sender));
                 if sender_lacks {
-                    host.event(NodeEvent::BlockDamaged {
+                    context.event(NodeEvent::BlockDamaged {
                         file: file_name(group, block.file),
                         position: block.position,
                     });
@@ -138,7 +144,7 @@ impl MissingBlocks {
             requested.tries += 1;
             requested.again_ms = now_ms + SILENCE_MS;
             if let Some(peer) = requested.peer {
-                host.send(group, peer, PeerBody::Block(request_for(*block)));
+                context.send(group, peer, PeerBody::Block(request_for(*block)));
             }
             true
         });
@@ -170,18 +176,18 @@ impl Group {
     }
 
     /// Whether this replica waits for no block that another replica may have.
-    pub(crate) fn has_all_blocks(&self, host: &Host<'_>) -> bool {
+    pub(crate) fn has_all_blocks(&self, context: &EngineContext<'_>) -> bool {
         // A voter's repair is no part of a move.
-        !is_learner(host)
+        !is_learner(context)
             || self.missing_bytes() == 0
-            || types::has_bug!(host.has_bug(raft_group::Planted::LastBlockDeleted))
+            || types::has_bug!(context.has_bug(raft_group::Planted::LastBlockDeleted))
     }
 
     /// Keeps the blocks that a learner copied before its restart, for its next snapshot. No row describes them yet, so
     /// the first checkpoint would remove their files.
-    pub(in crate::raft) fn keep_copied_blocks(&self, host: &Host<'_>) {
-        if self.id != GroupId::META && is_learner(host) {
-            host.store.segments().hold(self.id);
+    pub(in crate::raft) fn keep_copied_blocks(&self, context: &EngineContext<'_>) {
+        if self.id != GroupId::META && is_learner(context) {
+            context.store.segments().hold(self.id);
         }
     }
 }
@@ -190,38 +196,38 @@ impl RaftGroups {
     /// Takes a peer's request for a block, or its response.
     pub(in crate::raft) fn on_block(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         id: GroupId,
         message: SegmentBlock,
     ) -> Result<(), Fatal> {
         let SegmentBlock { file, position, bytes, checksum, .. } = message;
         if bytes > BLOCK_BYTES_MAX || position > u32::MAX.into() {
-            host.disconnect(from, "a block lies outside the limits of a segment");
+            context.disconnect(from, "a block lies outside the limits of a segment");
             return Ok(());
         }
-        let (block, now_ms) = (Block { file, position, bytes, checksum }, host.now.mono_ms);
+        let (block, now_ms) = (Block { file, position, bytes, checksum }, context.now.mono_ms);
         let Some(data) = message.data.clone() else {
             let message =
                 PeerMessage { group: id.0, body: Some(PeerBody::Block(message)), ..Default::default() };
             let (read, is_leader) =
-                (host.store.block(id, block), self.groups[id].raft.role() == Role::Leader);
+                (context.store.block(id, block), self.groups[id].raft.role() == Role::Leader);
             let response = Box::new(BlockResponse { to: from, message, read, is_leader });
-            host.effects.push(Effect::Output(Output::SendBlock(response)));
+            context.effects.push(Effect::Output(Output::SendBlock(response)));
             return Ok(());
         };
         if data.is_empty() {
-            self.on_block_checked(host, from, id, (block, message.is_check))?;
+            self.on_block_checked(context, from, id, (block, message.is_check))?;
             if message.is_check {
                 return Ok(());
             }
         }
         let group = self.groups.get_mut(id).expect("the caller found it");
-        if group.streams.repairs.receive(now_ms, from, block, &data) && host.store.has_segment(id, file)? {
-            match host.store.segments().restore(id, block, &data) {
+        if group.streams.repairs.receive(now_ms, from, block, &data) && context.store.has_segment(id, file)? {
+            match context.store.segments().restore(id, block, &data) {
                 Ok(()) => {
                     types::mark!("block_repaired");
-                    host.event(NodeEvent::BlockRepaired { file: file_name(id, file), position, from });
+                    context.event(NodeEvent::BlockRepaired { file: file_name(id, file), position, from });
                 }
                 // The next read reports the block again.
                 Err(DiskError::NoSpace) => {}
@@ -233,27 +239,27 @@ impl RaftGroups {
         {
             types::mark!("block_copied_for_snapshot");
             receiving.heard_ms = now_ms;
-            let required_bytes = receiving.staging.required_bytes(host.store.file_bytes());
-            let restored = match host
+            let required_bytes = receiving.staging.required_bytes(context.store.file_bytes());
+            let restored = match context
                 .space
-                .has_room_for_snapshot(required_bytes + host.config.limits.disk_free_bytes_min)
+                .has_room_for_snapshot(required_bytes + context.config.limits.disk_free_bytes_min)
             {
-                true => host.store.segments().restore(id, block, &data),
+                true => context.store.segments().restore(id, block, &data),
                 false => Err(DiskError::NoSpace),
             };
-            return restored.or_else(|error| self.fail_snapshot(host, id, error.into()));
+            return restored.or_else(|error| self.fail_snapshot(context, id, error.into()));
         }
         Ok(())
     }
 
     /// Begins to repair the blocks whose read has failed.
-    pub(in crate::raft) fn find_damage(&mut self, host: &mut Host<'_>) -> Result<(), StoreError> {
-        for (id, block) in host.store.segments().take_damaged() {
+    pub(in crate::raft) fn find_damage(&mut self, context: &mut EngineContext<'_>) -> Result<(), StoreError> {
+        for (id, block) in context.store.segments().take_damaged() {
             let Some(repairs) = self.groups.get_mut(id).map(|group| &mut group.streams.repairs) else {
                 continue;
             };
-            if !repairs.is_full() && host.store.has_segment(id, block.file)? && repairs.add(block) {
-                host.event(NodeEvent::BlockDamaged {
+            if !repairs.is_full() && context.store.has_segment(id, block.file)? && repairs.add(block) {
+                context.event(NodeEvent::BlockDamaged {
                     file: file_name(id, block.file),
                     position: block.position,
                 });
@@ -263,16 +269,20 @@ impl RaftGroups {
     }
 
     /// Requests the blocks that a group needs.
-    pub(in crate::raft) fn request_blocks(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
+    pub(in crate::raft) fn request_blocks(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        id: GroupId,
+    ) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
         if !group.streams.repairs.is_empty() {
-            group.streams.repairs.request(host, id, &mut self.move_budget);
+            group.streams.repairs.request(context, id, &mut self.move_budget);
         }
         let Some(receiving) = &mut group.receiving else { return Ok(()) };
-        if receiving.blocks.request(host, id, &mut self.move_budget) {
-            return self.offer_snapshot(host, id);
+        if receiving.blocks.request(context, id, &mut self.move_budget) {
+            return self.offer_snapshot(context, id);
         }
         let reason = "no replica has sent one of its blocks".to_owned();
-        self.fail_snapshot(host, id, StoreError::BadSnapshot { group: id, reason })
+        self.fail_snapshot(context, id, StoreError::BadSnapshot { group: id, reason })
     }
 }

@@ -8,7 +8,7 @@ use types::{GroupId, Guarantee};
 
 use crate::{
     api::{Op, ReplyBody},
-    engine::{Host, ReceiptFacts},
+    engine::{EngineContext, ReceiptFacts},
     problems,
     raft::{
         NextStep, RaftGroups, RoutedRequest,
@@ -82,7 +82,7 @@ impl RaftGroups {
     /// Keeps a fetch for its group's turn.
     pub(in crate::raft) fn take_fetch(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: GroupId,
         id: u64,
         asked: &RoutedRequest,
@@ -90,31 +90,31 @@ impl RaftGroups {
     ) -> NextStep {
         let fetches = &mut self.groups.get_mut(group).expect("a keyspace's group runs").streams.fetches;
         if fetches.waiting.len() >= FETCHES_WAITING_MAX {
-            host.refuse(id, problems::overloaded("fetches waiting for records", FETCHES_WAITING_MAX));
+            context.refuse(id, problems::overloaded("fetches waiting for records", FETCHES_WAITING_MAX));
             return NextStep::Done;
         }
-        let left_ms = asked.deadline_ms.saturating_sub(host.late_ms());
+        let left_ms = asked.deadline_ms.saturating_sub(context.late_ms());
         fetches.insert(
             id,
-            BlockedFetch { until_ms: host.now.mono_ms + wait_ms.min(left_ms), ..BlockedFetch::default() },
+            BlockedFetch { until_ms: context.now.mono_ms + wait_ms.min(left_ms), ..BlockedFetch::default() },
         );
-        self.requests.insert(host.config.lane_of(group), id, ActiveRequest::new(asked, Stage::Fetching));
+        self.requests.insert(context.config.lane_of(group), id, ActiveRequest::new(asked, Stage::Fetching));
         NextStep::Kept
     }
 
     /// Answers the fetches that have their records, or have waited long enough.
     pub(in crate::raft) fn answer_fetches(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &mut Group,
         touched: BTreeSet<(u64, u32)>,
     ) -> Result<(), StoreError> {
         if group.streams.fetches.is_empty() {
             return Ok(());
         }
-        let applied = host.store.state(group.id).applied_index;
-        for (id, until_ms) in group.streams.fetches.take_due(host.now.mono_ms, applied, touched) {
-            if let Some(waiting) = self.try_fetch(host, group, id, until_ms)? {
+        let applied = context.store.state(group.id).applied_index;
+        for (id, until_ms) in group.streams.fetches.take_due(context.now.mono_ms, applied, touched) {
+            if let Some(waiting) = self.try_fetch(context, group, id, until_ms)? {
                 group.streams.fetches.insert(id, waiting);
             }
         }
@@ -123,7 +123,7 @@ impl RaftGroups {
 
     fn try_fetch(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         group: &Group,
         id: u64,
         until_ms: u64,
@@ -131,37 +131,39 @@ impl RaftGroups {
         let Some(ActiveRequest { request, deadline_ms, .. }) = self.requests.get(id) else { return Ok(None) };
         let Op::Fetch(fetch) = &request.op else { unreachable!("only fetches wait here") };
         if group.differs().is_some() {
-            self.refuse(host, id, problems::replica_differs(&group.name, host.config.node));
+            self.refuse(context, id, problems::replica_differs(&group.name, context.config.node));
             return Ok(None);
         }
         let (now_ms, state, seen) =
-            (host.now.mono_ms, host.store.state(group.id), request.options.session.seen(group.id));
+            (context.now.mono_ms, context.store.state(group.id), request.options.session.seen(group.id));
         let waiting = BlockedFetch { until_ms, look_ms: until_ms, ..BlockedFetch::default() };
         if group.is_new() {
-            return Ok(Some(BlockedFetch { look_ms: now_ms + host.config.timing.tick_ms, ..waiting }));
+            return Ok(Some(BlockedFetch { look_ms: now_ms + context.config.timing.tick_ms, ..waiting }));
         }
         if seen > state.applied_index {
             return Ok(Some(BlockedFetch { look_ms: *deadline_ms, index: Some(seen), ..waiting }));
         }
-        let located = stream::locate(host.store, group.id, fetch)?;
+        let located = stream::locate(context.store, group.id, fetch)?;
         if now_ms < until_ms && !located.ends_wait(fetch.min_bytes) {
             // A fetch that already has some records is retried once per tick, not after each small append.
             return Ok(Some(match located.bytes() {
                 0 => BlockedFetch { partitions: located.partitions(), ..waiting },
-                _ => BlockedFetch { look_ms: until_ms.min(now_ms + host.config.timing.tick_ms), ..waiting },
+                _ => {
+                    BlockedFetch { look_ms: until_ms.min(now_ms + context.config.timing.tick_ms), ..waiting }
+                }
             }));
         }
         let acks = group.local_acks();
         let facts = ReceiptFacts {
             revision: Some(state.revision),
-            staleness_ms: group.staleness_ms(state.applied_index, host.now),
+            staleness_ms: group.staleness_ms(state.applied_index, context.now),
             role: group.raft.role(),
             term: group.raft.term(),
             ..group
                 .facts_at(state.applied_index, ReceiptFacts::new(Guarantee::Causal, Guarantee::Causal, acks))
         };
         self.requests.remove(id);
-        host.answer(id, ReplyBody::Records(located), facts);
+        context.answer(id, ReplyBody::Records(located), facts);
         Ok(None)
     }
 }

@@ -17,7 +17,7 @@ use super::{
     budget::ByteBudget,
     copies::{IN_FLIGHT, SILENCE_MS, request_for},
 };
-use crate::{engine::Host, raft::RaftGroups};
+use crate::{engine::EngineContext, raft::RaftGroups};
 
 /// The blocks of a group that the leader has not confirmed yet.
 #[derive(Debug)]
@@ -37,61 +37,70 @@ impl Handover {
     /// Sends the requests that are due.
     fn request(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         (group, leader): (GroupId, NodeId),
         budget: &mut ByteBudget,
     ) -> Result<(), StoreError> {
-        let now_ms = host.now.mono_ms;
+        let now_ms = context.now.mono_ms;
         if self.queued.is_empty() {
-            self.queued = host.store.next_blocks(&mut self.cursor, IN_FLIGHT.0)?.into();
+            self.queued = context.store.next_blocks(&mut self.cursor, IN_FLIGHT.0)?.into();
         }
         let mut bytes: u64 = self.requested.keys().map(|block| u64::from(block.bytes)).sum();
         while self.requested.len() < IN_FLIGHT.0 && bytes < IN_FLIGHT.1 && budget.has_room(now_ms) {
             let Some(block) = self.queued.pop_front() else { break };
             bytes += u64::from(block.bytes);
-            budget.spend(now_ms, block.bytes.into(), host.config.limits.move_bytes_per_s);
+            budget.spend(now_ms, block.bytes.into(), context.config.limits.move_bytes_per_s);
             self.requested.insert(block, now_ms);
         }
         for (block, again_ms) in self.requested.iter_mut().filter(|(_, again_ms)| **again_ms <= now_ms) {
             *again_ms = now_ms + SILENCE_MS;
-            host.send(group, leader, PeerBody::Block(SegmentBlock { is_check: true, ..request_for(*block) }));
+            context.send(
+                group,
+                leader,
+                PeerBody::Block(SegmentBlock { is_check: true, ..request_for(*block) }),
+            );
         }
         Ok(())
     }
 }
 
-fn stays(host: &Host<'_>, node: NodeId) -> bool {
-    host.directory.topology().nodes.get(&node).is_some_and(|record| record.state == NodeState::Active)
+fn stays(context: &EngineContext<'_>, node: NodeId) -> bool {
+    context.directory.topology().nodes.get(&node).is_some_and(|record| record.state == NodeState::Active)
 }
 
 impl RaftGroups {
     /// Continues the check of a leaving node's blocks in a group. Returns whether it is complete.
-    pub fn hand_over_blocks(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<bool, StoreError> {
-        if types::has_bug!(host.has_bug(raft_group::Planted::LastBlockDeleted))
+    pub fn hand_over_blocks(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        id: GroupId,
+    ) -> Result<bool, StoreError> {
+        if types::has_bug!(context.has_bug(raft_group::Planted::LastBlockDeleted))
             || self.groups[id].streams.handover.as_ref().is_some_and(Handover::is_complete)
         {
             return Ok(true);
         }
         let group = self.groups.get_mut(id).expect("the caller found it");
         // The store shows an earlier state during an installation.
-        let leader = group.raft.leader().filter(|leader| stays(host, *leader) && group.installing.is_none());
+        let leader =
+            group.raft.leader().filter(|leader| stays(context, *leader) && group.installing.is_none());
         let Some(leader) = leader else { return Ok(false) };
         let handover = match &mut group.streams.handover {
             Some(handover) => handover,
             unstarted => unstarted.insert(Handover {
-                cursor: host.store.block_cursor(id)?,
+                cursor: context.store.block_cursor(id)?,
                 queued: VecDeque::new(),
                 requested: BTreeMap::new(),
             }),
         };
-        handover.request(host, (id, leader), &mut self.move_budget)?;
+        handover.request(context, (id, leader), &mut self.move_budget)?;
         Ok(handover.is_complete())
     }
 
     /// Takes a peer's response about a block, which the peer has intact or lacks.
     pub(super) fn on_block_checked(
         &mut self,
-        host: &mut Host<'_>,
+        context: &mut EngineContext<'_>,
         from: NodeId,
         id: GroupId,
         (block, is_intact): (Block, bool),
@@ -100,14 +109,15 @@ impl RaftGroups {
         let Some(handover) = handover.filter(|handover| handover.requested.contains_key(&block)) else {
             return Ok(());
         };
-        if is_intact && stays(host, from) {
+        if is_intact && stays(context, from) {
             types::mark!("block_handed_over");
-        } else if host.store.has_segment(id, block.file)? && host.store.block(id, block).try_load().is_some()
+        } else if context.store.has_segment(id, block.file)?
+            && context.store.block(id, block).try_load().is_some()
         {
             // The leader has to repair its copy first.
             return Ok(());
         }
         handover.requested.remove(&block);
-        self.hand_over_blocks(host, id).map(drop)
+        self.hand_over_blocks(context, id).map(drop)
     }
 }

@@ -8,7 +8,7 @@ use raft_group::RaftGroup;
 use types::Role;
 
 use super::{budget::ByteBudget, catch_up::LaggingLearners};
-use crate::{api::Op, engine::Host, raft::group::Group};
+use crate::{api::Op, engine::EngineContext, raft::group::Group};
 
 /// Divisor of a group's limit for unapplied entries. Appends wait while that fraction of the limit is in use.
 const IN_FLIGHT_PART: u64 = 16;
@@ -51,8 +51,8 @@ impl KeyUse {
     }
 
     /// Whether appends are paced now.
-    pub fn paces(&self, host: &Host<'_>) -> bool {
-        host.now.mono_ms < self.until_ms && host.config.limits.stream_share_percent < 100
+    pub fn paces(&self, context: &EngineContext<'_>) -> bool {
+        context.now.mono_ms < self.until_ms && context.config.limits.stream_share_percent < 100
     }
 }
 
@@ -101,11 +101,11 @@ impl Pace {
     }
 
     /// Grants the share of one tick.
-    pub fn tick(&mut self, host: &Host<'_>) {
-        self.used_us = self.used_us.saturating_sub(share_us(host));
+    pub fn tick(&mut self, context: &EngineContext<'_>) {
+        self.used_us = self.used_us.saturating_sub(share_us(context));
         self.is_follow_due = !self.learners.is_empty();
-        let is_reachable = |node| host.peers.seems_there(host.now, node);
-        self.learner_rate = self.learners.rate(host.config.limits.move_bytes_per_s, is_reachable);
+        let is_reachable = |node| context.peers.seems_there(context.now, node);
+        self.learner_rate = self.learners.rate(context.config.limits.move_bytes_per_s, is_reachable);
         if self.learner_rate.is_some() {
             types::mark!("writes_paced_for_learner");
         }
@@ -139,20 +139,20 @@ impl Pace {
     }
 
     /// Whether an append may follow `bytes` of other appends in the current proposal.
-    pub fn has_room(&self, host: &Host<'_>, unapplied_bytes: u64, bytes: usize) -> bool {
-        let limits = &host.config.limits;
+    pub fn has_room(&self, context: &EngineContext<'_>, unapplied_bytes: u64, bytes: usize) -> bool {
+        let limits = &context.config.limits;
         let part = if self.is_paced { SHARED_IN_FLIGHT_PART } else { IN_FLIGHT_PART };
         // One append always fits, so that busy keys cannot starve a stream.
         let is_first = bytes == 0 && self.in_flight.is_none();
         (is_first || unapplied_bytes + bytes as u64 <= limits.unapplied_bytes_max / part)
-            && self.used_us < share_us(host)
+            && self.used_us < share_us(context)
             && self.is_within_rate(&self.append_budget, bytes)
-            && host.store.tail_bytes() < 2 * limits.overlay_bytes
+            && context.store.tail_bytes() < 2 * limits.overlay_bytes
     }
 }
 
-fn share_us(host: &Host<'_>) -> u64 {
-    host.config.timing.tick_ms.saturating_mul(10 * host.config.limits.stream_share_percent)
+fn share_us(context: &EngineContext<'_>) -> u64 {
+    context.config.timing.tick_ms.saturating_mul(10 * context.config.limits.stream_share_percent)
 }
 
 #[cfg(test)]
