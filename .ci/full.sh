@@ -4,8 +4,8 @@
 on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join large_backup revocation
     access_bugs queues large_ui fuzz)
 
-# The commits of the releases 0.1.0 and 0.2.0.
-releases=(b7708da 66cad2e)
+# The commits of the releases 0.1.0, 0.2.0 and 0.3.0.
+releases=(b7708da 66cad2e 2b346ad)
 
 # `each COMMAND WORD...` runs the command for each word, also after a failure, and fails if any of these runs failed.
 each() {
