@@ -65,7 +65,7 @@ step_search() {
 
 step planted "planted bugs are caught"
 step_planted() {
-    sim_tests --no-fail-fast --test planted --test catalogue --test shrink
+    sim_tests --no-fail-fast --test planted
     sim_tests --no-fail-fast --test raft --test node --test leaderless -- planted noticed
 }
 

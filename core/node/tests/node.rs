@@ -1,6 +1,7 @@
 //! A node seen from outside: the responses to clients as leaders come, go and are cut off.
 
 mod cluster;
+mod parts;
 mod scenarios;
 
 use cluster::{Answer, Cluster, get, put};

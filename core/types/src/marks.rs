@@ -1,11 +1,13 @@
 //! Marks on the rare paths of the core, which show a test which of these paths ran.
 //!
-//! `mark!("name")` compiles to nothing unless the feature `marks` is on, which the simulator turns on. Then it
+//! `mark!("name")` compiles to nothing without debug assertions. With them, as in the simulator, it
 //! counts in thread-local cells; a simulated cluster runs on one thread. It uses no clock and no entropy, and the
 //! core never reads the counts. So the core stays deterministic, and behaves the same with and without marks.
 //!
 //! Every mark is in [`MARKS`], in the order in which reports list them. A name that is not there does not compile,
 //! and `cargo xtask tidy` reports a name that the code never uses.
+
+use std::{cell::Cell, collections::BTreeMap};
 
 /// Every mark, with the event that it stands for.
 pub const MARKS: &[(&str, &str)] = &[
@@ -157,7 +159,6 @@ const fn equal(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Marks a rare path; see [`marks`](crate::marks).
-#[cfg(feature = "marks")]
 #[macro_export]
 macro_rules! mark {
     ($name:literal) => {
@@ -165,39 +166,23 @@ macro_rules! mark {
     };
 }
 
-/// Marks a rare path; see [`marks`](crate::marks).
-#[cfg(not(feature = "marks"))]
-#[macro_export]
-macro_rules! mark {
-    ($name:literal) => {
-        const { _ = $crate::marks::place($name) }
-    };
+thread_local! {
+    static PASSED: [Cell<u64>; MARKS.len()] = const { [const { Cell::new(0) }; MARKS.len()] };
 }
 
-#[cfg(feature = "marks")]
-pub use counting::{pass, take};
-
-#[cfg(feature = "marks")]
-mod counting {
-    use std::{cell::Cell, collections::BTreeMap};
-
-    use super::MARKS;
-
-    thread_local! {
-        static PASSED: [Cell<u64>; MARKS.len()] = const { [const { Cell::new(0) }; MARKS.len()] };
-    }
-
-    /// Counts the mark with this index.
-    pub fn pass(place: usize) {
+/// Counts the mark with this index.
+#[inline]
+pub fn pass(place: usize) {
+    if cfg!(debug_assertions) {
         PASSED.with(|passed| passed[place].set(passed[place].get() + 1));
     }
+}
 
-    /// Number of times that this thread has passed each mark since the last call. Marks that it never passed are
-    /// omitted.
-    pub fn take() -> BTreeMap<&'static str, u64> {
-        PASSED.with(|passed| {
-            let all = MARKS.iter().zip(passed).map(|((name, _), times)| (*name, times.take()));
-            all.filter(|(_, times)| *times > 0).collect()
-        })
-    }
+/// Number of times that this thread has passed each mark since the last call. Marks that it never passed are
+/// omitted.
+pub fn take() -> BTreeMap<&'static str, u64> {
+    PASSED.with(|passed| {
+        let all = MARKS.iter().zip(passed).map(|((name, _), times)| (*name, times.take()));
+        all.filter(|(_, times)| *times > 0).collect()
+    })
 }

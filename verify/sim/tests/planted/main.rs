@@ -2,11 +2,12 @@
 //! the same seeds pass without the bug.
 //!
 //! `cargo test --profile sim -p sim --features planted --test planted`
-#![cfg(feature = "planted")]
 
 mod by_one_invariant;
+mod catalogue;
 mod probes;
 mod redis;
+mod shrink;
 mod topology;
 
 use std::{path::Path, sync::Arc};

@@ -6,7 +6,7 @@ use storage::{
 };
 use types::GroupId;
 
-use crate::support::{GroupModel, apply, open};
+use super::support::{GroupModel, apply, open};
 
 const GROUP: GroupId = GroupId(64);
 

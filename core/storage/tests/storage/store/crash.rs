@@ -4,7 +4,7 @@
 use storage::{MemFiles, Store};
 use types::{GroupId, LogPosition};
 
-use crate::support::{GroupModel, Model, apply, checkpoint, fill, open, random, read, snapshot, value};
+use super::support::{GroupModel, Model, apply, checkpoint, fill, open, random, read, snapshot, value};
 
 const GROUPS: [GroupId; 2] = [GroupId(1), GroupId(2)];
 

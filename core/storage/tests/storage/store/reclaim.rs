@@ -3,7 +3,7 @@
 use storage::{MemFiles, ReadRows, Store};
 use types::GroupId;
 
-use crate::support::{GroupModel, apply, checkpoint, fill, open, read, value};
+use super::support::{GroupModel, apply, checkpoint, fill, open, read, value};
 
 const GONE: GroupId = GroupId(64);
 const OTHER: GroupId = GroupId(128);

@@ -8,7 +8,7 @@ use storage::{
 };
 use types::{GroupId, LogPosition};
 
-use crate::support::{
+use super::support::{
     GroupModel, Model, change, checkpoint, fill, forget, history_keys, open, open_with, random, read,
     snapshot, value, write_again,
 };

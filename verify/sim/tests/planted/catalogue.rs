@@ -1,5 +1,4 @@
 //! The page about planted bugs lists each of them and no others.
-#![cfg(feature = "planted")]
 
 use std::collections::BTreeSet;
 
@@ -14,7 +13,7 @@ fn listed(page: &str, heading: &str) -> Vec<String> {
 
 #[test]
 fn the_page_lists_every_bug_once() {
-    let page = include_str!("../../planted/README.md");
+    let page = include_str!("../../../planted/README.md");
     let names: BTreeSet<String> = Planted::ALL.iter().map(|bug| bug.name()).collect();
     for heading in ["\n## Bugs", "\n## Detection"] {
         let rows = listed(page, heading);

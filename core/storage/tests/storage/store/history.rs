@@ -3,7 +3,7 @@
 use storage::{Format, MemFiles, ReadRows, Store};
 use types::{GroupId, LogPosition, limits::RESERVED_KEY_PREFIX};
 
-use crate::support::{
+use super::support::{
     GroupModel, change, checkpoint, forget, history_keys, open, open_with, random, read, snapshot, value,
     write_again,
 };

@@ -3,7 +3,7 @@
 use storage::{DiskError, MemFiles, ReadRows, StoreError};
 use types::GroupId;
 
-use crate::support::{GroupModel, apply, checkpoint, fill, open, random, read, value};
+use super::support::{GroupModel, apply, checkpoint, fill, open, random, read, value};
 
 const GROUP: GroupId = GroupId(1);
 

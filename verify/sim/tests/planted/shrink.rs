@@ -1,7 +1,6 @@
 //! A failing run is reduced, the result can be replayed, and omitted invariants are not reported.
 //!
-//! `cargo test --profile sim -p sim --features planted --test shrink`
-#![cfg(feature = "planted")]
+//! `cargo test --profile sim -p sim --features planted --test planted shrink::`
 
 use raft_group::Planted;
 use sim::{Options, Verdict, run_seed, run_seeds, runner::RunnerOptions, shrink};

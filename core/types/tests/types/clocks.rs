@@ -1,11 +1,9 @@
 //! Runs `testdata/clocks/*.txt`: each command's result follows it on the same line, after ` -> `. `UPDATE=1`
 //! rewrites the results. Another test checks that the documentation page about clocks shows the script's numbers.
 
-mod clock_script;
-
 use std::{fs, path::Path};
 
-use clock_script::Run;
+use crate::clock_script::Run;
 
 fn folder() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use storage::{MemFiles, ReadRows, SnapshotReader, Store, StoreError};
 use types::{GroupId, LogPosition, limits::SNAPSHOT_CHUNK_BYTES};
 
-use crate::support::{GroupModel, apply, checkpoint, fill, open, random, read, snapshot, value};
+use super::support::{GroupModel, apply, checkpoint, fill, open, random, read, snapshot, value};
 
 const GROUP: GroupId = GroupId(7);
 

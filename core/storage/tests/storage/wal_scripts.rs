@@ -1,5 +1,5 @@
 //! Runs the scripts in `testdata/wal`: a command, `----`, its result, an empty line. `UPDATE=1 cargo test -p
-//! storage --test wal_scripts` rewrites the results; review the diff.
+//! storage wal_scripts` rewrites the results; review the diff.
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 

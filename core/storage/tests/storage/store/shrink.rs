@@ -4,7 +4,7 @@
 use storage::{MemFiles, ShrinkResult, Store};
 use types::GroupId;
 
-use crate::support::{GroupModel, apply, checkpoint, open, random, read, value};
+use super::support::{GroupModel, apply, checkpoint, open, random, read, value};
 
 const GROUP: GroupId = GroupId(1);
 /// Free space that the copy must leave, in bytes.

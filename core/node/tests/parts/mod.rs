@@ -1,0 +1,5 @@
+//! Tests of single parts of a node, without a cluster.
+
+mod leaderless_log;
+mod own_log;
+mod suspicion;

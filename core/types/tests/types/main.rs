@@ -1,0 +1,8 @@
+//! Tests of the shared types, through their public interface.
+
+mod clock_properties;
+mod clock_script;
+mod clocks;
+mod contracts;
+mod plan;
+mod topology;

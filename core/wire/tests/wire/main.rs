@@ -1,0 +1,4 @@
+//! Tests of the protocol between nodes.
+
+mod frame;
+mod hello;
