@@ -31,7 +31,7 @@ pub enum FrameError {
 /// Names a request that is not served, and the next step.
 fn unserved(key: i16, version: i16) -> String {
     let Some(api) = Api::from_key(key) else {
-        return format!("API key {key}, which is not served; docs/concepts/kafka.md lists the requests");
+        return format!("API key {key}, which is not served; docs/reference/kafka.md lists the requests");
     };
     let (name, newest) = (api.name(), *api.versions().end());
     format!(

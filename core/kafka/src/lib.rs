@@ -1,4 +1,4 @@
-//! Kafka's protocol without I/O. The server adds sockets, clocks and entropy; `docs/concepts/kafka.md` describes the
+//! Kafka's protocol without I/O. The server adds sockets, clocks and entropy; `docs/reference/kafka.md` describes the
 //! behaviour.
 
 pub mod acls;

@@ -1,5 +1,5 @@
 //! Options of a call outside its message: gRPC's `grpc-timeout`, and Quorate's own request metadata, documented in
-//! `docs/concepts/etcd.md`. Invalid options are rejected: ignoring them would silently weaken a guarantee.
+//! `docs/reference/etcd.md`. Invalid options are rejected: ignoring them would silently weaken a guarantee.
 
 use std::{fmt::Display, str::FromStr, time::Duration};
 

@@ -1,5 +1,5 @@
 //! The etcd API: gRPC, version 3, on a port of its own. The crate `etcd` defines the meaning of the messages; this
-//! crate sends the resulting requests to the node. See `docs/concepts/etcd.md`.
+//! crate sends the resulting requests to the node. See `docs/reference/etcd.md`.
 //!
 //! One endpoint serves one keyspace. Every response has its receipt in the trailing metadata.
 

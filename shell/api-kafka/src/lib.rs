@@ -1,5 +1,5 @@
 //! The Kafka API: the streams of one keyspace as topics, on a port of its own. The crate `kafka` has the protocol;
-//! this crate has the connections and sends requests to the node. See `docs/concepts/kafka.md`.
+//! this crate has the connections and sends requests to the node. See `docs/reference/kafka.md`.
 //!
 //! The keyspace's Raft leader leads all partitions, coordinates all groups and transactions, and is the controller.
 

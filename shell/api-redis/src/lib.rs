@@ -1,5 +1,5 @@
 //! The Redis API: Redis' protocol on a port of its own. The crate `redis` defines the meaning of the commands; this
-//! crate sends the resulting requests to the node. See `docs/concepts/redis.md`.
+//! crate sends the resulting requests to the node. See `docs/reference/redis.md`.
 //!
 //! One endpoint serves several keyspaces, each as a numbered database.
 

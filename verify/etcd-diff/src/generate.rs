@@ -173,7 +173,7 @@ impl Generator {
     }
 
     /// Returns a delete for a transaction. It never deletes all keys from one on, since etcd does not notice that
-    /// such a range overlaps with the transaction's puts (docs/concepts/etcd.md).
+    /// such a range overlaps with the transaction's puts (docs/reference/etcd.md).
     fn delete_in_txn(&mut self) -> pb::DeleteRangeRequest {
         let mut delete = self.delete();
         if delete.range_end.as_ref() == b"\0" {

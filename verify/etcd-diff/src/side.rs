@@ -316,7 +316,7 @@ impl Side {
     }
 
     /// Waits until a member has everything that any member has answered so far. A follower can lag for a moment,
-    /// which affects its serializable reads and new watches (docs/concepts/etcd.md).
+    /// which affects its serializable reads and new watches (docs/reference/etcd.md).
     async fn wait_for_all(&mut self, member: usize) -> Result<(), Status> {
         if self.members.len() == 1 {
             return Ok(());
@@ -409,7 +409,7 @@ fn sorted_by(target: SortTarget, kv: &mvccpb::KeyValue) -> (i64, Bytes) {
 }
 
 /// Unifies the errors for a put that lacks both its lease and its previous value. The two systems disagree on which
-/// error to report (docs/concepts/etcd.md).
+/// error to report (docs/reference/etcd.md).
 fn either(lacks_both: bool, status: Status) -> Status {
     let lacking = ["etcdserver: requested lease not found", "etcdserver: key not found"];
     if lacks_both && lacking.contains(&status.message()) {

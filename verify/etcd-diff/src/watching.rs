@@ -56,7 +56,7 @@ struct ReceivedEvents {
     /// The newest event of each watch: key, revision, and whether it is a deletion.
     newest: BTreeMap<i64, (Bytes, i64, bool)>,
     /// The revision of the last compaction before each watch began. etcd sends no previous versions with the events of
-    /// that revision (docs/concepts/etcd.md), so they are not compared.
+    /// that revision (docs/reference/etcd.md), so they are not compared.
     compacted: BTreeMap<i64, i64>,
     /// IDs of watches that have ended.
     ended: Vec<i64>,

@@ -1,13 +1,13 @@
-//! Rule 2: nothing is promised that no checker checks. `docs/guarantees.md` states each guarantee, and has a row of
-//! evidence for it. Everything that a row names must exist: code with the guarantee's id, a checker, a scenario, and a
-//! planted bug. In turn, every id, checker, scenario and planted bug must have a row.
+//! Rule 2: nothing is promised that no checker checks. `docs/guarantees.md` states each guarantee, and
+//! `docs/internals/evidence.md` has a row for it. Everything that a row names must exist: code with the guarantee's id,
+//! a checker, a scenario, and a planted bug. In turn, every id, checker, scenario and planted bug must have a row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::SourceFile;
 
-/// The page with the table of guarantees.
-pub const PAGE: &str = "docs/guarantees.md";
+const STATEMENTS: &str = "docs/guarantees.md";
+const EVIDENCE: &str = "docs/internals/evidence.md";
 const CHECKERS: &str = "verify/check/src/checkers.rs";
 const SCENARIOS: &str = "verify/sim/scenarios/";
 
@@ -23,14 +23,12 @@ struct Row<'a> {
 
 /// Checks the table against the source tree.
 pub fn check(files: &[SourceFile]) -> Vec<String> {
-    let Some(page) = files.iter().find(|file| file.path == PAGE) else {
-        return vec![format!("{PAGE} is missing")];
-    };
-    let (rows, mut findings) = rows(&page.text);
+    let mut findings = Vec::new();
+    let rows = rows(files, &mut findings);
     let known = Known::gather(files);
     for row in &rows {
         findings.extend(
-            check_row(row, &known, files).into_iter().map(|what| format!("{PAGE}: {}: {what}", row.id)),
+            check_row(row, &known, files).into_iter().map(|what| format!("{EVIDENCE}: {}: {what}", row.id)),
         );
     }
     findings.extend(check_the_other_way(&rows, &known));
@@ -38,31 +36,40 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
 }
 
 /// Joins the two rows of each guarantee: its statement and its evidence.
-fn rows(text: &str) -> (Vec<Row<'_>>, Vec<String>) {
-    let (mut rows, mut findings) = (Vec::new(), Vec::new());
-    let (mut statements, mut ids) = (BTreeMap::new(), BTreeSet::new());
-    for line in text.lines().filter(|line| line.starts_with("| G-")) {
+fn rows<'a>(files: &'a [SourceFile], findings: &mut Vec<String>) -> Vec<Row<'a>> {
+    let mut statements = table(files, STATEMENTS, findings);
+    let mut rows = Vec::new();
+    for (id, [code, checkers, scenarios, bugs]) in table(files, EVIDENCE, findings) {
+        let [statement] = statements.remove(id).unwrap_or_default();
+        rows.push(Row { id, statement, code, checkers, scenarios, bugs });
+    }
+    findings.extend(statements.keys().map(|id| format!("{STATEMENTS}: {id} has no evidence")));
+    rows
+}
+
+/// Returns the `N` cells that follow each guarantee's id on a page.
+fn table<'a, const N: usize>(
+    files: &'a [SourceFile],
+    path: &str,
+    findings: &mut Vec<String>,
+) -> BTreeMap<&'a str, [&'a str; N]> {
+    let mut rows = BTreeMap::new();
+    let Some(page) = files.iter().find(|file| file.path == path) else {
+        findings.push(format!("{path} is missing"));
+        return rows;
+    };
+    for line in page.text.lines().filter(|line| line.starts_with("| G-")) {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        let is_new = match cells[..] {
-            [id, statement] => statements.insert(id, statement).is_none(),
-            [id, code, checkers, scenarios, bugs] => {
-                rows.push(Row { id, statement: "", code, checkers, scenarios, bugs });
-                ids.insert(id)
-            }
-            _ => {
-                findings.push(format!("{PAGE}: {} has {} cells, not 2 or 5", cells[0], cells.len()));
-                continue;
-            }
+        let id = cells[0];
+        let Ok(rest) = cells[1..].try_into() else {
+            findings.push(format!("{path}: {id} has {} cells, not {}", cells.len(), N + 1));
+            continue;
         };
-        if !is_new {
-            findings.push(format!("{PAGE}: {} has two rows in one table", cells[0]));
+        if rows.insert(id, rest).is_some() {
+            findings.push(format!("{path}: {id} has two rows"));
         }
     }
-    for row in &mut rows {
-        row.statement = statements.remove(row.id).unwrap_or_default();
-    }
-    findings.extend(statements.keys().map(|id| format!("{PAGE}: {id} has no evidence")));
-    (rows, findings)
+    rows
 }
 
 /// Names found in the source tree.
@@ -143,7 +150,7 @@ fn check_the_other_way(rows: &[Row<'_>], known: &Known) -> Vec<String> {
     let scenarios: BTreeSet<String> = rows.iter().flat_map(|row| targets(row.scenarios)).collect();
     let without = |kind: &str, all: &BTreeSet<String>, named: &dyn Fn(&str) -> bool| -> Vec<String> {
         let alone = all.iter().filter(|name| !named(name));
-        alone.map(|name| format!("{PAGE}: no row has {kind} {name}")).collect()
+        alone.map(|name| format!("{EVIDENCE}: no row has {kind} {name}")).collect()
     };
     let mut findings = without("the guarantee", &known.ids, &|name| ids.contains(name));
     findings.extend(without("the checker", &known.checkers, &|name| checkers.contains(name)));
@@ -196,5 +203,5 @@ fn backticked(cell: &str) -> Vec<&str> {
 
 /// Resolves the links of a table cell to paths from the repository's root.
 fn targets(cell: &str) -> Vec<String> {
-    super::docs::links(cell).map(|link| super::docs::resolve("docs", link)).collect()
+    super::docs::links(cell).map(|link| super::docs::resolve("docs/internals", link)).collect()
 }

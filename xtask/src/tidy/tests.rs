@@ -105,11 +105,12 @@ fn a_listed_mark_is_in_the_code_once() {
 /// Returns a source tree with one guarantee that fulfils every requirement.
 fn guaranteed() -> Vec<SourceFile> {
     vec![
+        file("docs/guarantees.md", "# G\n\n| id | guarantee |\n|---|---|\n| G-ONCE | Once. |\n"),
         file(
-            "docs/guarantees.md",
-            "# G\n\n| id | guarantee |\n|---|---|\n| G-ONCE | Once. |\n\n\
-             | id | code | checker | scenario | planted bug |\n|---|---|---|---|---|\n| G-ONCE | [once](../core/a/src/once.rs) | `one_effect`, `effects` | \
-             [kill](../verify/sim/scenarios/fast/kill.toml) | `Twice` |\n",
+            "docs/internals/evidence.md",
+            "| id | code | checker | scenario | planted bug |\n|---|---|---|---|---|\n\
+             | G-ONCE | [once](../../core/a/src/once.rs) | `one_effect`, `effects` | \
+             [kill](../../verify/sim/scenarios/fast/kill.toml) | `Twice` |\n",
         ),
         file("core/a/src/once.rs", "//! Guarantee G-ONCE: once."),
         file("core/raft/src/planted.rs", "//! X.\ncatalogue! {\n    /// Again.\n    Twice,\n}\n"),
@@ -139,7 +140,9 @@ fn a_guarantee_without_code_checker_scenario_or_bug_is_found() {
         [("Once.", "stated"), ("`one_effect`, `effects`", "checker"), ("`Twice`", "planted bug")]
     {
         let mut files = guaranteed();
-        files[0].text = files[0].text.replace(cell, "");
+        for page in &mut files[..2] {
+            page.text = page.text.replace(cell, "");
+        }
         let findings = guarantees::check(&files).join("\n");
         assert!(findings.contains(missing), "{cell}: {findings}");
     }
@@ -164,7 +167,7 @@ fn checks_that_no_guarantee_names_are_found() {
     for (path, text, expected) in more {
         let mut files = guaranteed();
         files.push(file(path, text));
-        assert_eq!(guarantees::check(&files), [format!("docs/guarantees.md: no row has {expected}")]);
+        assert_eq!(guarantees::check(&files), [format!("docs/internals/evidence.md: no row has {expected}")]);
     }
 }
 

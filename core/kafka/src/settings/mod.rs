@@ -199,7 +199,7 @@ impl Settings {
 fn find(name: &str) -> Result<&'static Setting, Failure> {
     SETTINGS.iter().find(|setting| setting.name == name).ok_or_else(|| {
         Code::INVALID_CONFIG
-            .because(format!("{name:?} is not a topic setting; docs/concepts/kafka.md lists them"))
+            .because(format!("{name:?} is not a topic setting; docs/reference/kafka.md lists them"))
     })
 }
 

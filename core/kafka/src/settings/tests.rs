@@ -160,7 +160,7 @@ fn a_new_topic_is_checked() {
 #[test]
 fn the_manual_lists_exactly_the_requests_and_settings() {
     let rows = |section: &str| -> Vec<String> {
-        let mut sections = include_str!("../../../../docs/concepts/kafka.md").split("\n## ");
+        let mut sections = include_str!("../../../../docs/reference/kafka.md").split("\n## ");
         let lines = sections.find(|text| text.starts_with(section)).unwrap().lines();
         let cells = lines.filter(|line| line.starts_with("| `")).map(|line| line.split('|').skip(1).take(3));
         cells.map(|cells| cells.map(str::trim).collect::<Vec<_>>().join(" ")).collect()

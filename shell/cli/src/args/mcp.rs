@@ -13,7 +13,7 @@ Examples:
   quorate mcp --token-file planner.token
 
 The command serves the Model Context Protocol on standard input and output. An agent's program starts one process for
-each agent. docs/concepts/agents.md describes the tools for keys and streams.
+each agent. docs/reference/agents.md describes the tools for keys and streams.
 The agent has the permissions of the login, which the cluster enforces.")]
 pub struct Mcp {
     /// Name of the agent in the ledger and in the list of lost writes

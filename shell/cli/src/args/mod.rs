@@ -307,7 +307,7 @@ Examples:
   quorate ledger
   quorate ledger --json | jq '.nodes[].clients[] | select(.repeated_reads > 100)'
 
-docs/concepts/agents.md explains the output.")]
+docs/reference/agents.md explains the output.")]
     #[command(display_order = Purpose::Testing)]
     Ledger(StatusArgs),
     /// Offer the cluster as tools to an agent, with the Model Context Protocol.

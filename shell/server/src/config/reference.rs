@@ -68,8 +68,8 @@ const TABLES: [(&str, &str, &str); 9] = [
         "TLS certificates for the HTTP API, in PEM format. The tables `[etcd_tls]`, `[redis.tls]` and \
          `[kafka.tls]` have the same settings.",
     ),
-    ("[redis]", "RedisDoor", "The [Redis API](../concepts/redis.md)."),
-    ("[kafka]", "KafkaDoor", "The [Kafka API](../concepts/kafka.md). Enable it on every node."),
+    ("[redis]", "RedisDoor", "The [Redis API](redis.md)."),
+    ("[kafka]", "KafkaDoor", "The [Kafka API](kafka.md). Enable it on every node."),
     ("[limits]", "LimitsConfig", "Resource limits, which you can adjust to the machine."),
     ("[timing]", "TimingConfig", "These settings must be the same on every node."),
 ];

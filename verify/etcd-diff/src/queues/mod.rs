@@ -239,7 +239,7 @@ impl Queues {
             let QueuedCall { name, lease, campaigns, answer, .. } =
                 self.waiting.remove(&number).expect("it waits");
             let answer = due(answer).await?;
-            // etcd answers a candidate whose lease has expired that it leads (docs/concepts/etcd.md).
+            // etcd answers a candidate whose lease has expired that it leads (docs/reference/etcd.md).
             let response = if campaigns && place(transport.clone(), name, lease).await?.is_none() {
                 "its place has gone".to_owned()
             } else {

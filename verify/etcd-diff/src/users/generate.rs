@@ -24,7 +24,7 @@ const LEASES: i64 = 3;
 const TTL_SECONDS: i64 = 5_000;
 
 /// Returns `count` random operations on users. Authentication is enabled for most of them. With `is_enforced`, they
-/// avoid the differences that docs/concepts/etcd.md lists for enforced access control.
+/// avoid the differences that docs/reference/etcd.md lists for enforced access control.
 pub fn operations(seed: u64, count: usize, is_enforced: bool) -> Vec<Operation> {
     let mut drawing = UserGenerator { dice: Generator::new(seed), planned: VecDeque::new(), is_enforced };
     drawing.begin();

@@ -1,4 +1,4 @@
-// The collections of the Redis API. The section "Storage format" of docs/concepts/redis.md has their encoding.
+// The collections of the Redis API. The section "Storage format" of docs/reference/redis.md has their encoding.
 
 import { h } from '../../lib/dom.js';
 import { plural } from '../../lib/format.js';
