@@ -9,7 +9,6 @@
 //!    The handler reaches data only through `RequestState::node`, which checks the caller's permissions. For anything
 //!    else, such as the node's view, it calls `NodeHandle::check` first.
 //! 3. Add a method to the Rust client.
-//! 4. Run this crate's tests with `UPDATE=1`, which writes `docs/reference/api.md`.
 
 mod accounts;
 mod admin;

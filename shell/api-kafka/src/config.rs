@@ -24,7 +24,7 @@ pub struct KafkaDoor {
     /// consumers time to join, and starts again whenever another consumer joins.
     pub initial_rebalance_delay_ms: u64,
     /// Whether clients must authenticate with PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Create users with `quorate
-    /// kafka user add`.
+    /// user add --scram`.
     pub sasl: bool,
     /// Whether clients on other machines may connect without authenticating by SASL or by a certificate.
     pub allow_anonymous: bool,

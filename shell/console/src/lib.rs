@@ -1,5 +1,5 @@
 //! The console's static files, and the responses that serve them below `/ui`. The files hold no data, so they need no
-//! login: the pages get everything from the public HTTP API. See `docs/operating/console.md`.
+//! login: the pages get everything from the public HTTP API. See `docs/reference/console.md`.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};

@@ -160,7 +160,7 @@ pub struct ServerConfig {
     /// opens its port for peers only with this key.
     pub join: Option<Vec<String>>,
     /// File with the token from `quorate node add`. It implies `join`. The node keeps a copy in its data directory, so
-    /// the file may be deleted after the first start.
+    /// the file is needed again only after the loss of that directory.
     pub join_token_file: Option<PathBuf>,
     /// Templates of the members' addresses.
     pub discovery: Option<Discovery>,

@@ -77,7 +77,7 @@ impl From<ChaosError> for LabError {
 
 impl From<JsonRejection> for LabError {
     fn from(rejection: JsonRejection) -> LabError {
-        LabError::invalid(rejection.body_text(), "docs/operating/lab.md describes the requests")
+        LabError::invalid(rejection.body_text(), "docs/reference/lab.md describes the requests")
     }
 }
 

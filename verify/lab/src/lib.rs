@@ -1,6 +1,6 @@
 //! The lab: a local cluster under a light load, whose nodes and links a user breaks on purpose. `chaos` runs the
 //! cluster, the load and the checkers. This crate adds the supervisor's HTTP routes, their client, and the lessons.
-//! See `docs/operating/lab.md`.
+//! See `docs/reference/lab.md`.
 //!
 //! Guarantees: the supervisor listens only on loopback, and rejects requests of other sites. No node outlives it.
 

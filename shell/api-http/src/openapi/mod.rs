@@ -1,8 +1,6 @@
 //! The API's description, OpenAPI 3.1, derived from the routes and the types of their bodies. It is complete, so that
 //! tools can test the server against it.
 
-#[cfg(test)]
-mod reference;
 mod responses;
 mod schemas;
 

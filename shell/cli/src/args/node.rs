@@ -56,7 +56,7 @@ Examples:
   quorate node rebuild 2 --keyspace orders
 
 For a replica that differs from the others: `quorate status` names it. The replica's log and votes stay. Until the
-snapshot is installed, the replica acknowledges no writes. More: docs/operating/replicas-differ.md")]
+snapshot is installed, the replica acknowledges no writes. More: docs/operating/troubleshooting.md")]
 pub struct Rebuild {
     /// The node's number
     #[arg(value_name = "NODE")]

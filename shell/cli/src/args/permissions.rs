@@ -186,7 +186,7 @@ Examples:
   quorate audit --json | jq 'select(.outcome == \"denied\")'
 
 With --json, each line is one record. Reading needs the action audit, which root has.
-docs/operating/audit.md describes the records.")]
+docs/reference/audit.md describes the records.")]
 pub struct Audit {
     /// Continue with new records
     #[arg(long)]

@@ -18,7 +18,7 @@ Examples:
 
 Keys get their earlier values as new writes, and keys that were created since are deleted. A key that
 changes after the differences were shown is skipped, and the exit code is then 4. The history reaches
-back one hour by default (history_ttl_s of the contract). docs/operating/rewind.md has the details."
+back one hour by default (history_ttl_s of the contract). docs/reference/rewind.md has the details."
 )]
 pub struct Rewind {
     /// Rewind all keys with this prefix; '' means all keys

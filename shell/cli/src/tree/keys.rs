@@ -1,5 +1,5 @@
 //! Mapping between paths of a directory tree and keys. The layout is documented in
-//! `docs/operating/files-as-keys.md`.
+//! `docs/reference/files-as-keys.md`.
 //!
 //! Paths never contain a NUL byte, so a key without one is a path. In other keys, the part after the NUL says what
 //! the key adds to the path before it. NUL sorts first, so all keys about a path directly follow it.
