@@ -69,13 +69,14 @@ step_planted() {
     sim_tests --no-fail-fast --test raft --test node --test leaderless -- planted noticed
 }
 
-step packages "the binary has no planted bugs; its Debian package has the console and the lab, without a network" \
-    quorate chromium playwright ip mount
+step packages "the binary has no planted bugs; the files of a release install and work, the console without a network" \
+    quorate chromium playwright ip mount curl jq etcdctl redis-cli kcat
 step_packages() {
     process no_planted
     rm -rf target/dist
     build --bin xtask
-    target/debug/xtask dist "$quorate"
+    PATH="$venv:$PATH" target/debug/xtask dist "$quorate"
+    process installed target/dist
     local usr=$logs/unpacked/usr
     dpkg-deb --extract target/dist/*.deb "$logs/unpacked"
     dpkg-deb --field target/dist/*.deb Recommends | grep libfaketime

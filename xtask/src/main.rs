@@ -1,16 +1,17 @@
-//! Repository tasks: `cargo xtask tidy` checks the layout and the two rules of the architecture, and
-//! `cargo xtask dist` makes packages.
+//! Repository tasks, which [`USAGE`] lists.
 
 use std::{path::PathBuf, process::ExitCode};
 
 mod dist;
+mod files;
 mod tidy;
 
-const USAGE: &str = "usage: cargo xtask tidy | cargo xtask dist [BINARY | --guided [--bolt]]
+const USAGE: &str = "usage: cargo xtask tidy | limits | dist [BINARY | --guided [--bolt]]
 
-  dist   make a tarball and a Debian package in target/dist, from BINARY or an optimized build;
+  dist   make the files of a release in target/dist, from BINARY or an optimized build;
          --guided builds twice, and optimizes the second build for the workloads in benches/train.py;
          --bolt then rearranges its code with llvm-bolt
+  limits write the values of the constants into docs/reference/limits.md
   tidy   check the layout, the documentation and the rules that the compiler cannot check;
          print one line per finding, and exit with status 1 if there are any";
 
@@ -31,6 +32,7 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         },
+        ["limits"] => report(write_limits()),
         ["dist"] => package(dist::build::plain(&root())),
         ["dist", "--guided"] => package(dist::build::guided(&root(), false)),
         ["dist", "--guided", "--bolt"] | ["dist", "--bolt", "--guided"] => {
@@ -45,9 +47,20 @@ fn main() -> ExitCode {
 }
 
 fn package(binary: Result<PathBuf, String>) -> ExitCode {
-    match binary.and_then(|binary| dist::run(&root(), &binary)) {
-        Ok(packages) => {
-            packages.iter().for_each(|package| println!("{}", package.display()));
+    report(binary.and_then(|binary| dist::run(&root(), &binary)))
+}
+
+fn write_limits() -> Result<Vec<PathBuf>, String> {
+    let path = root().join(tidy::limits::PAGE);
+    files::write(&path, &tidy::limits::page(&tidy::tracked(&root())?)?, 0o644)?;
+    Ok(vec![path])
+}
+
+/// Prints the files that a task has written, or its error.
+fn report(written: Result<Vec<PathBuf>, String>) -> ExitCode {
+    match written {
+        Ok(paths) => {
+            paths.iter().for_each(|path| println!("{}", path.display()));
             ExitCode::SUCCESS
         }
         Err(error) => {

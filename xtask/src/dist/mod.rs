@@ -1,13 +1,17 @@
-//! `cargo xtask dist`: a tarball for any Linux, and a Debian package with systemd units. Needs `tar` and `dpkg-deb`.
+//! `cargo xtask dist`: the files of a release. They are a tarball, a Debian package with the same files, the Python
+//! client's wheel, and their checksums. Needs `tar`, `gzip`, `dpkg-deb`, `sha256sum` and Python with pip.
 
 mod bolt;
 pub mod build;
+mod man;
 
 use std::{
-    fs, io,
+    fs,
     path::{Path, PathBuf},
     process::Command,
 };
+
+use crate::files::{empty_folder, failed, install, output, write};
 
 /// File of the package, and its place in the file tree of the machine.
 const FILES: [(&str, &str, u32); 9] = [
@@ -31,7 +35,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 
 const BINARY: &str = "usr/bin/quorate";
 
-/// Builds both packages from `binary`. Returns their paths.
+/// Builds the files of a release from `binary`. Returns their paths.
 ///
 /// # Errors
 /// If a file cannot be written, or a program fails or is missing; the error names it.
@@ -41,9 +45,7 @@ pub fn run(root: &Path, binary: &Path) -> Result<Vec<PathBuf>, String> {
     let name = format!("quorate_{version}_{architecture}");
     let out = root.join("target/dist");
     let tree = out.join(&name);
-    if tree.exists() {
-        fs::remove_dir_all(&tree).map_err(|error| failed(&tree, &error))?;
-    }
+    empty_folder(&tree)?;
     install(binary, &tree.join(BINARY), 0o755)?;
     for (from, to, mode) in FILES {
         install(&root.join(from), &tree.join(to), mode)?;
@@ -52,15 +54,35 @@ pub fn run(root: &Path, binary: &Path) -> Result<Vec<PathBuf>, String> {
         let script = output(Command::new(binary).args(["completions", shell]))?;
         write(&tree.join(to), &(script + "\n"), 0o644)?;
     }
+    man::write_pages(&tree.join(BINARY), &tree.join("usr/share/man/man1"))?;
     let tarball = out.join(format!("{name}.tar.gz"));
     let owned = ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"];
     output(Command::new("tar").args(owned).arg("-czf").arg(&tarball).arg("-C").arg(&out).arg(&name))?;
     let bytes = fs::read(binary).map_err(|error| failed(binary, &error))?;
     write(&tree.join("DEBIAN/control"), &control(version, &architecture, newest_libc(&bytes)), 0o644)?;
     install(&root.join("packaging/postinst"), &tree.join("DEBIAN/postinst"), 0o755)?;
+    empty_folder(&tree.join("etc/quorate"))?;
     let package = out.join(format!("{name}.deb"));
     output(Command::new("dpkg-deb").args(["--root-owner-group", "-z3", "--build"]).arg(&tree).arg(&package))?;
-    Ok(vec![tarball, package])
+    let mut files = vec![tarball, package, wheel(root, &out, version)?];
+    let names = files.iter().filter_map(|file| file.file_name());
+    let sums = output(Command::new("sha256sum").args(names).current_dir(&out))?;
+    let checksums = out.join("SHA256SUMS");
+    write(&checksums, &(sums + "\n"), 0o644)?;
+    files.push(checksums);
+    Ok(files)
+}
+
+fn wheel(root: &Path, out: &Path, version: &str) -> Result<PathBuf, String> {
+    let pip = ["-m", "pip", "wheel", "--no-deps", "--wheel-dir"];
+    output(Command::new("python3").args(pip).arg(out).arg(root.join("clients/python")))?;
+    let wheel = out.join(format!("quorate-{version}-py3-none-any.whl"));
+    if !wheel.exists() {
+        return Err(format!(
+            "pip built no wheel of {version}; set that version in clients/python/pyproject.toml"
+        ));
+    }
+    Ok(wheel)
 }
 
 fn control(version: &str, architecture: &str, libc: (u32, u32)) -> String {
@@ -84,48 +106,6 @@ fn newest_libc(binary: &[u8]) -> (u32, u32) {
         Some((parts.next()?.ok()?, parts.next()?.ok()?))
     });
     versions.max().unwrap_or((2, 17))
-}
-
-fn install(from: &Path, to: &Path, mode: u32) -> Result<(), String> {
-    make_parent(to)?;
-    fs::copy(from, to).map_err(|error| failed(from, &error))?;
-    set_mode(to, mode)
-}
-
-fn write(to: &Path, text: &str, mode: u32) -> Result<(), String> {
-    make_parent(to)?;
-    fs::write(to, text).map_err(|error| failed(to, &error))?;
-    set_mode(to, mode)
-}
-
-fn make_parent(path: &Path) -> Result<(), String> {
-    let parent = path.parent().expect("every file of the package is in a folder");
-    fs::create_dir_all(parent).map_err(|error| failed(parent, &error))
-}
-
-#[cfg(unix)]
-fn set_mode(path: &Path, mode: u32) -> Result<(), String> {
-    use std::os::unix::fs::PermissionsExt;
-    fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(|error| failed(path, &error))
-}
-
-#[cfg(not(unix))]
-fn set_mode(_: &Path, _: u32) -> Result<(), String> {
-    Err("packages can be made on Linux only".to_owned())
-}
-
-/// Returns the output of a program, without the final newline.
-fn output(command: &mut Command) -> Result<String, String> {
-    let program = command.get_program().to_string_lossy().into_owned();
-    let ran = command.output().map_err(|error| format!("{program} cannot be started: {error}"))?;
-    if !ran.status.success() {
-        return Err(format!("{program} failed: {}", String::from_utf8_lossy(&ran.stderr).trim()));
-    }
-    Ok(String::from_utf8_lossy(&ran.stdout).trim_end().to_owned())
-}
-
-fn failed(path: &Path, error: &io::Error) -> String {
-    format!("{}: {error}", path.display())
 }
 
 #[cfg(test)]

@@ -1,12 +1,11 @@
 //! Checks that the tables of settings and limits in the documentation have the defaults of the sources.
 //!
-//! A row begins with the setting's name in backticks, or with the words that represent a constant. Its second cell
-//! is the default.
+//! A row begins with the setting's name in backticks. Its second cell is the default.
 
 use super::SourceFile;
 
 const CLIENTS: &str = "docs/reference/client-settings.md";
-const SIZING: &str = "docs/operating/sizing.md";
+const SIZING: &str = "docs/reference/resources.md";
 const LIMITS: &str = "core/types/src/limits.rs";
 
 /// A part of a source file with default values, and the page that lists them.
@@ -58,16 +57,6 @@ const SOURCES: [Source; 12] = [
     },
 ];
 
-/// Constants in [`LIMITS`], with the words that represent them on the page about sizes.
-const CONSTANTS: [(&str, &str); 6] = [
-    ("key", "KEY_BYTES_MAX"),
-    ("value", "VALUE_BYTES_MAX"),
-    ("keyspaces of a cluster", "KEYSPACES_MAX"),
-    ("shards of a keyspace", "SHARDS_MAX"),
-    ("shards of all keyspaces", "GROUPS_MAX"),
-    ("leases of a shard", "LEASES_MAX"),
-];
-
 /// Compares the pages with the sources.
 pub fn check(files: &[SourceFile]) -> Vec<String> {
     let text = |path: &str| files.iter().find(|file| file.path == path).map(|file| file.text.as_str());
@@ -88,16 +77,6 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
                 None if all => findings.push(format!("{page}: no row for {name}, default {default}")),
                 _ => {}
             }
-        }
-    }
-    for (words, name) in CONSTANTS {
-        let start = format!("pub const {name}: ");
-        let value =
-            text(LIMITS).and_then(|text| text.split(&start).nth(1)?.split(';').next()?.split_once(" = "));
-        let value = value.and_then(|(_, value)| shown(name, value));
-        let stated = text(SIZING).and_then(|rows| row(rows, words)).map(str::to_owned);
-        if value.is_none() || stated != value {
-            findings.push(format!("{SIZING}: {words} ({name}): {stated:?}, but {LIMITS} has {value:?}"));
         }
     }
     findings
@@ -146,7 +125,7 @@ fn shown(name: &str, value: &str) -> Option<String> {
 }
 
 /// Formats a number with commas between thousands.
-fn grouped(number: f64) -> String {
+pub(super) fn grouped(number: impl ToString + Copy) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::SourceFile;
 
-const PAGE: &str = "docs/operating/metrics.md";
+const PAGE: &str = "docs/reference/metrics.md";
 /// Prefixes of names that are registered in full. All others get the prefix `quorate_`.
 const FULL_NAMES: [&str; 3] = ["etcd_", "grpc_", "process_"];
 

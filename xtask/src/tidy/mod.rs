@@ -7,6 +7,7 @@ mod directions;
 mod docs;
 mod guarantees;
 mod layout;
+pub mod limits;
 mod lists;
 mod marks;
 mod metrics;
@@ -52,12 +53,14 @@ pub fn run(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(metrics::check(&files));
     findings.extend(defaults::check(&files));
     findings.extend(guarantees::check(&files));
+    findings.extend(limits::check(&files));
     findings.extend(lists::check(&files));
     findings.sort();
     Ok(findings)
 }
 
-fn tracked(root: &Path) -> Result<Vec<SourceFile>, String> {
+/// Reads the files that git tracks or would track.
+pub fn tracked(root: &Path) -> Result<Vec<SourceFile>, String> {
     let listed = output(root, "git", &["ls-files", "--cached", "--others", "--exclude-standard"])?;
     let mut files = Vec::new();
     for path in listed.lines() {

@@ -177,7 +177,7 @@ fn the_page_of_metrics_has_what_is_registered() {
                   of.register(\"raft_term\", help, b);\nlet labels = [(\"peer\", peer.0)];\n";
     let page = "| `quorate_log_syncs_total` | counter |\n| `quorate_raft_term` | gauge |\n";
     let tree = |page: &str| {
-        vec![file("shell/server/src/metrics/log.rs", source), file("docs/operating/metrics.md", page)]
+        vec![file("shell/server/src/metrics/log.rs", source), file("docs/reference/metrics.md", page)]
     };
     assert_eq!(metrics::check(&tree(page)), Vec::<String>::new());
     for (was, is, findings) in [("raft_term", "raft_turn", 2), ("| `quorate_raft_term` | gauge |\n", "", 1)] {

@@ -1,0 +1,52 @@
+# A tag such as v1.2.3 builds the files of a release, tries them, and attaches them to a draft for a maintainer.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      # The binary runs on systems whose C library is at least as new as this image's.
+      image: rust:1.95-bookworm
+      # The step `packages` creates a network namespace.
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+      - run: git config --global --add safe.directory "$PWD"
+      - name: The tag is the workspace's version
+        run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: apt-get update -q && apt-get install -y -q python3-pip
+      - run: cargo xtask dist
+      - name: Package the same binary again, and try the files
+        run: QUORATE_BINARY=target/dist/quorate .ci/run packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release
+          if-no-files-found: error
+          path: |
+            target/dist/*.tar.gz
+            target/dist/*.deb
+            target/dist/*.whl
+            target/dist/SHA256SUMS
+
+  draft:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      GH_REPO: ${{ github.repository }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: release
+      - run: sha256sum --check SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "CHANGELOG.md lists the changes." ./*
