@@ -2,10 +2,10 @@
 """Runs the same buyers on a raft, a paxos and a leaderless keyspace with the same faults, and compares speed,
 availability and errors.
 
-usage: compare.py BINARY [--page FILE.md] [--rounds N] [--seed N]
+usage: compare.py BINARY [--docs DIR] [--rounds N] [--seed N]
 
-With --page, the tables between `<!-- measured -->` and `<!-- /measured -->` in that page are replaced, and the plot
-is written beside the page. Ends only processes that it started, by pid.
+With --docs, the tables in internals/figures.md and the plot in concepts/ of that folder are
+replaced. Ends only processes that it started, by pid.
 """
 
 import asyncio
@@ -181,10 +181,10 @@ def compare(options, scratch, dice):
                     runs.setdefault((fault, keyspace), []).append(run(servers, relays, keyspace, hurt, dice))
     lines = tables(runs)
     print("\n".join(lines), flush=True)
-    if options.page:
-        replace_block(options.page, "measured", lines)
+    if options.docs:
+        replace_block(os.path.join(options.docs, "internals/figures.md"), "measured", lines)
         rows = [[panel(runs[fault, keyspace][0], keyspace) for fault in FAULTS] for keyspace in CONTRACTS]
-        plot = os.path.join(os.path.dirname(options.page), PLOT)
+        plot = os.path.join(options.docs, "concepts", PLOT)
         draw(
             plot,
             "Every request of the buyers: when it began, and how long it took",
@@ -198,7 +198,7 @@ def compare(options, scratch, dice):
 
 
 def add_arguments(parser):
-    parser.add_argument("--page", help="a page of the documentation to write the results into")
+    parser.add_argument("--docs", help="the folder docs, whose figures and plot are then replaced")
     parser.add_argument("--rounds", type=int, default=3)
 
 

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Runs one workload on keyspaces with `on_partition = reject`, `degrade` and `accept`, through one 3|2 partition.
 
-usage: on_partition.py BINARY [--pages FOLDER] [--rate N] [--seed N]
+usage: on_partition.py BINARY [--docs FOLDER] [--rate N] [--seed N]
 
-It then measures the reconciliation of two backlogs. With --pages, it replaces the measured tables and the pictures of
-`leader-or-not.md` and `degrade.md` in that folder. Needs root and `ip`; prints `not run` without them.
+It then measures the reconciliation of two backlogs. With --docs, it replaces the measured tables and the pictures of
+the manual in that folder. Needs root and `ip`; prints `not run` without them.
 """
 
 import itertools
@@ -125,22 +125,18 @@ def on_partition(options, scratch, dice):
         f"Each client sent up to {options.rate} requests per second. "
         f"All nodes and clients shared {os.cpu_count()} processors ({platform.machine()}) and one disk."
     )
-    blocks = {
-        "leader-or-not.md": table("during the cut", {name: column(run, name) for name in CONTRACTS}),
-        "degrade.md": table("measurement", {"result": measured}),
-    }
-    for page, lines in blocks.items():
-        print("\n".join([*lines, ""]), flush=True)
-        if options.pages:
-            replace_block(options.pages / page, "on_partition", [*lines, "", setting])
-    if options.pages:
-        draw_comparison(options.pages / "on-partition.svg", run)
-        draw_timeline(options.pages / "degrade.svg", run)
+    contracts = table("during the cut", {name: column(run, name) for name in CONTRACTS})
+    lines = [*contracts, "", *table("measurement", {"result": measured}), "", setting]
+    print("\n".join(lines), flush=True)
+    if options.docs:
+        replace_block(options.docs / "internals/figures.md", "on_partition", lines)
+        draw_comparison(options.docs / "concepts/on-partition.svg", run)
+        draw_timeline(options.docs / "concepts/degrade.svg", run)
     return f"{sum(map(len, run.records.values()))} requests"
 
 
 def add_arguments(parser):
-    parser.add_argument("--pages", type=Path, help="the folder of the two pages: docs/concepts")
+    parser.add_argument("--docs", type=Path, help="the folder docs, whose figures and plots are then replaced")
     parser.add_argument("--rate", type=int, default=20, help="requests per second of each of the 30 clients [20]")
 
 

@@ -286,7 +286,7 @@ def ratio(ours, theirs):
 
 
 def table(options, found, version):
-    """Returns the tables in the form of docs/internals/performance.md."""
+    """Returns the tables in the form of docs/internals/figures.md."""
     sides = ("quorate", options.other)
 
     def medians(measurement, *path):

@@ -1,4 +1,4 @@
-# See docs/operating/kubernetes.md. The pods also need the Secret `quorate`, which that page creates.
+# See docs/operating/containers.md. The pods also need the Secret `quorate`, which that page creates.
 apiVersion: v1
 kind: Namespace
 metadata:

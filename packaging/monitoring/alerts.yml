@@ -1,4 +1,4 @@
-# Quorate's alert rules for Prometheus. docs/operating/metrics.md says what to do about each alert.
+# Quorate's alert rules for Prometheus. docs/operating/observe.md says what to do about each alert.
 groups:
   - name: quorate
     rules:

@@ -5,7 +5,7 @@ usage: containers.py BINARY [--only PART...]
 
 `manifests` validates the files with the real tools, and does not run BINARY. `compose` and `kubernetes` run the
 commands, users, mounts and probes that the files state, on machines in network namespaces. `kubernetes` replays
-docs/operating/kubernetes.md with a real API server and real controllers. The test takes only the kubelet's part.
+docs/operating/containers.md with a real API server and real controllers. The test takes only the kubelet's part.
 """
 
 import argparse
@@ -252,7 +252,7 @@ def kubernetes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     shutil.copytree(PACKAGING, Path(folder, "packaging"))
     with machines_with_image(options.binary, folder) as machines, control_plane.running(folder) as plane:
         kubelet = Kubelet(plane, machines)
-        commands = replay("docs/operating/kubernetes.md", kubelet.execute)
+        commands = replay("docs/operating/containers.md", kubelet.execute)
         assert len(kubelet.addresses) == 4, f"the page does not scale to four pods: {kubelet.addresses}"
         assert any(len(used) > 1 for used in kubelet.addresses.values()), "no pod has changed its address"
         nodes = json.loads(

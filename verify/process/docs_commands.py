@@ -33,7 +33,9 @@ PAGES = [
     "docs/concepts/paxos.md",
     "docs/concepts/streams.md",
     "docs/concepts/typed-values.md",
-    "docs/operating/plan.md",
+    "docs/operating/backup.md",
+    "docs/operating/observe.md",
+    "docs/reference/plan.md",
 ]
 
 

@@ -122,9 +122,9 @@ class Machines:
         with (self.folder / f"{machine}.log").open("a") as log:
             return subprocess.Popen(words, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
-    def answers(self, machine: str, url: str) -> bool:
+    def answers(self, machine: str, url: str, environment: Mapping[str, str] | None = None) -> bool:
         """Returns whether a GET from the machine succeeds."""
-        return self.run(machine, ["curl", "--fail", "--silent", "--max-time", "2", url]).returncode == 0
+        return self.run(machine, ["curl", "--fail", "--silent", "--max-time", "2", url], environment).returncode == 0
 
     def _kill_processes(self) -> bool:
         """Returns whether the machines had no processes left."""

@@ -177,8 +177,8 @@ def rules(_options: argparse.Namespace, _folder: str, _dice: Random) -> str:
     programs.prepare(["promtool", "check", "rules", "--lint-fatal", "alerts.yml"], cwd=FILES)
     programs.prepare(["promtool", "test", "rules", "alerts.test.yml"], cwd=FILES)
     alerts = set(re.findall(r"- alert: (\w+)", (FILES / "alerts.yml").read_text()))
-    explained = set(re.findall(r"`(Quorate[A-Z]\w+)`", (ROOT / "docs/operating/metrics.md").read_text()))
-    assert alerts == explained, f"only in the rules, or only in docs/operating/metrics.md: {alerts ^ explained}"
+    explained = set(re.findall(r"`(Quorate[A-Z]\w+)`", (ROOT / "docs/operating/observe.md").read_text()))
+    assert alerts == explained, f"only in the rules, or only in docs/operating/observe.md: {alerts ^ explained}"
     return f"promtool accepts {len(alerts)} rules and their tests, and the manual explains each alert"
 
 

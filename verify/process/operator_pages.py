@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Replays the pages about changes of nodes, and checks the cluster that each page leaves behind.
+"""Replays the pages about deployment and changes of nodes, and checks the cluster that each page leaves behind.
 
 usage: operator_pages.py BINARY [--only PAGE...] [--old BINARY]
 
@@ -33,11 +33,12 @@ trap '{ export -p; umask -p; } > ~/.session' EXIT
 
 
 class Site:
-    """The operator's machine, and db0 to db4. The first `founders` machines run a cluster as in deploy.md."""
+    """The operator's machine, and db0 to db6. The first `founders` machines run a cluster as in deploy.md."""
 
     def __init__(self, machines: Machines, founders: int) -> None:
         self._machines, self._environment = machines, {"MACHINES": str(machines.folder)}
-        for name in ["operator", *(f"db{number}" for number in range(5))]:
+        self._scheme = "http"
+        for name in ["operator", *(f"db{number}" for number in range(7))]:
             machines.create(name)
         for tool in Path(ROOT, "verify/process/operator_tools").iterdir():
             machines.install(tool, tool.name)
@@ -65,10 +66,23 @@ class Site:
                 self.output(f"scp -q ca.pem node-{node}.pem node-{node}.key db{node}:/etc/quorate/")
             machines.path(f"db{node}", "/etc/quorate/quorate.toml").write_text("\n".join(lines) + "\n")
             self.output(f"ssh db{node} 'chown -R quorate /etc/quorate && systemctl start quorate'")
-        self.wait_ready(list(range(founders)))
+        if founders:
+            self.write_first_key(founders)
+
+    def use_tls(self, authority: str) -> None:
+        self._scheme = "https"
+        self._environment |= {"QUORATE_TLS_CA": authority, "CURL_CA_BUNDLE": authority}
+
+    def write_first_key(self, nodes: int) -> None:
+        self.wait_ready(list(range(nodes)))
         self.output("quorate put before page --endpoints http://db0:7400")
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
+        # The replacements in nodes.md end here.
+        if command.startswith("quorate node add 5") and "--wait" not in command:
+            self.check_voters([0, 3, 4])
+            self.output("ssh db0 systemctl start quorate")
+            self.wait_ready([0])
         # An operator declares a loss only after the cluster has noticed it.
         if lost := re.match(r"quorate node replace (\d) .*--lost", command):
             wait_until("the node is silent", lambda: not self._listed(0, int(lost[1]))["reachable"], WAIT_S)
@@ -83,15 +97,15 @@ class Site:
         return self._machines.output("operator", ["bash", "-c", command], self._environment)
 
     def _nodes(self, at: int) -> list[Any]:
-        return json.loads(self.output(f"quorate node list --json --endpoints http://db{at}:7400"))["nodes"]
+        return json.loads(self.output(f"quorate node list --json --endpoints {self._scheme}://db{at}:7400"))["nodes"]
 
     def _listed(self, at: int, node: int) -> Any:
         return next(listed for listed in self._nodes(at) if listed["node"] == node)
 
     def wait_ready(self, nodes: list[int]) -> None:
         for node in nodes:
-            url = f"http://db{node}:7400/readyz"
-            wait_until(f"{url} answers 200", lambda: self._machines.answers("operator", url), WAIT_S)
+            url = f"{self._scheme}://db{node}:7400/readyz"
+            wait_until(f"{url} answers 200", lambda: self._machines.answers("operator", url, self._environment), WAIT_S)
 
     def check_voters(self, voters: list[int]) -> None:
         """Exactly these nodes are members, and they serve the earlier data and new writes without the first of them."""
@@ -100,17 +114,17 @@ class Site:
         assert found == [(node, "voter") for node in voters], found
         self.output(f"ssh db{voters[0]} systemctl stop quorate")
         for node in voters[1:]:
-            options = f"--endpoints http://db{node}:7400 --timeout-ms 20000"
+            options = f"--endpoints {self._scheme}://db{node}:7400 --timeout-ms 20000"
             assert self.output(f"quorate get before {options}").strip() == "page"
             self.output(f"quorate put after page {options}")
 
 
 def on_machines(page: str, founders: int, voters: list[int]) -> harness.Part:
     def part(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-        with Machines(options.binary, folder, count=6) as machines:
+        with Machines(options.binary, folder, count=8) as machines:
             site = Site(machines, founders)
             commands = replay(f"docs/operating/{page}.md", site.run)
-            if page == "replace-authority":
+            if page == "certificates":
                 invite = "quorate node add 3 --peer db3:7500 --endpoints http://db0:7400 --ca-key"
                 assert site.run(f"{invite} ca.key").returncode != 0, "the old authority still issues certificates"
                 site.output(f"{invite} new/ca.key && quorate node remove 3 --endpoints http://db0:7400")
@@ -118,6 +132,18 @@ def on_machines(page: str, founders: int, voters: list[int]) -> harness.Part:
         return f"{commands} commands leave the voters {voters}"
 
     return part
+
+
+def deploy(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with Machines(options.binary, folder, count=8) as machines:
+        site = Site(machines, founders=0)
+        commands = replay("docs/operating/deploy.md", site.run)
+        site.write_first_key(3)
+        commands += replay("docs/operating/security.md", site.run)
+        assert not machines.answers("operator", "http://db0:7400/healthz"), "a node still serves clear text"
+        site.use_tls("api-ca.pem")
+        site.check_voters([0, 1, 2])
+    return f"{commands} commands leave three voters with TLS"
 
 
 def recover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -152,10 +178,10 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 
 
 PAGES = {
+    "deploy": deploy,
     "grow": on_machines("grow", founders=1, voters=[0, 1, 2]),
-    "nodes": on_machines("nodes", founders=3, voters=[2, 3, 4]),
-    "replace": on_machines("replace", founders=3, voters=[0, 3, 4]),
-    "replace-authority": on_machines("replace-authority", founders=3, voters=[0, 1, 2]),
+    "nodes": on_machines("nodes", founders=3, voters=[4, 5, 6]),
+    "certificates": on_machines("certificates", founders=3, voters=[0, 1, 2]),
     "recover": recover,
 }
 

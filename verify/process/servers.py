@@ -30,7 +30,7 @@ STEADY_LEADER = timing(election_min_ms=2000, no_quorum_after_ms=15_000)
 
 
 def make_certificates(folder, cluster, nodes):
-    """Creates an authority and one certificate for each node, as described in docs/operating/deploy.md."""
+    """Creates an authority and one certificate for each node, as described in docs/reference/security.md."""
 
     def openssl(*arguments):
         subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True, timeout=60)

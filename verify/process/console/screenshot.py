@@ -64,7 +64,7 @@ def screenshot(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--output", type=Path, metavar="DIR", default=HERE.parents[2] / "docs/operating")
+    parser.add_argument("--output", type=Path, metavar="DIR", default=HERE.parents[2] / "docs/reference")
     parser.add_argument("--ui", type=Path, metavar="DIR", help="serve /ui from this folder, not from the binary")
     parser.set_defaults(screenshots=None)
 
