@@ -35,7 +35,7 @@ const LISTS: [List; 3] = [
             part("verify/check/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
             part("docs/reference/http-api.md", "\n## Receipts", "\n## ", "`*`"),
             part("docs/reference/history-format.md", "[`Quorate-Receipt`]", "\n\n", "`*`"),
-            part("docs/concepts/receipts.md", "\n| field | states", "\n\n", "`*"),
+            part("docs/reference/receipts.md", "\n| field | states", "\n\n", "`*"),
         ],
     },
     List {
@@ -45,7 +45,7 @@ const LISTS: [List; 3] = [
             part("core/types/src/contract/parse.rs", "fn set(", "\n    }\n", "\"*\" => "),
             part("shell/api-types/src/keyspaces.rs", "pub struct Contract {", "\n}", "\n    pub *: "),
             part("shell/cli/src/args/keyspace.rs", "pub struct Fields {", "\n}", "\n    pub *: "),
-            part("docs/concepts/contracts.md", "\n## Fields", "\n## ", "\n| `*` | "),
+            part("docs/reference/contracts.md", "\n## Fields", "\n## ", "\n| `*` | "),
         ],
     },
     List {
