@@ -105,11 +105,12 @@ fn a_listed_mark_is_in_the_code_once() {
 /// Returns a source tree with one guarantee that fulfils every requirement.
 fn guaranteed() -> Vec<SourceFile> {
     vec![
+        file("docs/guarantees.md", "# G\n\n| id | guarantee |\n|---|---|\n| G-ONCE | Once. |\n"),
         file(
-            "docs/guarantees.md",
-            "# G\n\n| id | guarantee |\n|---|---|\n| G-ONCE | Once. |\n\n\
-             | id | code | checker | scenario | planted bug |\n|---|---|---|---|---|\n| G-ONCE | [once](../core/a/src/once.rs) | `one_effect`, `effects` | \
-             [kill](../verify/sim/scenarios/fast/kill.toml) | `Twice` |\n",
+            "docs/internals/evidence.md",
+            "| id | code | checker | scenario | planted bug |\n|---|---|---|---|---|\n\
+             | G-ONCE | [once](../../core/a/src/once.rs) | `one_effect`, `effects` | \
+             [kill](../../verify/sim/scenarios/fast/kill.toml) | `Twice` |\n",
         ),
         file("core/a/src/once.rs", "//! Guarantee G-ONCE: once."),
         file("core/raft/src/planted.rs", "//! X.\ncatalogue! {\n    /// Again.\n    Twice,\n}\n"),
@@ -139,7 +140,9 @@ fn a_guarantee_without_code_checker_scenario_or_bug_is_found() {
         [("Once.", "stated"), ("`one_effect`, `effects`", "checker"), ("`Twice`", "planted bug")]
     {
         let mut files = guaranteed();
-        files[0].text = files[0].text.replace(cell, "");
+        for page in &mut files[..2] {
+            page.text = page.text.replace(cell, "");
+        }
         let findings = guarantees::check(&files).join("\n");
         assert!(findings.contains(missing), "{cell}: {findings}");
     }
@@ -164,7 +167,7 @@ fn checks_that_no_guarantee_names_are_found() {
     for (path, text, expected) in more {
         let mut files = guaranteed();
         files.push(file(path, text));
-        assert_eq!(guarantees::check(&files), [format!("docs/guarantees.md: no row has {expected}")]);
+        assert_eq!(guarantees::check(&files), [format!("docs/internals/evidence.md: no row has {expected}")]);
     }
 }
 
@@ -174,7 +177,7 @@ fn the_page_of_metrics_has_what_is_registered() {
                   of.register(\"raft_term\", help, b);\nlet labels = [(\"peer\", peer.0)];\n";
     let page = "| `quorate_log_syncs_total` | counter |\n| `quorate_raft_term` | gauge |\n";
     let tree = |page: &str| {
-        vec![file("shell/server/src/metrics/log.rs", source), file("docs/operating/metrics.md", page)]
+        vec![file("shell/server/src/metrics/log.rs", source), file("docs/reference/metrics.md", page)]
     };
     assert_eq!(metrics::check(&tree(page)), Vec::<String>::new());
     for (was, is, findings) in [("raft_term", "raft_turn", 2), ("| `quorate_raft_term` | gauge |\n", "", 1)] {
