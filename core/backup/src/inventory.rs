@@ -1,10 +1,12 @@
-//! Every kind of state that a node stores, and whether a backup has it.
+//! Every kind of state that a node stores, and whether a backup has it. Clients' keys are always backed up.
 //!
-//! The commands print their notes from this list. The test `inventory` of the crate `node` fails for a row, a fact or a
-//! file that the list lacks. The rows of streams have a list of their own, `stream::ROW_KINDS`.
+//! A new kind of row does not compile until it has its treatment here. The rows of the meta group, its facts and files
+//! have names instead of letters, and tests of the crates `node` and `host` fail for a name that is not listed.
 
-use Place::{Fact, File, Leaderless, Meta, Paxos, ProvisionalLog, Raft};
 use Treatment::{BackedUp, LeftOut, OfOldCluster, Rebuilt};
+use types::rows::{
+    ClockRow, LeaderlessPart, LeaderlessRow, PaxosRow, ProvisionalLogRow, ProvisionalRow, RaftRow, StreamRow,
+};
 
 /// The place of stored state, which says how its names are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,126 +36,129 @@ pub enum Treatment {
     Rebuilt,
     /// It describes the old cluster or one of its nodes, and means nothing elsewhere. The text gives the reason.
     OfOldCluster(&'static str),
-    /// It is missing after a restore, and the commands say so. The text gives the consequence, or the next step.
-    LeftOut(&'static str),
+    /// It is missing after a restore, and the commands say so.
+    LeftOut(Gap),
 }
 
-/// One kind of stored state.
+/// Data that no backup has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct Gap {
     /// The name in notes.
     pub name: &'static str,
-    /// The place.
-    pub place: Place,
-    /// The beginnings of its keys or names. There are none if it is a part of another kind's rows.
-    pub prefixes: &'static [&'static str],
-    /// The fate.
-    pub treatment: Treatment,
+    /// The consequence, or the next step.
+    pub reason: &'static str,
 }
 
-const fn kind(
-    name: &'static str,
-    place: Place,
-    prefixes: &'static [&'static str],
-    treatment: Treatment,
-) -> Stored {
-    Stored { name, place, prefixes, treatment }
-}
+/// The gaps that the commands name.
+pub const GAPS: &[Gap] = &[HISTORY, PAXOS_IDEMPOTENCY, AUDIT_LOG];
+
+const HISTORY: Gap = Gap {
+    name: "earlier revisions of keys",
+    reason: "watches, reads of the past and `quorate rewind` begin at the restore",
+};
+/// These keys are a part of the registers, and have no rows of their own.
+const PAXOS_IDEMPOTENCY: Gap = Gap {
+    name: "idempotency keys of Paxos keyspaces",
+    reason: "a request that is retried after the restore takes effect again",
+};
+const AUDIT_LOG: Gap = Gap { name: "the audit log", reason: "`quorate audit --json` saves it" };
 
 const OWN_LOG: Treatment = OfOldCluster("it names positions in the old cluster's logs");
 const OWN_CACHE: Treatment = OfOldCluster("it is a cache, which clients fill again after NOSCRIPT");
 const OWN_NODES: Treatment = OfOldCluster("the new cluster has its own nodes and disks");
+const OWN_CLOCK: Treatment = OfOldCluster("the backup has the remaining times instead");
 
-/// All kinds, besides the clients' keys in Raft and Paxos groups, which are backed up.
-pub const STORED: &[Stored] = &[
-    kind("idempotency keys", Raft, &["c", "k", "o", "p"], BackedUp),
-    kind("leases and locks", Raft, &["l", "m", "n"], BackedUp),
-    kind("streams", Raft, &["z"], BackedUp),
-    kind("pages and deadlines of Redis keys", Raft, &["d", "f"], BackedUp),
-    kind("the expiry index and the totals of Redis keys", Raft, &["e", "j"], Rebuilt),
-    kind("dropped collections", Raft, &["y"], OfOldCluster("the backup lacks their pages")),
-    kind("outcomes and differences", Raft, &["xb", "xd", "xe", "xi", "xw"], BackedUp),
-    kind("reservations", Raft, &["xg"], BackedUp),
-    kind("indexes of outcomes", Raft, &["xf", "xt"], Rebuilt),
-    kind(
-        "authors of revisions",
-        Raft,
-        &["xr"],
-        OfOldCluster("only merges of the old cluster's writes need them"),
-    ),
-    kind("the progress of restores", Raft, &["i", "r", "xs", "xv"], OWN_LOG),
-    kind("terms and frontiers", Raft, &["s", "t", "u"], OWN_LOG),
-    kind("the members of groups", Raft, &["g"], OWN_NODES),
-    kind("the shard's clock", Raft, &["b"], OfOldCluster("the backup has the remaining times instead")),
-    kind(
-        "earlier revisions of keys",
-        Raft,
-        &["h", "v", "w", "bm", "bn", "br"],
-        LeftOut("watches, reads of the past and `quorate rewind` begin at the restore"),
-    ),
-    kind("ballots", Paxos, &["b", "p"], OWN_NODES),
-    kind("the floor of revisions", Paxos, &["f"], Rebuilt),
-    kind(
-        "idempotency keys of Paxos keyspaces",
-        Paxos,
-        &[],
-        LeftOut("a request that is retried after the restore takes effect again"),
-    ),
-    kind("values", Leaderless, &["rv", "rp", "x"], BackedUp),
-    kind("superseded writes", Leaderless, &["rc"], BackedUp),
-    kind("indexes of keys, expiries and floors", Leaderless, &["rk", "re", "rf"], Rebuilt),
-    kind("a replica's own records", Leaderless, &["rm", "rr", "rs"], OWN_NODES),
-    kind("pending writes", ProvisionalLog, &["w"], BackedUp),
-    kind("the number of the disk", ProvisionalLog, &["d"], OWN_NODES),
-    kind("contracts", Meta, &["keyspaces/"], BackedUp),
-    kind("lost writes", Meta, &["lost/", "lost-bound/", "lost-more/", "lost-recovery/"], BackedUp),
-    kind("the topology", Meta, &["topology"], OWN_NODES),
-    kind("the cluster version", Meta, &["keyspaces/(cluster version)"], OWN_NODES),
-    kind("the audit log", Meta, &["keyspaces/quorate.system"], LeftOut("`quorate audit --json` saves it")),
-    kind("loaded Redis scripts", Meta, &["scripts/"], OWN_CACHE),
-    kind("the last flush of Redis scripts", Fact, &["redis-scripts-flushed"], OWN_CACHE),
-    kind("users, roles and protections", Fact, &["access", "etcd/", "kafka/users"], BackedUp),
-    kind("the hold of an upgrade", Fact, &["upgrade/"], OWN_NODES),
-    kind("the first deletion of a keyspace", Fact, &["keyspaces/deleted"], Rebuilt),
-    kind("running restores", Fact, &["restore/"], OWN_LOG),
-    kind(
-        "the time of the last backup",
-        Fact,
-        &["backup/last"],
-        OfOldCluster("the new cluster has no backup yet"),
-    ),
-    kind("the state, the log and the segments", File, &["state.redb", "wal-", "seg-"], BackedUp),
-    kind("a node's identity", File, &["IDENTITY", "DISK", "STARTS", "PEERS"], OWN_NODES),
-    kind("a node's join token", File, &["join.token", "peer-ca.pem", "peer.pem", "peer.key"], OWN_NODES),
-    kind(
-        "a node's working files",
-        File,
-        &[
-            "LOCK",
-            "RESERVE",
-            "snapshot-",
-            "differs-",
-            "access.proof",
-            "audit.open",
-            "root-request",
-            "root-answer",
-        ],
-        OWN_NODES,
-    ),
+/// The beginnings of names. The longest match counts.
+const NAMES: &[(Place, &[&str], Treatment)] = &[
+    (Place::Meta, &["keyspaces/", "lost/", "lost-bound/", "lost-more/", "lost-recovery/"], BackedUp),
+    (Place::Meta, &["topology", "keyspaces/(cluster version)"], OWN_NODES),
+    (Place::Meta, &["keyspaces/quorate.system"], LeftOut(AUDIT_LOG)),
+    (Place::Meta, &["scripts/"], OWN_CACHE),
+    (Place::Fact, &["redis-scripts-flushed"], OWN_CACHE),
+    (Place::Fact, &["access", "etcd/", "kafka/users"], BackedUp),
+    (Place::Fact, &["upgrade/"], OWN_NODES),
+    (Place::Fact, &["keyspaces/deleted"], Rebuilt),
+    (Place::Fact, &["restore/"], OWN_LOG),
+    (Place::Fact, &["backup/last"], OfOldCluster("the new cluster has no backup yet")),
+    (Place::File, &["state.redb", "wal-", "seg-"], BackedUp),
+    (Place::File, &["IDENTITY", "DISK", "STARTS", "PEERS"], OWN_NODES),
+    (Place::File, &["join.token", "peer-ca.pem", "peer.pem", "peer.key"], OWN_NODES),
+    (Place::File, &["LOCK", "RESERVE", "snapshot-", "differs-"], OWN_NODES),
+    (Place::File, &["access.proof", "audit.open", "root-request", "root-answer"], OWN_NODES),
 ];
 
-/// The kind with the longest prefix of a key or a name; `None` if the list lacks it.
-pub fn kind_of(place: Place, name: &[u8]) -> Option<&'static Stored> {
-    let prefixes = STORED.iter().filter(|kind| kind.place == place);
-    let prefixes = prefixes.flat_map(|kind| kind.prefixes.iter().map(move |prefix| (*prefix, kind)));
-    let matching = prefixes.filter(|(prefix, _)| name.starts_with(prefix.as_bytes()));
-    matching.max_by_key(|(prefix, _)| prefix.len()).map(|(_, kind)| kind)
+/// The treatment of the state with this key or name; `None` if its kind is unknown.
+pub fn treatment(place: Place, name: &[u8]) -> Option<Treatment> {
+    Some(match place {
+        Place::Raft => of_raft(RaftRow::of(name)?, &name[1..])?,
+        Place::Paxos => match PaxosRow::of(name)? {
+            PaxosRow::Ballots | PaxosRow::Topology => OWN_NODES,
+            PaxosRow::Floor => Rebuilt,
+        },
+        Place::Leaderless => match LeaderlessPart::of(name)? {
+            LeaderlessPart::First => of_leaderless(LeaderlessRow::of(&name[1..])?),
+            LeaderlessPart::Continuation => BackedUp,
+        },
+        Place::ProvisionalLog => match ProvisionalLogRow::of(name)? {
+            ProvisionalLogRow::Write => BackedUp,
+            ProvisionalLogRow::Disk => OWN_NODES,
+        },
+        Place::Meta | Place::Fact | Place::File => {
+            let here = NAMES.iter().filter(|(listed, ..)| *listed == place);
+            let all = here.flat_map(|(_, prefixes, fate)| prefixes.iter().map(|prefix| (*prefix, *fate)));
+            let matching = all.filter(|(prefix, _)| name.starts_with(prefix.as_bytes()));
+            matching.max_by_key(|(prefix, _)| prefix.len())?.1
+        }
+    })
 }
 
-/// The data that no backup has and that the commands name, each with its consequence or the next step.
-pub fn left_out() -> impl Iterator<Item = (&'static str, &'static str)> {
-    STORED.iter().filter_map(|kind| match kind.treatment {
-        LeftOut(reason) => Some((kind.name, reason)),
-        BackedUp | Rebuilt | OfOldCluster(_) => None,
+fn of_raft(row: RaftRow, rest: &[u8]) -> Option<Treatment> {
+    use RaftRow::*;
+    Some(match row {
+        IdempotencyClock | IdempotencyKey | IdempotencyOrder | OutcomeChunk => BackedUp,
+        Lease | LeasedKey | Queue | Page | KeyRecord => BackedUp,
+        Expiry | RedisTotals => Rebuilt,
+        Dropped => OfOldCluster("the backup lacks the pages of dropped collections"),
+        Incoming | Restore | Frontier | Term | EarlyAck => OWN_LOG,
+        Members => OWN_NODES,
+        Event | Version | HistoryFloor => LeftOut(HISTORY),
+        Clock if rest.is_empty() => OWN_CLOCK,
+        Clock => match ClockRow::of(rest)? {
+            ClockRow::Outage => OWN_CLOCK,
+            ClockRow::TimeMark | ClockRow::NextTimeMark | ClockRow::RevisionAge => LeftOut(HISTORY),
+        },
+        Provisional => of_provisional(ProvisionalRow::of(rest)?),
+        Stream => of_stream(StreamRow::of(rest)?),
     })
+}
+
+fn of_provisional(row: ProvisionalRow) -> Treatment {
+    use ProvisionalRow::*;
+    match row {
+        Pieces | Differences | Decisions | Forgotten | Writers | Reservations => BackedUp,
+        Writes | Totals => Rebuilt,
+        Revisions => OfOldCluster("only merges of the old cluster's writes need the authors of revisions"),
+        Restore | RestoredWriters => OWN_LOG,
+    }
+}
+
+fn of_stream(row: StreamRow) -> Treatment {
+    use StreamRow::*;
+    match row {
+        Head | Stream | Partition | Segment | Block | Delayed => BackedUp,
+        Producer | Sequence | Aborted | Group | Progress => BackedUp,
+        Epoch | Name | Timer | Transactional => Rebuilt,
+        Restore | Hidden | HiddenPartition | HiddenDelayed => OfOldCluster("its restore was not finished"),
+        Membership => OfOldCluster("consumers join their groups again"),
+        Deleted => OfOldCluster("the backup lacks the deleted streams"),
+    }
+}
+
+fn of_leaderless(row: LeaderlessRow) -> Treatment {
+    use LeaderlessRow::*;
+    match row {
+        Value | ValuePiece | Superseded => BackedUp,
+        Key | Expiry | Floor => Rebuilt,
+        Own | ConcurrentRules | RecordPiece => OWN_NODES,
+    }
 }

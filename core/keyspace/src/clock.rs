@@ -11,15 +11,19 @@
 
 use prost::Message;
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
-use types::{GroupId, LeaseId, LogPosition};
+use types::{
+    GroupId, LeaseId, LogPosition,
+    rows::{ClockRow, RaftRow},
+};
 
-use crate::codec::{COMMAND, DecodeError, FORMAT_VERSION, encode, kind, strict};
-use crate::lease::Records;
-use crate::records::{self, record_key};
+use crate::{
+    codec::{COMMAND, DecodeError, FORMAT_VERSION, encode, kind, strict},
+    lease::Records,
+    records,
+};
 
-const CLOCK: u8 = b'b';
-const OUTAGES: Series = Series { letter: b'o', rows_max: OUTAGES_MAX };
-const REVISION_AGES: Series = Series { letter: b'r', rows_max: 64 };
+const OUTAGES: Series = Series { row: ClockRow::Outage, rows_max: OUTAGES_MAX };
+const REVISION_AGES: Series = Series { row: ClockRow::RevisionAge, rows_max: 64 };
 
 /// Number of outages that a shard remembers.
 pub const OUTAGES_MAX: usize = 16;
@@ -138,7 +142,7 @@ pub fn reading_in(data: &[u8]) -> Option<u64> {
 /// # Errors
 /// If the store cannot be read, or the record is invalid.
 pub fn stamp(rows: &dyn ReadRows, group: GroupId) -> Result<Option<Stamp>, StoreError> {
-    let row = rows.get(group, &record_key(CLOCK, &[]))?;
+    let row = rows.get(group, &RaftRow::Clock.key(&[]))?;
     row.map(|row| decode_pair(group, &row.value).map(|[now_ms, term]| Stamp { now_ms, term })).transpose()
 }
 
@@ -164,23 +168,23 @@ pub(crate) fn record_stamp(
     state: &mut GroupState,
     Stamp { now_ms, term }: Stamp,
 ) -> Result<(), StoreError> {
-    records::put(rows, group, state, &record_key(CLOCK, &[]), encode_pair([now_ms, term]))
+    records::put(rows, group, state, &RaftRow::Clock.key(&[]), encode_pair([now_ms, term]))
 }
 
 /// Records in the order of their entries, of which only the newest are kept.
 #[derive(Clone, Copy)]
 struct Series {
-    letter: u8,
+    row: ClockRow,
     rows_max: usize,
 }
 
 impl Series {
     fn key(self, suffix: &[u8]) -> Vec<u8> {
-        record_key(CLOCK, &[&[self.letter], suffix])
+        RaftRow::Clock.key(&[&[self.row as u8], suffix])
     }
 
     fn end(self) -> Vec<u8> {
-        record_key(CLOCK, &[&[self.letter + 1]])
+        RaftRow::Clock.key(&[&[self.row as u8 + 1]])
     }
 
     fn push(self, records: &mut Records<'_>, index: u64, pair: [u64; 2]) -> Result<(), StoreError> {

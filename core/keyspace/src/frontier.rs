@@ -10,11 +10,9 @@
 //! with the index as value (8 bytes, little-endian).
 
 use storage::{ReadRows, StoreError, WriteRows};
-use types::{GroupId, SessionToken};
+use types::{GroupId, SessionToken, rows::RaftRow};
 
-use crate::records::{self, record_key};
-
-const FRONTIER: u8 = b's';
+use crate::records;
 
 /// The frontier of a group's current state.
 ///
@@ -22,7 +20,7 @@ const FRONTIER: u8 = b's';
 /// If the store cannot be read. Invalid records are omitted.
 pub fn frontier(rows: &dyn ReadRows, group: GroupId) -> Result<SessionToken, StoreError> {
     let mut found = SessionToken::default();
-    let (start, end) = (record_key(FRONTIER, &[]), record_key(FRONTIER + 1, &[]));
+    let (start, end) = (RaftRow::Frontier.key(&[]), RaftRow::Frontier.end());
     rows.scan(group, &start, Some(&end), &mut |key, row| {
         let other = key[start.len()..].try_into().map(u64::from_be_bytes);
         let index = row.value.as_slice().try_into().map(u64::from_le_bytes);
@@ -42,7 +40,7 @@ pub(crate) fn raise(
     seen: &SessionToken,
 ) -> Result<(), StoreError> {
     for (other, index) in seen.iter() {
-        let key = record_key(FRONTIER, &[&other.0.to_be_bytes()]);
+        let key = RaftRow::Frontier.key(&[&other.0.to_be_bytes()]);
         let old = rows.get(group, &key)?;
         let known = old.as_ref().and_then(|row| row.value.as_slice().try_into().ok()).map(u64::from_le_bytes);
         if known.is_some_and(|known| known >= index) {

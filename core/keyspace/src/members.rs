@@ -7,11 +7,10 @@
 //!   list that has the replica.
 
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
-use types::{GroupId, Members, NodeId, Replica, ReplicaId};
+use types::{GroupId, Members, NodeId, Replica, ReplicaId, rows::RaftRow};
 
-use crate::records::{self, record_key};
+use crate::records;
 
-const MEMBERS: u8 = b'g';
 const VOTER: u8 = 1;
 const OUTGOING: u8 = 2;
 const LEARNER: u8 = 4;
@@ -21,9 +20,9 @@ const LEARNER: u8 = 4;
 /// # Errors
 /// If the store cannot be read, or a record is invalid.
 pub fn read(rows: &dyn ReadRows, group: GroupId) -> Result<Option<Members>, StoreError> {
-    let start = record_key(MEMBERS, &[]);
+    let start = RaftRow::Members.key(&[]);
     let mut found = Vec::new();
-    rows.scan(group, &start, Some(&record_key(MEMBERS + 1, &[])), &mut |key, row| {
+    rows.scan(group, &start, Some(&RaftRow::Members.end()), &mut |key, row| {
         found.push((key[start.len()..].to_vec(), row.value));
         true
     })?;
@@ -67,7 +66,7 @@ fn replace(
     state: &mut GroupState,
     members: &Members,
 ) -> Result<(), StoreError> {
-    let key_of = |replica: Replica| record_key(MEMBERS, &[&replica.node.0.to_be_bytes()]);
+    let key_of = |replica: Replica| RaftRow::Members.key(&[&replica.node.0.to_be_bytes()]);
     let previous = read(rows, group)?.unwrap_or_default();
     for replica in previous.all().filter(|replica| members.replica_of(replica.node).is_none()) {
         records::delete(rows, group, state, &key_of(replica))?;
@@ -79,7 +78,7 @@ fn replace(
         records::put(rows, group, state, &key_of(replica), value)?;
     }
     let change = [members.index, members.topology_revision].map(u64::to_le_bytes).concat();
-    records::put(rows, group, state, &record_key(MEMBERS, &[]), change)
+    records::put(rows, group, state, &RaftRow::Members.key(&[]), change)
 }
 
 /// Decodes the rows, given as their keys after the letter and their values, in the order of the keys.

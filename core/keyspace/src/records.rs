@@ -1,19 +1,9 @@
-//! The group's own records: rows with reserved keys. Each kind of record has its own letter after the prefix.
+//! The group's own records: rows with reserved keys. Their kinds are in [`types::rows::RaftRow`].
 
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows};
-use types::{GroupId, limits::RESERVED_KEY_PREFIX};
+use types::GroupId;
 
 use crate::apply::{add, subtract};
-
-/// The key of a record of this kind.
-pub(crate) fn record_key(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let parts_bytes: usize = parts.iter().map(|part| part.len()).sum();
-    let mut key = Vec::with_capacity(RESERVED_KEY_PREFIX.len() + 1 + parts_bytes);
-    key.extend_from_slice(&RESERVED_KEY_PREFIX);
-    key.push(kind);
-    parts.iter().for_each(|part| key.extend_from_slice(part));
-    key
-}
 
 /// Writes a record. It gets the revision of the entry that writes it.
 pub(crate) fn put(

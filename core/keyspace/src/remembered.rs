@@ -19,23 +19,23 @@
 //!   (8 bytes, little-endian). Keys are forgotten in this order.
 
 use storage::{GroupState, ReadRows, StoreError, WriteRows, rows::RECORD_BYTES_MAX};
-use types::GroupId;
-use types::limits::{OUTCOME_BYTES_MAX, RESERVED_KEY_PREFIX};
+use types::{
+    GroupId,
+    limits::{OUTCOME_BYTES_MAX, RESERVED_KEY_PREFIX},
+    rows::RaftRow,
+};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::apply::{ApplyError, Bounds, Effect, run};
-use crate::codec::{decode_outcome, encode_command, encode_outcome};
-use crate::command::{Command, Outcome};
-use crate::entry::IdempotencyTerms;
-use crate::lease::{LeaseCommand, LeaseOutcome};
-use crate::provisional;
-use crate::records::{self, record_key};
-use crate::restore::RestoredOnce;
+use crate::{
+    apply::{ApplyError, Bounds, Effect, run},
+    codec::{decode_outcome, encode_command, encode_outcome},
+    command::{Command, Outcome},
+    entry::IdempotencyTerms,
+    lease::{LeaseCommand, LeaseOutcome},
+    provisional, records,
+    restore::RestoredOnce,
+};
 
-const CLOCK: u8 = b'c';
-const RECORD: u8 = b'k';
-const ORDER: u8 = b'o';
-const CHUNK: u8 = b'p';
 /// Most keys that one entry forgets. It is more than the one that an entry adds, so that a lowered limit is
 /// reached, and small enough to keep entries fast.
 const FORGOTTEN_MAX: usize = 4;
@@ -116,7 +116,7 @@ impl<'a> IdempotencyTable<'a> {
             }
         };
         if clock != clock_before {
-            self.put(&record_key(CLOCK, &[]), clock.encode())?;
+            self.put(&RaftRow::IdempotencyClock.key(&[]), clock.encode())?;
         }
         Ok(effect)
     }
@@ -131,7 +131,7 @@ impl<'a> IdempotencyTable<'a> {
         let mut clock = self.clock()?;
         clock.now_ms = clock.now_ms.saturating_add(once.elapsed_ms);
         self.add(&mut clock, once, fingerprint(command), outcome)?;
-        Ok(self.put(&record_key(CLOCK, &[]), clock.encode())?)
+        Ok(self.put(&RaftRow::IdempotencyClock.key(&[]), clock.encode())?)
     }
 
     /// Upper bound for the indexes of all entries whose keys were forgotten.
@@ -160,7 +160,7 @@ impl<'a> IdempotencyTable<'a> {
         let mut clock = self.clock()?;
         let clock_before = clock;
         for RestoredOnce { key, fingerprint, outcome, age_ms } in records {
-            if self.rows.meta(self.group, &record_key(RECORD, &[&key]))?.is_some() {
+            if self.rows.meta(self.group, &RaftRow::IdempotencyKey.key(&[&key]))?.is_some() {
                 continue;
             }
             let used_ms = clock.now_ms.saturating_sub(age_ms);
@@ -171,7 +171,7 @@ impl<'a> IdempotencyTable<'a> {
             clock.keys = clock.keys.saturating_add(1);
         }
         if clock != clock_before {
-            self.put(&record_key(CLOCK, &[]), clock.encode())?;
+            self.put(&RaftRow::IdempotencyClock.key(&[]), clock.encode())?;
         }
         Ok(())
     }
@@ -185,11 +185,11 @@ impl<'a> IdempotencyTable<'a> {
         used_ms: u64,
     ) -> Result<(), StoreError> {
         let (first, rest) = outcome.split_at(outcome.len().min(FIRST_BYTES_MAX));
-        self.put(&record_key(RECORD, &[key]), [&fingerprint[..], first].concat())?;
+        self.put(&RaftRow::IdempotencyKey.key(&[key]), [&fingerprint[..], first].concat())?;
         for (number, chunk) in (0_u16..).zip(rest.chunks(RECORD_BYTES_MAX)) {
             self.put(&chunk_key(key, number), chunk.to_vec())?;
         }
-        let order_key = record_key(ORDER, &[&self.index.to_be_bytes(), key]);
+        let order_key = RaftRow::IdempotencyOrder.key(&[&self.index.to_be_bytes(), key]);
         self.put(&order_key, used_ms.to_le_bytes().to_vec())
     }
 
@@ -199,8 +199,8 @@ impl<'a> IdempotencyTable<'a> {
         if clock.keys <= once.keys_max && !expired(clock.oldest_ms, clock.now_ms) {
             return Ok(());
         }
-        let start = record_key(ORDER, &[&clock.oldest_index.to_be_bytes()]);
-        let end = record_key(ORDER + 1, &[]);
+        let start = RaftRow::IdempotencyOrder.key(&[&clock.oldest_index.to_be_bytes()]);
+        let end = RaftRow::IdempotencyOrder.end();
         let mut oldest = Vec::new();
         self.rows.scan(self.group, &start, Some(&end), &mut |key, row| {
             oldest.push((key.to_vec(), row.value));
@@ -219,7 +219,7 @@ impl<'a> IdempotencyTable<'a> {
             }
             types::mark!("key_forgotten");
             provisional::note_forgotten(self.rows, self.group, self.state, clock.oldest_index)?;
-            self.delete(&record_key(RECORD, &[key]))?;
+            self.delete(&RaftRow::IdempotencyKey.key(&[key]))?;
             let mut chunks = Vec::new();
             let (first, last) = (chunk_key(key, 0), chunk_key(key, u16::MAX));
             self.rows.scan_meta(self.group, &first, Some(&last), &mut |chunk, _| {
@@ -236,7 +236,7 @@ impl<'a> IdempotencyTable<'a> {
     }
 
     fn clock(&self) -> Result<Clock, ApplyError> {
-        match self.rows.get(self.group, &record_key(CLOCK, &[]))? {
+        match self.rows.get(self.group, &RaftRow::IdempotencyClock.key(&[]))? {
             None => Ok(Clock::default()),
             Some(row) => Clock::decode(&row.value).ok_or_else(|| self.bad("the clock has another length")),
         }
@@ -272,7 +272,7 @@ pub(crate) fn replay(
     fingerprint: [u8; FINGERPRINT_BYTES],
 ) -> Result<Option<Effect>, ApplyError> {
     let bad = |reason: String| ApplyError::BadRecord { group, reason };
-    let Some(record) = rows.get(group, &record_key(RECORD, &[key]))? else { return Ok(None) };
+    let Some(record) = rows.get(group, &RaftRow::IdempotencyKey.key(&[key]))? else { return Ok(None) };
     let Some((recorded, outcome)) = record.value.split_first_chunk::<FINGERPRINT_BYTES>() else {
         return Err(bad("it has no fingerprint".into()));
     };
@@ -294,7 +294,7 @@ type KeyVisitor<'a> = dyn FnMut(RestoredOnce) -> bool + 'a;
 
 /// First possible record of the keys in the order of their first use.
 pub(crate) fn first_used() -> Vec<u8> {
-    record_key(ORDER, &[])
+    RaftRow::IdempotencyOrder.key(&[])
 }
 
 /// Makes the keys that were used after an index match no command. A retry then neither runs again nor gets the
@@ -305,9 +305,9 @@ pub(crate) fn withhold_after(
     state: &mut GroupState,
     index: u64,
 ) -> Result<(), StoreError> {
-    let (start, mut keys) = (record_key(ORDER, &[&(index + 1).to_be_bytes()]), Vec::new());
-    rows.scan_meta(group, &start, Some(&record_key(ORDER + 1, &[])), &mut |order_key, _| {
-        keys.extend(order_key.get(start.len()..).map(|key| record_key(RECORD, &[key])));
+    let (start, mut keys) = (RaftRow::IdempotencyOrder.key(&[&(index + 1).to_be_bytes()]), Vec::new());
+    rows.scan_meta(group, &start, Some(&RaftRow::IdempotencyOrder.end()), &mut |order_key, _| {
+        keys.extend(order_key.get(start.len()..).map(|key| RaftRow::IdempotencyKey.key(&[key])));
         true
     })?;
     for key in keys {
@@ -331,16 +331,17 @@ pub(crate) fn read(
         file: format!("the state of group {group}"),
         reason: format!("an idempotency record cannot be decoded: {what}"),
     };
-    let clock = rows.get(group, &record_key(CLOCK, &[]))?;
+    let clock = rows.get(group, &RaftRow::IdempotencyClock.key(&[]))?;
     let clock = clock.map(|row| Clock::decode(&row.value).ok_or_else(|| bad("the clock"))).transpose()?;
     let now_ms = clock.unwrap_or_default().now_ms;
     let (mut next, mut failed) = (None, None);
-    rows.scan(group, from, Some(&record_key(ORDER + 1, &[])), &mut |order_key, used| {
+    rows.scan(group, from, Some(&RaftRow::IdempotencyOrder.end()), &mut |order_key, used| {
         let read = || -> Result<RestoredOnce, StoreError> {
             let key = order_key.get(RESERVED_KEY_PREFIX.len() + 1 + 8..).ok_or_else(|| bad("its place"))?;
             let used_ms = used.value.as_slice().try_into().map_err(|_| bad("its time"))?;
-            let record =
-                rows.get(group, &record_key(RECORD, &[key]))?.ok_or_else(|| bad("it has no outcome"))?;
+            let record = rows
+                .get(group, &RaftRow::IdempotencyKey.key(&[key]))?
+                .ok_or_else(|| bad("it has no outcome"))?;
             let split = record.value.split_first_chunk::<FINGERPRINT_BYTES>();
             let (fingerprint, outcome) = split.ok_or_else(|| bad("it has no fingerprint"))?;
             let mut outcome = outcome.to_vec();
@@ -385,5 +386,5 @@ impl Clock {
 /// Key of a further piece of an outcome that exceeds the first record. The length before the idempotency key
 /// separates the pieces of one key from those of all others.
 fn chunk_key(key: &[u8], number: u16) -> Vec<u8> {
-    record_key(CHUNK, &[&[key.len() as u8], key, &number.to_be_bytes()])
+    RaftRow::OutcomeChunk.key(&[&[key.len() as u8], key, &number.to_be_bytes()])
 }

@@ -14,12 +14,10 @@
 //! write.
 
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
-use types::GroupId;
+use types::{GroupId, rows::RaftRow};
 
-use crate::records::{self, record_key};
+use crate::records;
 
-const TERM: u8 = b't';
-const EARLY: u8 = b'u';
 /// Number of terms that are kept: half a day of them if there is an election every minute.
 pub const TERMS_MAX: usize = 1_024;
 
@@ -52,7 +50,7 @@ pub fn term_of(rows: &dyn ReadRows, group: GroupId, index: u64) -> Result<TermLo
 /// # Errors
 /// If the store cannot be read.
 pub fn acknowledges_early(rows: &dyn ReadRows, group: GroupId) -> Result<bool, StoreError> {
-    Ok(rows.meta(group, &record_key(EARLY, &[]))?.is_some())
+    Ok(rows.meta(group, &RaftRow::EarlyAck.key(&[]))?.is_some())
 }
 
 /// Records the first entry of a term.
@@ -69,9 +67,9 @@ pub(crate) fn note_term(
     })?;
     let surplus = (terms.len() + 1).saturating_sub(TERMS_MAX);
     for old in &terms[..surplus] {
-        records::delete(rows, group, state, &record_key(TERM, &[&old.to_be_bytes()]))?;
+        records::delete(rows, group, state, &RaftRow::Term.key(&[&old.to_be_bytes()]))?;
     }
-    let key = record_key(TERM, &[&term.to_be_bytes()]);
+    let key = RaftRow::Term.key(&[&term.to_be_bytes()]);
     records::put(rows, group, state, &key, index.to_le_bytes().to_vec())
 }
 
@@ -81,7 +79,7 @@ pub(crate) fn note_early(
     group: GroupId,
     state: &mut GroupState,
 ) -> Result<(), StoreError> {
-    let key = record_key(EARLY, &[]);
+    let key = RaftRow::EarlyAck.key(&[]);
     if rows.meta(group, &key)?.is_none() {
         records::put(rows, group, state, &key, Vec::new())?;
     }
@@ -94,7 +92,7 @@ fn each(
     group: GroupId,
     visit: &mut dyn FnMut(u64, u64) -> bool,
 ) -> Result<(), StoreError> {
-    let (start, end) = (record_key(TERM, &[]), record_key(TERM + 1, &[]));
+    let (start, end) = (RaftRow::Term.key(&[]), RaftRow::Term.end());
     rows.scan(group, &start, Some(&end), &mut |key, row| {
         let term = key[start.len()..].try_into().map(u64::from_be_bytes);
         let first = row.value.as_slice().try_into().map(u64::from_le_bytes);

@@ -1,12 +1,12 @@
 //! Direct reads of a replica's rows, bypassing the replica. Backups of leaderless keyspaces use them.
 
-use types::clock::VersionVector;
+use types::{clock::VersionVector, rows::LeaderlessRow};
 use values::codec::{CodecError, Reader, encode_value};
 
 use crate::{
     parts::read_value,
     record::read_vector,
-    rows::{OWN, ReplicaFailure, Rows, key_of_row, values_end, values_prefix},
+    rows::{ReplicaFailure, Rows, key_of_row, values_end, values_prefix},
     state::corrupt,
     superseded::{self, SupersededRecord},
 };
@@ -24,7 +24,7 @@ pub fn missing<R: Rows>(rows: &R) -> Result<VersionVector, ReplicaFailure<R::Err
         read_vector(&mut from)?;
         read_vector(&mut from)
     };
-    let own = rows.get(OWN).map_err(ReplicaFailure::Rows)?;
+    let own = rows.get(&[LeaderlessRow::Own as u8]).map_err(ReplicaFailure::Rows)?;
     own.map_or(Ok(VersionVector::default()), |own| after(&own).map_err(corrupt("the replica's own row")))
 }
 

@@ -15,7 +15,7 @@
 //! Not promised: that a key lives its whole time where the clock of another replica is ahead by more than
 //! [`PATIENCE_MS`]. A node therefore corrects its clock by the majority's before it passes the time to a replica.
 
-use types::clock::Dot;
+use types::{clock::Dot, rows::LeaderlessRow};
 use values::{Body, Value};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -32,8 +32,6 @@ pub(crate) const PATIENCE_MS: u64 = 1_000;
 pub(crate) const CATCH_UP_MS: u64 = 3_000;
 /// Maximum number of expired keys that are deleted in one batch.
 const KEYS_AT_ONCE: usize = 128;
-/// First byte of the keys of rows that name keys by their expiry time.
-const PREFIX: u8 = b'e';
 
 /// Metadata of a value that a replica stores separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,7 +56,7 @@ impl ValueMetadata {
         let expiry = value.next_end().map(|(at_ms, Dot { actor, .. })| {
             // Hash the key, because a key may already be as long as a row's key can be.
             let print = xxh3_128(key).to_be_bytes();
-            let row = [&[PREFIX][..], &at_ms.to_be_bytes(), &print].concat();
+            let row = [&[LeaderlessRow::Expiry as u8][..], &at_ms.to_be_bytes(), &print].concat();
             (row, [&actor.to_be_bytes()[..], key].concat())
         });
         let is_bare = head.map_or(value.is_empty() && !value.is_gone(), |head| !head.has_content());
@@ -84,7 +82,7 @@ impl State {
         from: Option<&[u8]>,
     ) -> Result<ExpiredKeys, ReplicaFailure<R::Error>> {
         let ExpiredKeys { mut keys, mut next } = ExpiredKeys::default();
-        let row = |at_ms: u64| [&[PREFIX][..], &at_ms.to_be_bytes()].concat();
+        let row = |at_ms: u64| [&[LeaderlessRow::Expiry as u8][..], &at_ms.to_be_bytes()].concat();
         let end = row(now_ms.saturating_add(1));
         let patient = row(now_ms.saturating_sub(PATIENCE_MS));
         let mut visit = |row: &[u8], stored: &[u8]| {
@@ -98,7 +96,8 @@ impl State {
             }
             next.is_none()
         };
-        rows.range(from.unwrap_or(&[PREFIX]), Some(&end), &mut visit).map_err(ReplicaFailure::Rows)?;
+        rows.range(from.unwrap_or(&[LeaderlessRow::Expiry as u8]), Some(&end), &mut visit)
+            .map_err(ReplicaFailure::Rows)?;
         if !self.after.is_empty() {
             let mut here = Vec::new();
             for key in keys {

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use types::rows::LeaderlessRow;
 use values::{
     Value,
     codec::{Reader, Writer},
@@ -18,8 +19,6 @@ use crate::{
     state::corrupt,
 };
 
-/// First byte of the keys of the index's rows.
-const PREFIX: u8 = b'f';
 /// Most members or fields whose floors are dropped in one batch.
 const NAMES_AT_ONCE: usize = 1_024;
 
@@ -31,7 +30,7 @@ pub(crate) type NamesByKey = BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>;
 pub(crate) struct FloorRows(BTreeMap<Vec<u8>, Vec<u8>>);
 
 fn prefix(actor: u64) -> Vec<u8> {
-    [&[PREFIX][..], &actor.to_be_bytes()].concat()
+    [&[LeaderlessRow::Floor as u8][..], &actor.to_be_bytes()].concat()
 }
 
 impl FloorRows {

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{NodeId, limits::VALUE_BYTES_MAX};
+use types::{NodeId, limits::VALUE_BYTES_MAX, rows::LeaderlessRow};
 use values::{Body, Operation, Refusal};
 
 use crate::{
@@ -30,8 +30,6 @@ const SIBLINGS_BYTES_MAX: usize = 16 * 1024 * 1024;
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
 /// Time for which a long response is kept after the last request for a chunk, in milliseconds.
 const KEEP_MS: u64 = 10_000;
-/// First byte of the keys of rows with the pieces of a record.
-const PIECE: u8 = b's';
 
 /// A value above [`VALUE_BYTES_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +84,7 @@ impl LongResponses {
 pub(crate) struct Pieces(u64);
 
 fn piece_row(number: u64) -> Vec<u8> {
-    [&[PIECE][..], &number.to_be_bytes()].concat()
+    [&[LeaderlessRow::RecordPiece as u8][..], &number.to_be_bytes()].concat()
 }
 
 impl Pieces {
@@ -96,7 +94,12 @@ impl Pieces {
             count += 1;
             true
         };
-        rows.range(&[PIECE], Some(&[PIECE + 1]), &mut visit).map_err(ReplicaFailure::Rows)?;
+        rows.range(
+            &[LeaderlessRow::RecordPiece as u8],
+            Some(&[LeaderlessRow::RecordPiece as u8 + 1]),
+            &mut visit,
+        )
+        .map_err(ReplicaFailure::Rows)?;
         Ok(Pieces(count))
     }
 

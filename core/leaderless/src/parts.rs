@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use types::rows::LeaderlessRow;
 use values::{
     Kind, UnloadedSize, Value,
     codec::{CodecError, Reader, Writer, decode_value, encode_value, limited_bytes, malformed},
@@ -27,8 +28,6 @@ use crate::{
 pub(crate) const WHOLE_NAMES_MAX: u64 = 16;
 /// First byte of a head. A value that is kept whole begins with a different byte.
 const HEAD: u8 = 0x80;
-/// First byte of the keys of rows with pieces.
-const PIECE: u8 = b'p';
 
 /// Head of a value that is kept in pieces.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +79,7 @@ pub(crate) fn read_value<R: Rows>(
 }
 
 fn pieces_prefix(key: &[u8]) -> Vec<u8> {
-    [&[PIECE][..], &xxh3_128(key).to_be_bytes()].concat()
+    [&[LeaderlessRow::ValuePiece as u8][..], &xxh3_128(key).to_be_bytes()].concat()
 }
 
 fn piece_row(key: &[u8], name: &[u8]) -> Vec<u8> {

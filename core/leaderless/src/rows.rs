@@ -1,6 +1,7 @@
 //! Rows of a replica: one for each key that has a value, and a few for metadata. The keys of one leaf of the digest
 //! tree have adjacent rows, which begin with the leaf's number.
 
+use types::rows::LeaderlessRow;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Ordered rows of one replica. A change is visible to later reads immediately, and becomes durable with the log record
@@ -58,14 +59,8 @@ pub enum ReplicaFailure<E> {
     },
 }
 
-/// The row with the replica's own metadata.
-pub(crate) const OWN: &[u8] = b"m";
-/// The empty row that exists once operations follow [`values::Rules::Concurrent`].
-pub(crate) const CONCURRENT_RULES: &[u8] = b"r";
 /// Key of the empty row of a replica that joined the group later, and has copied its data.
-pub(crate) const FILLED: &[u8] = b"mf";
-const VALUE: u8 = b'v';
-const KEY: u8 = b'k';
+pub(crate) const FILLED: &[u8] = &[LeaderlessRow::Own as u8, b'f'];
 
 /// The leaf of the digest tree that a key belongs to.
 pub(crate) fn leaf_of(key: &[u8]) -> u16 {
@@ -74,14 +69,14 @@ pub(crate) fn leaf_of(key: &[u8]) -> u16 {
 
 /// First bytes of the keys of rows with values, of one leaf or of all.
 pub(crate) fn values_prefix(leaf: Option<u16>) -> Vec<u8> {
-    let mut prefix = vec![VALUE];
+    let mut prefix = vec![LeaderlessRow::Value as u8];
     prefix.extend(leaf.into_iter().flat_map(u16::to_be_bytes));
     prefix
 }
 
 /// Exclusive end of the rows of all values.
 pub(crate) fn values_end() -> Vec<u8> {
-    vec![VALUE + 1]
+    vec![LeaderlessRow::Value as u8 + 1]
 }
 
 pub(crate) fn value_row(key: &[u8]) -> Vec<u8> {
@@ -95,10 +90,10 @@ pub(crate) fn key_of_row(row: &[u8]) -> &[u8] {
 
 /// Key of the empty row by which a key is listed in key order.
 pub(crate) fn key_row(key: &[u8]) -> Vec<u8> {
-    [&[KEY], key].concat()
+    [&[LeaderlessRow::Key as u8], key].concat()
 }
 
 /// Exclusive end of the rows that order the keys.
 pub(crate) fn keys_end() -> Vec<u8> {
-    vec![KEY + 1]
+    vec![LeaderlessRow::Key as u8 + 1]
 }

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use types::{
     Hlc,
     clock::{Dot, VersionVector, VersionVectorError},
+    rows::LeaderlessRow,
 };
 use values::{
     Answer, Delta, HiddenAssignment, Kind, Operation, Refusal, Rules, Stamp, UnloadedSize, Value,
@@ -27,9 +28,7 @@ use crate::{
     message::KnownChanges,
     parts::{Head, Parts, WHOLE_NAMES_MAX, fingerprint_in_parts, is_head, read_value},
     record::{Change, Record, Write, encode_write, read_vector, write_vector},
-    rows::{
-        CONCURRENT_RULES, FILLED, OWN, ReplicaFailure, Rows, key_of_row, key_row, value_row, values_prefix,
-    },
+    rows::{FILLED, ReplicaFailure, Rows, key_of_row, key_row, value_row, values_prefix},
     superseded::List,
     tree::Tree,
 };
@@ -134,11 +133,11 @@ impl State {
             #[cfg(feature = "planted")]
             planted: None,
         };
-        if let Some(own) = rows.get(OWN).map_err(ReplicaFailure::Rows)? {
+        if let Some(own) = rows.get(&[LeaderlessRow::Own as u8]).map_err(ReplicaFailure::Rows)? {
             let dropped = state.read_own(&own).map_err(corrupt("the replica's own row"))?;
             state.list = List::open(rows, dropped)?;
         }
-        if rows.get(CONCURRENT_RULES).map_err(ReplicaFailure::Rows)?.is_some() {
+        if rows.get(&[LeaderlessRow::ConcurrentRules as u8]).map_err(ReplicaFailure::Rows)?.is_some() {
             state.rules = Rules::Concurrent;
         }
         state.sum_up(rows)?;
@@ -211,7 +210,7 @@ impl State {
         if self.parts {
             to.flag(true);
         }
-        rows.put(OWN, to.0);
+        rows.put(&[LeaderlessRow::Own as u8], to.0);
     }
 
     /// All changes on which the values may depend: the causal context of a client that reads here.
@@ -342,7 +341,7 @@ impl State {
             }
             Record::ConcurrentRules => {
                 self.rules = Rules::Concurrent;
-                rows.put(CONCURRENT_RULES, Vec::new());
+                rows.put(&[LeaderlessRow::ConcurrentRules as u8], Vec::new());
                 Effect::Silent
             }
             Record::Filled => {

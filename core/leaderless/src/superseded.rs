@@ -8,7 +8,7 @@
 //! peer had already merged gets those writes from its peers' lists: replicas report a digest of their lists, and a
 //! replica whose digest differs requests the missing items. Lists merge like sets, so that they all converge.
 
-use types::Hlc;
+use types::{Hlc, rows::LeaderlessRow};
 use values::{
     HiddenAssignment, Stamp,
     codec::{CodecError, Reader, Writer, malformed},
@@ -26,7 +26,7 @@ pub const LISTED_MAX: u64 = 1_000;
 /// Maximum length of the kept beginning of a superseded value, in bytes.
 pub const KEPT_BYTES_MAX: usize = 1_024;
 /// First byte of the keys of the list's rows.
-const PREFIX: &[u8] = b"c";
+const PREFIX: &[u8] = &[LeaderlessRow::Superseded as u8];
 
 /// A write that reads do not return, because a concurrent write was later.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,6 +17,7 @@ pub mod placement;
 pub mod plan;
 pub mod planted;
 pub mod receipt;
+pub mod rows;
 pub mod session;
 pub mod shard;
 pub mod time;

@@ -1,5 +1,7 @@
 //! Every limit that a user or a peer can reach, in one place, with its default and reason.
 
+use crate::rows::RaftRow;
+
 /// Longest key, in bytes. Keys are stored in index pages and in memory. Typical keys of etcd and Redis are much
 /// shorter.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
@@ -146,22 +148,17 @@ pub fn is_reserved_key(key: &[u8]) -> bool {
 #[inline]
 pub fn is_history_key(key: &[u8]) -> bool {
     key.strip_prefix(&RESERVED_KEY_PREFIX)
-        .and_then(<[u8]>::first)
-        .is_some_and(|kind| HISTORY_KINDS.contains(kind))
+        .and_then(RaftRow::of)
+        .is_some_and(|kind| HISTORY_KINDS.contains(&kind))
 }
 
-/// The bytes after the reserved prefix that mark records of the history, in ascending order: events and versions.
-pub const HISTORY_KINDS: [u8; 2] = *b"hv";
-
-/// The byte after the reserved prefix that marks the record of a key with pages or a deadline.
-pub const KEY_RECORD_KIND: u8 = b'f';
-/// The byte after the reserved prefix that marks a page of a Redis collection. Two numbers follow.
-pub const PAGE_KIND: u8 = b'd';
+/// The kinds of the records of the history, in the order of their keys.
+pub const HISTORY_KINDS: [RaftRow; 2] = [RaftRow::Event, RaftRow::Version];
 
 /// Whether a key belongs to a page of a Redis collection. Its value may be long, and counts towards the quota.
 #[inline]
 pub fn is_page_key(key: &[u8]) -> bool {
-    matches!(key.strip_prefix(&RESERVED_KEY_PREFIX), Some([PAGE_KIND, numbers @ ..]) if numbers.len() == 16)
+    RaftRow::Page.suffix(key).is_some_and(|numbers| numbers.len() == 16)
 }
 
 /// Longest key of a row, in bytes: that of a version in the history. It has a prefix of 9 bytes, the escaped key

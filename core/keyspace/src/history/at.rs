@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 
 use storage::{ReadRows, Row, RowMeta, StoreError};
-use types::GroupId;
+use types::{GroupId, rows::RaftRow};
 
-use super::{VERSION, corrupt, floor, split_version_key, version_key, versions_from};
-use crate::command::{KeyRange, Query, QueryAnswer};
-use crate::query::{Counter, Page, visible_end};
-use crate::records::record_key;
+use super::{corrupt, floor, split_version_key, version_key, versions_from};
+use crate::{
+    command::{KeyRange, Query, QueryAnswer},
+    query::{Counter, Page, visible_end},
+};
 
 /// Most versions, and most newest rows, that one page examines. The page then ends with the keys found so far.
 const VERSIONS_MAX: usize = 10_000;
@@ -281,7 +282,7 @@ pub(crate) fn walk(
     let mut known_to = None;
     let versions_end = match range.end {
         Some(_) => versions_from(end),
-        None => record_key(VERSION + 1, &[]),
+        None => RaftRow::Version.end(),
     };
     let mut failed = None;
     rows.scan_meta(group, &versions_from(&range.start), Some(&versions_end), &mut |version, meta| {

@@ -2,16 +2,13 @@
 //! steps.
 
 use storage::{GroupState, ReadRows, RowMeta, StoreError, WriteRows};
-use types::GroupId;
+use types::{GroupId, rows::RaftRow};
 
-use super::marks::remove_compacted_marks;
 use super::{
-    EVENT, EVENT_HEAD_BYTES, FLOOR, RECLAIM_EVENTS_MAX, VERSION, corrupt, events_after, split_event,
+    EVENT_HEAD_BYTES, RECLAIM_EVENTS_MAX, corrupt, events_after, marks::remove_compacted_marks, split_event,
     version_key,
 };
-use crate::apply::subtract;
-use crate::command::Outcome;
-use crate::records::{self, record_key};
+use crate::{apply::subtract, command::Outcome, records};
 
 /// Progress of compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,8 +46,8 @@ pub fn floor(rows: &dyn ReadRows, group: GroupId) -> Result<Floor, StoreError> {
 /// Whether a group's history has neither events nor versions.
 pub(crate) fn is_empty(rows: &dyn ReadRows, group: GroupId) -> Result<bool, StoreError> {
     let mut is_empty = true;
-    for kind in [EVENT, VERSION] {
-        rows.scan_meta(group, &record_key(kind, &[]), Some(&record_key(kind + 1, &[])), &mut |_, _| {
+    for kind in [RaftRow::Event, RaftRow::Version] {
+        rows.scan_meta(group, &kind.key(&[]), Some(&kind.end()), &mut |_, _| {
             is_empty = false;
             false
         })?;
@@ -63,15 +60,15 @@ pub(crate) fn is_empty(rows: &dyn ReadRows, group: GroupId) -> Result<bool, Stor
 /// # Errors
 /// If the store cannot be read.
 pub fn count_records(rows: &dyn ReadRows, group: GroupId) -> Result<(u64, u64), StoreError> {
-    let count = |kind: u8| {
+    let count = |kind: RaftRow| {
         let mut count = 0;
-        rows.scan_meta(group, &record_key(kind, &[]), Some(&record_key(kind + 1, &[])), &mut |_, _| {
+        rows.scan_meta(group, &kind.key(&[]), Some(&kind.end()), &mut |_, _| {
             count += 1;
             true
         })?;
         Ok::<u64, StoreError>(count)
     };
-    Ok((count(EVENT)?, count(VERSION)?))
+    Ok((count(RaftRow::Event)?, count(RaftRow::Version)?))
 }
 
 /// Makes the revisions of a group without entries begin above this one. Earlier revisions count as compacted.
@@ -174,7 +171,7 @@ pub(crate) fn reclaim(
 }
 
 fn floor_key() -> Vec<u8> {
-    record_key(FLOOR, &[])
+    RaftRow::HistoryFloor.key(&[])
 }
 
 fn set_floor(

@@ -11,10 +11,13 @@
 
 use prost::Message;
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
-use types::GroupId;
+use types::{
+    GroupId,
+    rows::{ClockRow, RaftRow},
+};
 
 use super::{corrupt, floor};
-use crate::records::{self, record_key};
+use crate::records;
 
 /// Time after a mark in which a leader accepts changes without another mark, in milliseconds. It is part of the effect
 /// of a marked entry.
@@ -24,8 +27,6 @@ pub const MARK_SPAN_MS: u64 = 500;
 pub const MARKS_UNJOINED: u64 = 8_192;
 /// Most marks that a new mark removes. Compaction removes marks too, but only while it has events to remove.
 const REMOVED_BY_MARK_MAX: usize = 2;
-
-const CLOCK: u8 = b'b';
 
 /// The changes between two marked entries.
 #[derive(Clone, Copy)]
@@ -169,9 +170,9 @@ fn oldest(rows: &dyn ReadRows, group: GroupId, most: usize) -> Result<Vec<(Vec<u
 }
 
 fn mark_key(number: u64) -> Vec<u8> {
-    record_key(CLOCK, &[b"m", &number.to_be_bytes()])
+    RaftRow::Clock.key(&[&[ClockRow::TimeMark as u8], &number.to_be_bytes()])
 }
 
 fn counter_key() -> Vec<u8> {
-    record_key(CLOCK, &[b"n"])
+    RaftRow::Clock.key(&[&[ClockRow::NextTimeMark as u8]])
 }

@@ -44,26 +44,21 @@ pub(crate) use messages::{AtBody, CompactBody, CompactedBody, NotReadableBody, R
 pub(crate) use record::Recorder;
 pub(crate) use traces::RecordTrace;
 
-use types::limits::RESERVED_KEY_PREFIX;
+use types::{limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
-use crate::records::record_key;
-
-const EVENT: u8 = b'h';
-const VERSION: u8 = b'v';
-const FLOOR: u8 = b'w';
 /// Length of an event's key before its number.
 const EVENT_HEAD_BYTES: usize = RESERVED_KEY_PREFIX.len() + 1 + 8;
 
 /// Key of the event with this number in a revision.
 fn event_key(revision: u64, number: u32) -> Vec<u8> {
-    record_key(EVENT, &[&revision.to_be_bytes(), &number.to_be_bytes()])
+    RaftRow::Event.key(&[&revision.to_be_bytes(), &number.to_be_bytes()])
 }
 
 /// First possible event key after this revision.
 fn events_after(revision: u64) -> Vec<u8> {
     match revision.checked_add(1) {
         Some(next) => event_key(next, 0),
-        None => record_key(EVENT + 1, &[]),
+        None => RaftRow::Event.end(),
     }
 }
 
@@ -79,7 +74,7 @@ pub(crate) fn version_key(key: &[u8], mod_revision: u64) -> Vec<u8> {
 fn versions_from(key: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(RESERVED_KEY_PREFIX.len() + 1 + key.len() + 10);
     bytes.extend_from_slice(&RESERVED_KEY_PREFIX);
-    bytes.push(VERSION);
+    bytes.push(RaftRow::Version as u8);
     for &byte in key {
         bytes.push(byte);
         if byte == 0 {
@@ -91,7 +86,7 @@ fn versions_from(key: &[u8]) -> Vec<u8> {
 
 /// The key and the modification revision in a version's key; `None` if it has another format.
 fn split_version_key(bytes: &[u8]) -> Option<(Vec<u8>, u64)> {
-    let rest = bytes.strip_prefix(&RESERVED_KEY_PREFIX)?.strip_prefix(&[VERSION])?;
+    let rest = RaftRow::Version.suffix(bytes)?;
     let (escaped, revision) = rest.split_last_chunk::<8>()?;
     let escaped = escaped.strip_suffix(&[0, 0])?;
     let mut key = Vec::with_capacity(escaped.len());

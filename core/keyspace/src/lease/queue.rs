@@ -12,11 +12,12 @@
 //!   leader checks its blocked reads again when the number changes.
 
 use storage::{ReadRows, RowMeta, StoreError};
-use types::{GroupId, LeaseId, limits::LOCK_QUEUE_COUNT_MAX};
+use types::{GroupId, LeaseId, limits::LOCK_QUEUE_COUNT_MAX, rows::RaftRow};
 
-use super::LockHolder;
-use super::records::{NAMED, Records, bad, number};
-use crate::records::record_key;
+use super::{
+    LockHolder,
+    records::{Records, bad, number},
+};
 
 const PLACE: &[u8] = b"q";
 const CHANGES: &[u8] = b"c";
@@ -38,7 +39,7 @@ fn names(key: &[u8]) -> Option<(&[u8], LeaseId)> {
 /// # Errors
 /// If the store cannot be read. An invalid record counts as 0.
 pub fn lock_changes(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreError> {
-    let row = rows.get(group, &record_key(NAMED, &[CHANGES]))?;
+    let row = rows.get(group, &RaftRow::Queue.key(&[CHANGES]))?;
     Ok(row.and_then(|row| number(&row.value)).unwrap_or(0))
 }
 
@@ -91,7 +92,7 @@ pub(super) fn changed(
     };
     if concerned {
         let changes = lock_changes(records.rows, records.group)? + 1;
-        records.put(&record_key(NAMED, &[CHANGES]), changes.to_le_bytes().to_vec())?;
+        records.put(&RaftRow::Queue.key(&[CHANGES]), changes.to_le_bytes().to_vec())?;
     }
     Ok(())
 }
@@ -156,5 +157,5 @@ pub(super) fn look(
 }
 
 fn place_key(name: &[u8], token: u64) -> Vec<u8> {
-    record_key(NAMED, &[PLACE, &(name.len() as u16).to_be_bytes(), name, &token.to_be_bytes()])
+    RaftRow::Queue.key(&[PLACE, &(name.len() as u16).to_be_bytes(), name, &token.to_be_bytes()])
 }

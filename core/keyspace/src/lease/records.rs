@@ -15,18 +15,11 @@ use storage::{GroupState, ReadRows, RowMeta, StoreError, WriteRows};
 use types::{
     GroupId, LeaseId,
     limits::{LEASE_KEYS_MAX, LEASES_MAX},
+    rows::RaftRow,
 };
 
 use super::{LeaseOutcome, queue};
-use crate::{
-    apply::subtract,
-    records::{self, record_key},
-};
-
-const LEASE: u8 = b'l';
-const BOUND: u8 = b'm';
-/// First letter of all records of queues, which a second letter distinguishes.
-pub(super) const NAMED: u8 = b'n';
+use crate::{apply::subtract, records};
 
 /// Last byte of a lease's record that has an end on the shard's clock.
 const HAS_END: u8 = 1;
@@ -292,7 +285,7 @@ pub fn leases(
     visit: &mut dyn FnMut(LeaseId, LeaseRecord) -> bool,
 ) -> Result<(), StoreError> {
     let start = lease_key(LeaseId(after.map_or(0, |after| after.0) + 1));
-    let end = record_key(LEASE + 1, &[]);
+    let end = RaftRow::Lease.end();
     rows.scan(group, &start, Some(&end), &mut |key, row| {
         let id = key[count_key().len()..].try_into().map(u64::from_be_bytes);
         match (id, LeaseRecord::decode(&row.value)) {
@@ -303,15 +296,15 @@ pub fn leases(
 }
 
 fn count_key() -> Vec<u8> {
-    record_key(LEASE, &[])
+    RaftRow::Lease.key(&[])
 }
 
 fn lease_key(id: LeaseId) -> Vec<u8> {
-    record_key(LEASE, &[&id.0.to_be_bytes()])
+    RaftRow::Lease.key(&[&id.0.to_be_bytes()])
 }
 
 fn bound_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
-    record_key(BOUND, &[&id.0.to_be_bytes(), key])
+    RaftRow::LeasedKey.key(&[&id.0.to_be_bytes(), key])
 }
 
 pub(super) fn number(bytes: &[u8]) -> Option<u64> {

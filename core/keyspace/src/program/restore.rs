@@ -5,20 +5,17 @@
 //! restore of pages, so that a repeated step cannot bring back a page that a client has changed.
 
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
-use types::GroupId;
+use types::{GroupId, rows::RaftRow};
 
 use super::{Deadline, KeyRecord, rows::page_key, writer::Writer};
-use crate::records::record_key;
 use crate::restore::{self, RestoredKey, RestoredPage};
 
-const INCOMING: u8 = b'i';
-
 fn incoming_key(collection: u64) -> Vec<u8> {
-    record_key(INCOMING, &[&collection.to_be_bytes()])
+    RaftRow::Incoming.key(&[&collection.to_be_bytes()])
 }
 
 fn closed_key() -> Vec<u8> {
-    record_key(INCOMING, &[])
+    RaftRow::Incoming.key(&[])
 }
 
 /// Writes pages, unless keys were restored already.
@@ -78,7 +75,7 @@ pub(crate) fn keys(
 /// The first collections that no step has given to a key or dropped.
 pub(super) fn incoming(rows: &dyn ReadRows, group: GroupId, most: usize) -> Result<Vec<u64>, StoreError> {
     let mut found = Vec::new();
-    rows.scan_meta(group, &incoming_key(0), Some(&record_key(INCOMING + 1, &[])), &mut |key, _| {
+    rows.scan_meta(group, &incoming_key(0), Some(&RaftRow::Incoming.end()), &mut |key, _| {
         found.extend(key.last_chunk().copied().map(u64::from_be_bytes));
         found.len() < most
     })?;

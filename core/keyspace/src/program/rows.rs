@@ -4,17 +4,10 @@
 
 use bytes::Bytes;
 use storage::{ReadRows, StoreError};
-use types::{
-    GroupId,
-    limits::{KEY_RECORD_KIND, PAGE_KIND, RESERVED_KEY_PREFIX},
-};
+use types::{GroupId, limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
 use super::{Deadline, KeyRecord, PageId};
-use crate::records::record_key;
 
-const EXPIRY: u8 = b'e';
-const TOTALS: u8 = b'j';
-const DROPPED: u8 = b'y';
 /// Length of the reserved prefix with a letter.
 const PREFIX_BYTES: usize = RESERVED_KEY_PREFIX.len() + 1;
 
@@ -77,11 +70,11 @@ impl KeyRecord {
 }
 
 pub(super) fn key_of_record(key: &[u8]) -> Vec<u8> {
-    record_key(KEY_RECORD_KIND, &[key])
+    RaftRow::KeyRecord.key(&[key])
 }
 
 pub(super) fn page_key(page: PageId) -> Vec<u8> {
-    record_key(PAGE_KIND, &[&page.collection.to_be_bytes(), &page.number.to_be_bytes()])
+    RaftRow::Page.key(&[&page.collection.to_be_bytes(), &page.number.to_be_bytes()])
 }
 
 pub(super) fn page_of_key(group: GroupId, key: &[u8]) -> Result<PageId, StoreError> {
@@ -91,15 +84,15 @@ pub(super) fn page_of_key(group: GroupId, key: &[u8]) -> Result<PageId, StoreErr
 }
 
 pub(super) fn expiry_key(clock_ms: u64, key: &[u8]) -> Vec<u8> {
-    record_key(EXPIRY, &[&clock_ms.to_be_bytes(), key])
+    RaftRow::Expiry.key(&[&clock_ms.to_be_bytes(), key])
 }
 
 pub(super) fn totals_key() -> Vec<u8> {
-    record_key(TOTALS, &[])
+    RaftRow::RedisTotals.key(&[])
 }
 
 pub(super) fn dropped_key(position: u64) -> Vec<u8> {
-    record_key(DROPPED, &[&position.to_be_bytes()])
+    RaftRow::Dropped.key(&[&position.to_be_bytes()])
 }
 
 /// The record of a key.
@@ -189,7 +182,7 @@ pub fn visit_records(
     visit: &mut dyn FnMut(&[u8], KeyRecord) -> bool,
 ) -> Result<(), StoreError> {
     let mut result = Ok(true);
-    rows.scan(group, &key_of_record(from), Some(&record_key(KEY_RECORD_KIND + 1, &[])), &mut |key, row| {
+    rows.scan(group, &key_of_record(from), Some(&RaftRow::KeyRecord.end()), &mut |key, row| {
         result = KeyRecord::decode(group, &row.value).map(|record| visit(&key[PREFIX_BYTES..], record));
         result == Ok(true)
     })?;
@@ -204,7 +197,7 @@ pub fn visit_pages(
     visit: &mut dyn FnMut(PageId, Vec<u8>) -> bool,
 ) -> Result<(), StoreError> {
     let mut result = Ok(true);
-    rows.scan(group, &page_key(from), Some(&record_key(PAGE_KIND + 1, &[])), &mut |key, row| {
+    rows.scan(group, &page_key(from), Some(&RaftRow::Page.end()), &mut |key, row| {
         result = page_of_key(group, key).map(|page| visit(page, row.value));
         result == Ok(true)
     })?;

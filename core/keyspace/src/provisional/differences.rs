@@ -5,12 +5,11 @@
 
 use prost::Message;
 use storage::{Row, StoreError};
-use types::{LeaseId, limits::RANGE_BYTES_MAX};
+use types::{LeaseId, limits::RANGE_BYTES_MAX, rows::ProvisionalRow};
 
 use super::{
-    Decision, ProvisionalId, ProvisionalOutcome, Records, Verdict, Write,
-    reconcile::refusal_of,
-    records::{Shard, Table},
+    Decision, ProvisionalId, ProvisionalOutcome, Records, Verdict, Write, reconcile::refusal_of,
+    records::Shard,
 };
 use crate::{Command, Expect, Outcome, Query, QueryAnswer, history, program};
 
@@ -83,14 +82,16 @@ impl Records<'_> {
         let Some(decision) = self.decision(id.dot)?.filter(|decision| decision.id == id) else {
             return Ok(None);
         };
-        self.numbered(Table::Differences, decision.number)?.map(|decision| self.load(decision)).transpose()
+        self.numbered(ProvisionalRow::Differences, decision.number)?
+            .map(|decision| self.load(decision))
+            .transpose()
     }
 
     /// The differences after a number, up to `limit` of them or about [`RANGE_BYTES_MAX`], and whether more follow.
     pub fn differences(self, after: u64, limit: usize) -> Result<(Vec<Difference>, bool), StoreError> {
         let (mut page, mut bytes) = (Vec::new(), 0);
         for decision in
-            self.scan(Table::Differences, (after.saturating_add(1), u64::MAX), limit + 1, |_| true)?
+            self.scan(ProvisionalRow::Differences, (after.saturating_add(1), u64::MAX), limit + 1, |_| true)?
         {
             if page.len() == limit || bytes >= RANGE_BYTES_MAX {
                 return Ok((page, true));
@@ -130,7 +131,7 @@ impl Records<'_> {
 
     fn piece_keys(self, number: u64) -> Result<Vec<Vec<u8>>, StoreError> {
         let (start, end, mut keys) =
-            (Table::Pieces.key([number]), Table::Pieces.key([number + 1]), Vec::new());
+            (ProvisionalRow::Pieces.key([number]), ProvisionalRow::Pieces.key([number + 1]), Vec::new());
         self.rows.scan_meta(self.group, &start, Some(&end), &mut |key, _| {
             keys.push(key.to_vec());
             true
@@ -140,7 +141,7 @@ impl Records<'_> {
 }
 
 fn piece_of(key: &[u8]) -> &[u8] {
-    key.get(Table::Pieces.key([0, 0]).len()..).unwrap_or_default()
+    key.get(ProvisionalRow::Pieces.key([0, 0]).len()..).unwrap_or_default()
 }
 
 impl Shard<'_> {
@@ -193,10 +194,10 @@ impl Shard<'_> {
     ) -> Result<(), StoreError> {
         let bytes = DifferenceBody { write: write.encode(), found }.encode_to_vec();
         for (place, piece) in (0..).zip(bytes.chunks(PIECE_BYTES)) {
-            self.put(&[&Table::Pieces.key([decision.number, place]), piece].concat(), Vec::new())?;
+            self.put(&[&ProvisionalRow::Pieces.key([decision.number, place]), piece].concat(), Vec::new())?;
         }
         self.count(decision, bytes.len() as u64, |sum, by| *sum += by);
-        self.put(&Table::Differences.key([decision.number]), decision.encode())
+        self.put(&ProvisionalRow::Differences.key([decision.number]), decision.encode())
     }
 
     /// Takes a difference off the list. Returns its size in bytes.
@@ -207,7 +208,7 @@ impl Shard<'_> {
             self.delete(&key)?;
         }
         self.count(decision, bytes, |sum, by| *sum -= by);
-        self.delete(&Table::Differences.key([decision.number]))?;
+        self.delete(&ProvisionalRow::Differences.key([decision.number]))?;
         self.drop_if_unused(decision)?;
         Ok(bytes)
     }
@@ -223,8 +224,12 @@ impl Shard<'_> {
 
     pub fn acknowledge(&mut self, first: u64, last: u64) -> Result<Outcome, StoreError> {
         let is_final = |decision: &Decision| decision.verdict != Verdict::Held;
-        let listed =
-            self.records().scan(Table::Differences, (first, last), ACKNOWLEDGED_MAX + 1, is_final)?;
+        let listed = self.records().scan(
+            ProvisionalRow::Differences,
+            (first, last),
+            ACKNOWLEDGED_MAX + 1,
+            is_final,
+        )?;
         let (mut differences, mut bytes) = (0, 0);
         for decision in listed.iter().take(ACKNOWLEDGED_MAX) {
             bytes += self.unlist(decision)?;

@@ -5,13 +5,12 @@
 //! decision, and is then listed as a difference. No clock decides between a provisional and a committed write.
 
 use storage::{Row, StoreError};
-use types::{clock::Dot, contract::Reconcile, limits::OUTCOME_BYTES_MAX};
+use types::{clock::Dot, contract::Reconcile, limits::OUTCOME_BYTES_MAX, rows::ProvisionalRow};
 use values::{Operation, Refusal, Visibility, codec::decode_value};
 
 use super::{
-    Decision, ProvisionalId, ProvisionalOutcome, Reason, Records, Verdict, Write,
-    codec::encode_numbers,
-    records::{Shard, Table},
+    Decision, ProvisionalId, ProvisionalOutcome, Reason, Records, Verdict, Write, codec::encode_numbers,
+    records::Shard,
 };
 use crate::{Command, Effect, Expect, Outcome, apply::Bounds, history};
 
@@ -32,7 +31,7 @@ impl Shard<'_> {
             types::mark!("provisional_not_next");
             return Ok(self.outcome(ProvisionalOutcome::Unchanged));
         }
-        self.put(&Table::Writers.key([write.id.dot.actor]), encode_numbers([write.id.dot.counter]))?;
+        self.put(&ProvisionalRow::Writers.key([write.id.dot.actor]), encode_numbers([write.id.dot.counter]))?;
         self.settle(write, rule)
     }
 
@@ -68,7 +67,7 @@ impl Shard<'_> {
             None => return Ok(self.outcome(ProvisionalOutcome::Unchanged)),
         };
         // A restore may have the decision to hold a write, and not yet its final verdict.
-        if self.records().numbered(Table::Differences, held.number)?.is_none() {
+        if self.records().numbered(ProvisionalRow::Differences, held.number)?.is_none() {
             return Ok(self.outcome(ProvisionalOutcome::Stays(held)));
         }
         let write = self.records().load(held)?.write;
@@ -219,7 +218,10 @@ impl Shard<'_> {
         let decision = Decision { id, number, verdict, revision, key_revision, has_unseen, is_undisturbed };
         self.record(&decision)?;
         if verdict.has_effect() && matches!(write.command, Command::Operate { .. }) {
-            self.put(&Table::Revisions.key([revision]), encode_numbers([id.dot.actor, id.dot.counter]))?;
+            self.put(
+                &ProvisionalRow::Revisions.key([revision]),
+                encode_numbers([id.dot.actor, id.dot.counter]),
+            )?;
         }
         if verdict.is_difference() {
             self.list(&decision, write, found, found_at)?;

@@ -3,7 +3,7 @@
 //! The constants here decide the effect of log entries, and so never change.
 
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
-use types::{GroupId, clock::Dot};
+use types::{GroupId, clock::Dot, rows::ProvisionalRow};
 
 use super::{
     Decision, ProvisionalOutcome,
@@ -12,46 +12,12 @@ use super::{
 use crate::{
     ApplyError, Command, Effect, IdempotencyKey, IdempotencyTerms, Outcome,
     apply::{self, Bounds},
-    records::{self, record_key},
+    records,
     remembered::{self, IdempotencyTable},
 };
 
 /// Number of the newest decisions that a shard keeps, besides those of listed differences.
 pub const OUTCOMES_MAX: u64 = 100_000;
-
-/// Kinds of records, by the byte after `x`.
-#[derive(Clone, Copy)]
-#[repr(u8)]
-pub(super) enum Table {
-    /// Number of a decision, number of a piece, and the piece: the content of a difference.
-    Pieces = b'b',
-    /// Number of a decision: the decision, while it is a listed difference.
-    Differences = b'd',
-    /// Number of a decision: the decision.
-    Decisions = b'e',
-    /// Writer and number of a write: the number of its decision.
-    Writes = b'f',
-    /// Length of a counter's key, the key, node and disk: the remaining amount.
-    Reservations = b'g',
-    /// One row: an upper bound for the indexes of entries whose idempotency keys were forgotten.
-    Forgotten = b'i',
-    /// Revision: writer and number of the write that made it.
-    Revisions = b'r',
-    /// One row: the progress of a running restore.
-    Restore = b's',
-    /// One row: the [`Totals`].
-    Totals = b't',
-    /// Writer: the entry that started a restore, and the number of the writer's last write that is decided in it.
-    RestoredWriters = b'v',
-    /// Writer: the number of its last reconciled write.
-    Writers = b'w',
-}
-
-impl Table {
-    pub fn key<const N: usize>(self, numbers: [u64; N]) -> Vec<u8> {
-        record_key(b'x', &[&[self as u8], &encode_numbers(numbers)])
-    }
-}
 
 /// Sums over a shard's records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,29 +57,29 @@ impl<'a> Records<'a> {
     /// Sums over the records.
     pub fn totals(self) -> Result<Totals, StoreError> {
         let [decisions, differences, difference_bytes, held, held_bytes, reservations] =
-            self.numbers(&Table::Totals.key([]))?.unwrap_or_default();
+            self.numbers(&ProvisionalRow::Totals.key([]))?.unwrap_or_default();
         Ok(Totals { decisions, differences, difference_bytes, held, held_bytes, reservations })
     }
 
     /// Number of a writer's writes that are reconciled. They are reconciled in order.
     pub fn reconciled(self, writer: u64) -> Result<u64, StoreError> {
-        Ok(self.numbers(&Table::Writers.key([writer]))?.map_or(0, |[number]| number))
+        Ok(self.numbers(&ProvisionalRow::Writers.key([writer]))?.map_or(0, |[number]| number))
     }
 
     /// The decision about a write; `None` if there is none yet, or it is no longer kept.
     pub fn decision(self, write: Dot) -> Result<Option<Decision>, StoreError> {
-        let Some([number]) = self.numbers(&Table::Writes.key([write.actor, write.counter]))? else {
+        let Some([number]) = self.numbers(&ProvisionalRow::Writes.key([write.actor, write.counter]))? else {
             return Ok(None);
         };
-        match self.numbered(Table::Decisions, number)? {
-            None => self.numbered(Table::Differences, number),
+        match self.numbered(ProvisionalRow::Decisions, number)? {
+            None => self.numbered(ProvisionalRow::Differences, number),
             decision => Ok(decision),
         }
     }
 
     /// The next `limit` decisions after a number, among the newest [`OUTCOMES_MAX`].
     pub fn decisions(self, after: u64, limit: usize) -> Result<Vec<Decision>, StoreError> {
-        self.scan(Table::Decisions, (after.saturating_add(1), u64::MAX), limit, |_| true)
+        self.scan(ProvisionalRow::Decisions, (after.saturating_add(1), u64::MAX), limit, |_| true)
     }
 
     /// The effect of a command whose idempotency key the shard remembers; `None` if the key is not remembered.
@@ -126,22 +92,24 @@ impl<'a> Records<'a> {
     /// An upper bound for the indexes of entries whose idempotency keys were forgotten; `None` unless the shard
     /// [is open](Records::is_open).
     pub fn forgotten_index(self) -> Result<Option<u64>, StoreError> {
-        Ok(self.numbers(&Table::Forgotten.key([]))?.map(|[index]| index))
+        Ok(self.numbers(&ProvisionalRow::Forgotten.key([]))?.map(|[index]| index))
     }
 
     /// The provisional write that made a revision.
     pub(super) fn author(self, revision: u64) -> Result<Option<Dot>, StoreError> {
-        Ok(self.numbers(&Table::Revisions.key([revision]))?.map(|[actor, counter]| Dot { actor, counter }))
+        Ok(self
+            .numbers(&ProvisionalRow::Revisions.key([revision]))?
+            .map(|[actor, counter]| Dot { actor, counter }))
     }
 
-    pub(super) fn numbered(self, table: Table, number: u64) -> Result<Option<Decision>, StoreError> {
+    pub(super) fn numbered(self, table: ProvisionalRow, number: u64) -> Result<Option<Decision>, StoreError> {
         self.decoded(&table.key([number]), Decision::decode)
     }
 
     /// The first `limit` wanted decisions with numbers from `first` to `last`.
     pub(super) fn scan(
         self,
-        table: Table,
+        table: ProvisionalRow,
         (first, last): (u64, u64),
         limit: usize,
         is_wanted: impl Fn(&Decision) -> bool,
@@ -206,7 +174,7 @@ impl<'a> Shard<'a> {
         let mut shard = Shard { rows, group, state, bounds, totals };
         if !shard.records().is_open()? {
             let index = shard.remembered().oldest_index().map_err(|error| shard.records().failed(error))?;
-            shard.put(&Table::Forgotten.key([]), encode_numbers([index]))?;
+            shard.put(&ProvisionalRow::Forgotten.key([]), encode_numbers([index]))?;
         }
         Ok(shard)
     }
@@ -214,7 +182,7 @@ impl<'a> Shard<'a> {
     pub fn close(mut self) -> Result<(), StoreError> {
         let Totals { decisions, differences, difference_bytes, held, held_bytes, reservations } = self.totals;
         let totals = [decisions, differences, difference_bytes, held, held_bytes, reservations];
-        self.put(&Table::Totals.key([]), encode_numbers(totals))
+        self.put(&ProvisionalRow::Totals.key([]), encode_numbers(totals))
     }
 
     pub fn records(&self) -> Records<'_> {
@@ -255,11 +223,11 @@ impl<'a> Shard<'a> {
     pub fn record(&mut self, decision: &Decision) -> Result<(), StoreError> {
         let Dot { actor, counter } = decision.id.dot;
         self.totals.decisions = decision.number;
-        self.put(&Table::Decisions.key([decision.number]), decision.encode())?;
-        self.put(&Table::Writes.key([actor, counter]), encode_numbers([decision.number]))?;
+        self.put(&ProvisionalRow::Decisions.key([decision.number]), decision.encode())?;
+        self.put(&ProvisionalRow::Writes.key([actor, counter]), encode_numbers([decision.number]))?;
         let oldest = decision.number.saturating_sub(OUTCOMES_MAX);
-        let Some(oldest) = self.records().numbered(Table::Decisions, oldest)? else { return Ok(()) };
-        self.delete(&Table::Decisions.key([oldest.number]))?;
+        let Some(oldest) = self.records().numbered(ProvisionalRow::Decisions, oldest)? else { return Ok(()) };
+        self.delete(&ProvisionalRow::Decisions.key([oldest.number]))?;
         self.drop_if_unused(&oldest)
     }
 
@@ -271,9 +239,9 @@ impl<'a> Shard<'a> {
             return Ok(());
         }
         if self.records().author(decision.revision)? == Some(dot) {
-            self.delete(&Table::Revisions.key([decision.revision]))?;
+            self.delete(&ProvisionalRow::Revisions.key([decision.revision]))?;
         }
-        self.delete(&Table::Writes.key([dot.actor, dot.counter]))
+        self.delete(&ProvisionalRow::Writes.key([dot.actor, dot.counter]))
     }
 
     pub fn put(&mut self, key: &[u8], value: Vec<u8>) -> Result<(), StoreError> {
@@ -298,7 +266,7 @@ pub(crate) fn note_forgotten(
     index: u64,
 ) -> Result<(), StoreError> {
     if Records::of(rows, group).forgotten_index()?.is_some_and(|known| known < index) {
-        records::put(rows, group, state, &Table::Forgotten.key([]), encode_numbers([index]))?;
+        records::put(rows, group, state, &ProvisionalRow::Forgotten.key([]), encode_numbers([index]))?;
     }
     Ok(())
 }

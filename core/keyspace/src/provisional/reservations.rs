@@ -4,14 +4,14 @@
 //! knows a lower bound of the remaining amount without asking anybody, and its spends are final.
 
 use storage::StoreError;
-use types::NodeId;
+use types::{NodeId, rows::ProvisionalRow};
 use values::{Operation, Refusal};
 
 use super::{
     ProvisionalCommand, ProvisionalOutcome, Records, Write,
     codec::{decode_numbers, encode_numbers},
     reconcile::refusal_of,
-    records::{Shard, Table},
+    records::Shard,
 };
 use crate::{Command, Expect, Outcome, apply::Bounds, prefix_range};
 
@@ -56,7 +56,7 @@ pub struct ReservationPage {
 }
 
 fn counter_key(key: &[u8]) -> Vec<u8> {
-    [&Table::Reservations.key([key.len() as u64]), key].concat()
+    [&ProvisionalRow::Reservations.key([key.len() as u64]), key].concat()
 }
 
 pub(super) fn holder_key(key: &[u8], holder: Holder) -> Vec<u8> {
@@ -98,7 +98,7 @@ impl Records<'_> {
 
     /// The shard's next `limit` reservations from a position. The empty position is the beginning.
     pub fn all_reservations(self, from: &[u8], limit: usize) -> Result<ReservationPage, StoreError> {
-        let table = Table::Reservations.key([]);
+        let table = ProvisionalRow::Reservations.key([]);
         let (range, mut found, mut next) = (prefix_range(&table), Vec::new(), None);
         self.rows.scan(self.group, &[&table[..], from].concat(), range.end.as_deref(), &mut |key, row| {
             let position = &key[table.len()..];

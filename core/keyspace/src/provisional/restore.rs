@@ -5,13 +5,13 @@
 //! second effect. The constants here decide the effect of log entries, and so never change.
 
 use storage::{GroupState, StoreError, WriteRows};
-use types::{GroupId, clock::Dot, contract::Reconcile};
+use types::{GroupId, clock::Dot, contract::Reconcile, rows::ProvisionalRow};
 
 use super::{
     Decision, ProvisionalOutcome, RESERVATIONS_MAX, RestoreStep, SavedDecision, SavedReservation, Write,
     codec::encode_numbers,
     reconcile::{only_adds, refusal_of},
-    records::{Shard, Table},
+    records::Shard,
     reservations::{add, holder_key},
 };
 use crate::{Command, Expect, Outcome, apply::Bounds, records, restore};
@@ -22,7 +22,7 @@ const DROPPED_MAX: usize = 1_000;
 /// Progress of the running restore.
 #[derive(Clone, Copy)]
 struct Progress {
-    /// Index of the entry that started it. Rows of [`Table::RestoredWriters`] with another index do not count.
+    /// Index of the entry that started it. Rows of [`ProvisionalRow::RestoredWriters`] with another index do not count.
     started: u64,
     /// The backup's [`super::Records::forgotten_index`].
     forgotten_index: u64,
@@ -40,7 +40,7 @@ pub(crate) fn end_restore(
     group: GroupId,
     state: &mut GroupState,
 ) -> Result<(), StoreError> {
-    let key = Table::Restore.key([]);
+    let key = ProvisionalRow::Restore.key([]);
     if rows.meta(group, &key)?.is_some() {
         records::delete(rows, group, state, &key)?;
     }
@@ -103,7 +103,7 @@ impl Shard<'_> {
     }
 
     fn progress(&self) -> Result<Option<Progress>, StoreError> {
-        let numbers = self.records().numbers(&Table::Restore.key([]))?;
+        let numbers = self.records().numbers(&ProvisionalRow::Restore.key([]))?;
         Ok(numbers.map(|[started, forgotten_index, decisions, reservations, is_complete]| Progress {
             started,
             forgotten_index,
@@ -116,7 +116,7 @@ impl Shard<'_> {
     fn store_progress(&mut self, progress: Progress) -> Result<Outcome, StoreError> {
         let Progress { started, forgotten_index, decisions, reservations, is_complete } = progress;
         let numbers = [started, forgotten_index, decisions, reservations, is_complete.into()];
-        self.put(&Table::Restore.key([]), encode_numbers(numbers))?;
+        self.put(&ProvisionalRow::Restore.key([]), encode_numbers(numbers))?;
         Ok(Outcome::Restored { revision: self.revision() })
     }
 
@@ -130,7 +130,7 @@ impl Shard<'_> {
         }
         // The base index 0 marks a write whose idempotency key the backup may have forgotten.
         if self.records().forgotten_index()? == Some(0) {
-            self.put(&Table::Forgotten.key([]), encode_numbers([1]))?;
+            self.put(&ProvisionalRow::Forgotten.key([]), encode_numbers([1]))?;
         }
         let started = self.bounds.position.index;
         self.store_progress(Progress {
@@ -145,16 +145,19 @@ impl Shard<'_> {
     /// Number of a writer's writes that the backup or this restore has decided. The shard's own count may be higher,
     /// if the backup is from this shard.
     fn decided(&self, progress: Progress, writer: u64) -> Result<u64, StoreError> {
-        let row = self.records().numbers::<2>(&Table::RestoredWriters.key([writer]))?;
+        let row = self.records().numbers::<2>(&ProvisionalRow::RestoredWriters.key([writer]))?;
         Ok(row.filter(|[started, _]| *started == progress.started).map_or(0, |[_, writes]| writes))
     }
 
     fn note_decided(&mut self, progress: Progress, Dot { actor, counter }: Dot) -> Result<(), StoreError> {
         if self.decided(progress, actor)? < counter {
-            self.put(&Table::RestoredWriters.key([actor]), encode_numbers([progress.started, counter]))?;
+            self.put(
+                &ProvisionalRow::RestoredWriters.key([actor]),
+                encode_numbers([progress.started, counter]),
+            )?;
         }
         if self.records().reconciled(actor)? < counter {
-            self.put(&Table::Writers.key([actor]), encode_numbers([counter]))?;
+            self.put(&ProvisionalRow::Writers.key([actor]), encode_numbers([counter]))?;
         }
         Ok(())
     }
@@ -169,7 +172,7 @@ impl Shard<'_> {
 
     fn unlist_write(&mut self, dot: Dot) -> Result<(), StoreError> {
         let Some(own) = self.records().decision(dot)? else { return Ok(()) };
-        if self.records().numbered(Table::Differences, own.number)?.is_some() {
+        if self.records().numbered(ProvisionalRow::Differences, own.number)?.is_some() {
             self.unlist(&own)?;
         }
         Ok(())
@@ -188,7 +191,10 @@ impl Shard<'_> {
             self.record(&decision)?;
         } else {
             self.totals.decisions = decision.number;
-            self.put(&Table::Writes.key([dot.actor, dot.counter]), encode_numbers([decision.number]))?;
+            self.put(
+                &ProvisionalRow::Writes.key([dot.actor, dot.counter]),
+                encode_numbers([decision.number]),
+            )?;
         }
         difference.map_or(Ok(()), |(write, found)| self.list_restored(&decision, &write, found))
     }

@@ -6,13 +6,13 @@ use types::{
     LeaseId, NodeId, Problem,
     contract::Reconcile,
     limits::{LEASED_KEY_BYTES_MAX, VALUE_BYTES_MAX},
+    rows::ProvisionalRow,
     shard_of,
 };
 
 use super::{
     Decision, Holder, PriorVersion, ProvisionalCommand, Records, Reservation, Verdict, Write,
     codec::{decode_numbers, malformed, rule_number, rule_of},
-    records::Table,
 };
 use crate::{
     codec::{DecodeError, strict},
@@ -364,7 +364,7 @@ impl StepBody {
 impl Records<'_> {
     /// All writers, each with the number of its reconciled writes.
     pub fn writers(self) -> Result<Vec<(u64, u64)>, StoreError> {
-        let (range, mut found) = (prefix_range(&Table::Writers.key([])), Vec::new());
+        let (range, mut found) = (prefix_range(&ProvisionalRow::Writers.key([])), Vec::new());
         self.rows.scan(self.group, &range.start, range.end.as_deref(), &mut |key, row| {
             let writer = decode_numbers(&key[range.start.len()..]).zip(decode_numbers(&row.value));
             found.push(writer.map(|([writer], [writes])| (writer, writes)));
@@ -378,7 +378,7 @@ impl Records<'_> {
         let first = number.saturating_add(1);
         let recent = self.decisions(number, 1)?.pop();
         let last = recent.map_or(u64::MAX, |decision| decision.number);
-        let Some(listed) = self.scan(Table::Differences, (first, last), 1, |_| true)?.pop() else {
+        let Some(listed) = self.scan(ProvisionalRow::Differences, (first, last), 1, |_| true)?.pop() else {
             return Ok(recent.map(|decision| SavedDecision { decision, is_recent: true, difference: None }));
         };
         let difference = self.load(listed)?;

@@ -24,21 +24,21 @@ use types::{
         IDEMPOTENCY_KEY_BYTES_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, OUTCOME_BYTES_MAX, PAGE_BYTES_MAX,
         RESERVED_KEY_PREFIX, VALUE_BYTES_MAX,
     },
+    rows::RaftRow,
 };
 
-use crate::apply::{ApplyError, Bounds, add};
-use crate::codec::decode_outcome;
-use crate::command::Outcome;
-use crate::history;
-use crate::lease::{self, LeaseOutcome, LeaseRecord, Records};
-use crate::program::{self, PageId};
-use crate::provisional;
-use crate::records::{self, record_key};
-use crate::remembered::{self, IdempotencyTable};
-use crate::validate::{invalid, validate_key};
+use crate::{
+    apply::{ApplyError, Bounds, add},
+    codec::decode_outcome,
+    command::Outcome,
+    history,
+    lease::{self, LeaseOutcome, LeaseRecord, Records},
+    program::{self, PageId},
+    provisional, records,
+    remembered::{self, IdempotencyTable},
+    validate::{invalid, validate_key},
+};
 
-/// Letter of the record that marks a running restore.
-const BEGUN: u8 = b'r';
 /// Most records of one command. It bounds the time to apply the command.
 pub const RECORDS_MAX: usize = 4_096;
 
@@ -319,7 +319,7 @@ pub(crate) fn is_running(rows: &dyn ReadRows, group: GroupId) -> Result<bool, St
 }
 
 fn begun_key() -> Vec<u8> {
-    record_key(BEGUN, &[])
+    RaftRow::Restore.key(&[])
 }
 
 /// Restores a row, unless a client has written the key or its lease has ended. Returns whether it did.

@@ -21,6 +21,7 @@ use storage::{ReadRows, StoreError, wal::RecoveredGroup};
 use types::{
     GroupId, Hlc, Now,
     clock::{Dot, VersionVector},
+    rows::ProvisionalLogRow,
 };
 
 use crate::{
@@ -29,11 +30,6 @@ use crate::{
     engine::EngineContext,
 };
 
-/// Key of the row with [`Holder::disk`], 8 bytes big-endian. Part of the format on disk.
-const DISK_KEY: &[u8] = b"d";
-/// First byte of the key of a write's row, before writer and number (8 bytes each, big-endian). Part of the format on
-/// disk.
-const WRITE_PREFIX: u8 = b'w';
 /// Most rows that one poll removes.
 const SWEPT_MAX: usize = 128;
 
@@ -105,7 +101,8 @@ impl PendingLog {
             return Ok(log);
         });
         let mut loaded = Ok(());
-        context.store.scan(stored, &[WRITE_PREFIX], Some(&[WRITE_PREFIX + 1]), &mut |_, row| {
+        let letter = ProvisionalLogRow::Write as u8;
+        context.store.scan(stored, &[letter], Some(&[letter + 1]), &mut |_, row| {
             let bytes = row.value.len() as u64;
             loaded =
                 Write::decode(&row.value).map(|write| log.insert(PendingWrite { write, bytes, index: 0 }));
@@ -146,7 +143,10 @@ impl PendingLog {
     pub fn number_disk(&mut self, context: &mut EngineContext<'_>) -> Result<(), StoreError> {
         if self.disk.is_none() {
             let disk = self.last_own.actor;
-            let change = RowChange { key: DISK_KEY.to_vec(), value: Some(disk.to_be_bytes().to_vec()) };
+            let change = RowChange {
+                key: vec![ProvisionalLogRow::Disk as u8],
+                value: Some(disk.to_be_bytes().to_vec()),
+            };
             self.disk = Some((disk, self.store(context, vec![change])?));
         }
         Ok(())
@@ -329,8 +329,9 @@ impl PendingLog {
 /// # Errors
 /// If the store cannot be read, or the number is damaged.
 pub fn stored_disk(rows: &dyn ReadRows, group: GroupId) -> Result<Option<u64>, StoreError> {
-    let disk =
-        rows.get(group.provisional_log(), DISK_KEY)?.map(|row| row.value.try_into().map(u64::from_be_bytes));
+    let disk = rows
+        .get(group.provisional_log(), &[ProvisionalLogRow::Disk as u8])?
+        .map(|row| row.value.try_into().map(u64::from_be_bytes));
     disk.transpose().map_err(|_| corrupt(group, "the number of the disk has another length".into()))
 }
 
@@ -344,7 +345,8 @@ fn corrupt(group: GroupId, reason: String) -> StoreError {
 /// If the store cannot be read, or a write is damaged.
 pub fn stored_writes(rows: &dyn ReadRows, group: GroupId) -> Result<Vec<Write>, StoreError> {
     let mut writes = Vec::new();
-    rows.scan(group.provisional_log(), &[WRITE_PREFIX], Some(&[WRITE_PREFIX + 1]), &mut |_, row| {
+    let letter = ProvisionalLogRow::Write as u8;
+    rows.scan(group.provisional_log(), &[letter], Some(&[letter + 1]), &mut |_, row| {
         writes.push(Write::decode(&row.value));
         true
     })?;
@@ -367,5 +369,5 @@ fn remove<K: Ord>(index: &mut BTreeMap<K, BTreeSet<Order>>, key: &K, order: Orde
 }
 
 fn row_key(dot: Dot) -> Vec<u8> {
-    [&[WRITE_PREFIX][..], &dot.actor.to_be_bytes(), &dot.counter.to_be_bytes()].concat()
+    [&[ProvisionalLogRow::Write as u8][..], &dot.actor.to_be_bytes(), &dot.counter.to_be_bytes()].concat()
 }

@@ -4,12 +4,8 @@
 
 use leaderless::Rows;
 use storage::{GroupState, ReadRows, Row, RowMeta, Store, StoreError, WriteRows, rows::row_hash};
-use types::GroupId;
+use types::{GroupId, rows::LeaderlessPart};
 
-/// First byte of the keys of a replica's rows.
-const WHOLE: u8 = b'r';
-/// First byte of the keys of continuation rows, which hold the rest of a long row.
-const REST: u8 = b'x';
 /// Length of each part of a long row except the last, in bytes. Part of the format on disk: with another length, stored
 /// rows would be read truncated.
 const ROW_PART_BYTES: usize = 1_536 * 1024;
@@ -115,8 +111,8 @@ impl ReadOnlyRows<'_> {
 /// The key of a part of a row, from 0.
 fn part_key(key: &[u8], number: usize) -> Vec<u8> {
     match number {
-        0 => [&[WHOLE], key].concat(),
-        _ => [&[REST, number as u8], key].concat(),
+        0 => [&[LeaderlessPart::First as u8], key].concat(),
+        _ => [&[LeaderlessPart::Continuation as u8, number as u8], key].concat(),
     }
 }
 
@@ -137,7 +133,7 @@ impl Rows for ReadOnlyRows<'_> {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StoreError> {
         let start = part_key(start, 0);
-        let end = end.map_or_else(|| vec![WHOLE + 1], |end| part_key(end, 0));
+        let end = end.map_or_else(|| vec![LeaderlessPart::First as u8 + 1], |end| part_key(end, 0));
         let mut result = Ok(());
         self.rows.scan(self.group, &start, Some(&end), &mut |key, row| {
             let (key, mut value) = (&key[1..], row.value);

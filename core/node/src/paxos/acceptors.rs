@@ -10,6 +10,7 @@ use storage::{ReadRows, Store, StoreError};
 use types::{
     GroupId, NodeId,
     limits::{RESERVED_KEY_PREFIX, VALUE_BYTES_MAX, is_reserved_key},
+    rows::PaxosRow,
 };
 use wire::message::PaxosAsk;
 
@@ -24,15 +25,10 @@ use crate::{
 const UNSENT_MAX: usize = 16_384;
 /// Most bytes by which a register grows when its key is deleted, through the marks of nodes that had not changed it.
 const DELETION_BYTES: u64 = 256;
-/// Prefix byte of the records with a key's ballots.
-const BALLOTS: u8 = b'b';
-
-/// Prefix byte of the floor's record.
-const FLOOR: u8 = b'f';
 
 /// The floor of all keys without a record, and the index of the entry that changed it last.
 pub(super) fn floor(store: &Store, group: GroupId) -> Result<(Floor, u64), AcceptorError> {
-    let key = [&RESERVED_KEY_PREFIX[..], &[FLOOR]].concat();
+    let key = [&RESERVED_KEY_PREFIX[..], &[PaxosRow::Floor as u8]].concat();
     let Some(record) = store.get(group, &key)? else { return Ok((Floor::default(), 0)) };
     let malformed =
         || AcceptorError::Register(paxos::RegisterError::new("the record of the floor is malformed"));
@@ -40,12 +36,12 @@ pub(super) fn floor(store: &Store, group: GroupId) -> Result<(Floor, u64), Accep
 }
 
 fn floor_change(floor: Floor) -> RowChange {
-    let key = [&RESERVED_KEY_PREFIX[..], &[FLOOR]].concat();
+    let key = [&RESERVED_KEY_PREFIX[..], &[PaxosRow::Floor as u8]].concat();
     RowChange { key, value: Some(floor.to_bytes().to_vec()) }
 }
 
 fn record_key(key: &[u8]) -> Vec<u8> {
-    [&RESERVED_KEY_PREFIX[..], &[BALLOTS], key].concat()
+    [&RESERVED_KEY_PREFIX[..], &[PaxosRow::Ballots as u8], key].concat()
 }
 
 /// A key's acceptor, and the index of the entry that changed it last. An acceptor that has accepted nothing has made
@@ -75,7 +71,8 @@ pub(super) fn keys_from(
     start: &[u8],
     max: usize,
 ) -> Result<KeyBatch, StoreError> {
-    let (prefix, end) = (record_key(&[]), [&RESERVED_KEY_PREFIX[..], &[BALLOTS + 1]].concat());
+    let (prefix, end) =
+        (record_key(&[]), [&RESERVED_KEY_PREFIX[..], &[PaxosRow::Ballots as u8 + 1]].concat());
     let start = [&prefix, start].concat();
     let (mut keys, mut next) = (Vec::new(), None);
     store.scan_meta(group, &start, Some(&end), &mut |record, _| {

@@ -11,7 +11,7 @@
 
 use paxos::{AcceptorRequest, RECOVERY_JUMP, RegisterError};
 use storage::ReadRows;
-use types::{GroupId, limits::RESERVED_KEY_PREFIX};
+use types::{GroupId, limits::RESERVED_KEY_PREFIX, rows::PaxosRow};
 
 use super::{AcceptorError, PaxosGroups, deletions::Deletions};
 use crate::{
@@ -19,9 +19,6 @@ use crate::{
     disk::own_log::RowChange,
     engine::EngineContext,
 };
-
-/// Prefix byte of the record with the latest topology of any proposer.
-const PROPOSERS_TOPOLOGY: u8 = b'p';
 
 /// The effects of changed nodes on one group.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +30,7 @@ pub(super) struct GroupTopology {
 }
 
 fn record_key() -> Vec<u8> {
-    [&RESERVED_KEY_PREFIX[..], &[PROPOSERS_TOPOLOGY]].concat()
+    [&RESERVED_KEY_PREFIX[..], &[PaxosRow::Topology as u8]].concat()
 }
 
 impl PaxosGroups {

@@ -1,12 +1,10 @@
 //! Every row and file of a node that has used all kinds of keyspaces is in the inventory of backups.
 
-use std::collections::BTreeSet;
-
-use backup::inventory::{Place, kind_of};
+use backup::inventory::{GAPS, Place, Treatment, treatment};
 use keyspace::{Command, Expect, IdempotencyKey, provisional::ProvisionalCommand};
 use node::{CatalogOp, Op};
 use storage::{Files, ReadRows};
-use stream::{Change, RowKind};
+use stream::Change;
 use types::{GroupId, Limits, limits::RESERVED_KEY_PREFIX};
 use values::Operation;
 
@@ -60,12 +58,12 @@ fn all_rows_and_files_of_a_node_are_backed_up_or_left_out_for_a_reason() {
     let rows = view(&mut cluster, at, &session, |_| ()).rows;
 
     let machine = &cluster.machines[&at];
-    let mut found = BTreeSet::new();
+    let mut found = Vec::new();
     let mut classify = |place: Place, name: &[u8]| {
-        let kind = kind_of(place, name);
-        let kind =
-            kind.unwrap_or_else(|| panic!("backup::inventory lacks {place:?} {}", name.escape_ascii()));
-        found.insert(kind.name);
+        let treatment = treatment(place, name);
+        assert!(treatment.is_some(), "backup::inventory lacks {place:?} {}", name.escape_ascii());
+        assert!(!matches!(treatment, Some(Treatment::LeftOut(gap)) if !GAPS.contains(&gap)), "{treatment:?}");
+        found.push((place, name.to_vec()));
     };
     for group in machine.node.stored_groups() {
         let (is_paxos, is_leaderless) =
@@ -75,10 +73,7 @@ fn all_rows_and_files_of_a_node_are_backed_up_or_left_out_for_a_reason() {
                 _ if is_leaderless => classify(Place::Leaderless, key),
                 _ if group.provisional_log_of().is_some() => classify(Place::ProvisionalLog, key),
                 (Some(rest), _) if is_paxos => classify(Place::Paxos, rest),
-                (Some(rest), _) => {
-                    assert!(rest[0] != b'z' || RowKind::of_key(key).is_some(), "{}", key.escape_ascii());
-                    classify(Place::Raft, rest);
-                }
+                (Some(rest), _) => classify(Place::Raft, rest),
                 (None, Some(fact)) if group == GroupId::META => classify(Place::Fact, fact),
                 (None, None) if group == GroupId::META => classify(Place::Meta, key),
                 (None, _) => {}
@@ -88,15 +83,16 @@ fn all_rows_and_files_of_a_node_are_backed_up_or_left_out_for_a_reason() {
         scanned.unwrap();
     }
     machine.files.list().unwrap().iter().for_each(|file| classify(Place::File, file.as_bytes()));
-    for name in [
-        "streams",
-        "reservations",
-        "idempotency keys",
-        "the number of the disk",
-        "ballots",
-        "values",
-        "contracts",
+    for (place, prefix) in [
+        (Place::Raft, "z"),
+        (Place::Raft, "xg"),
+        (Place::Raft, "k"),
+        (Place::ProvisionalLog, "d"),
+        (Place::Paxos, "b"),
+        (Place::Leaderless, "rv"),
+        (Place::Meta, "keyspaces/"),
     ] {
-        assert!(found.contains(name), "the node has no {name}, only {found:?}");
+        let is_found = found.iter().any(|(at, name)| *at == place && name.starts_with(prefix.as_bytes()));
+        assert!(is_found, "the node has no {place:?} row {prefix}");
     }
 }

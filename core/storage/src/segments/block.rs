@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::GroupId;
+use types::{
+    GroupId,
+    rows::{RaftRow, StreamRow},
+};
 
 use super::{Pin, SegmentFiles, file_name};
 use crate::store::format::{array, u64_at};
 
 /// Prefix of all rows of streams: the reserved prefix and a letter.
-pub const KEY_PREFIX: [u8; 9] = *b"\xff\xff\xff\xff\xff\xff\xff\xffz";
-/// Letter of the rows of blocks.
-const BLOCKS: u8 = b'b';
+pub const KEY_PREFIX: [u8; 9] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, RaftRow::Stream as u8];
 /// Length of a block's description, with which the value of its row begins.
 const HEAD_BYTES: usize = 16;
 
@@ -22,7 +23,7 @@ pub fn is_stream_key(key: &[u8]) -> bool {
 
 /// The key of a block's row. `rank` orders the blocks of a file.
 pub fn block_key(file: u64, rank: u64) -> Vec<u8> {
-    [&KEY_PREFIX[..], &[BLOCKS], &file.to_be_bytes(), &rank.to_be_bytes()].concat()
+    [&KEY_PREFIX[..], &[StreamRow::Block as u8], &file.to_be_bytes(), &rank.to_be_bytes()].concat()
 }
 
 /// Consecutive whole batches of a segment.
@@ -61,7 +62,7 @@ impl Block {
 
     /// The block that a row describes, and the rest of the value; `None` for other rows.
     pub fn of_row<'a>(key: &[u8], value: &'a [u8]) -> Option<(Block, &'a [u8])> {
-        let file = key.strip_prefix(&KEY_PREFIX)?.strip_prefix(&[BLOCKS])?.first_chunk()?;
+        let file = key.strip_prefix(&KEY_PREFIX)?.strip_prefix(&[StreamRow::Block as u8])?.first_chunk()?;
         let (head, rest) = value.split_at_checked(HEAD_BYTES)?;
         let block = Block {
             file: u64::from_be_bytes(*file),

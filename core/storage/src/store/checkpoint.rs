@@ -7,10 +7,7 @@ use std::{
 };
 
 use redb::{CursorError, Key, ReadableTable, Table};
-use types::{
-    GroupId,
-    limits::{HISTORY_KINDS, RESERVED_KEY_PREFIX},
-};
+use types::{GroupId, limits::HISTORY_KINDS, rows::RaftRow};
 
 use crate::{
     DiskError, StoreError,
@@ -177,8 +174,8 @@ impl Tables<'_> {
 }
 
 /// Positions of the records of one kind among changes in key order.
-fn records_of(kind: u8, sorted: &[(&[u8], &Change)]) -> Range<usize> {
-    let prefix = [&RESERVED_KEY_PREFIX[..], &[kind]].concat();
+fn records_of(kind: RaftRow, sorted: &[(&[u8], &Change)]) -> Range<usize> {
+    let prefix = kind.key(&[]);
     let start = sorted.partition_point(|(key, _)| *key < &prefix[..]);
     start..start + sorted[start..].partition_point(|(key, _)| key.starts_with(&prefix))
 }

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable};
 use types::{
     GroupId,
-    limits::{KEY_RECORD_KIND, RESERVED_KEY_PREFIX, is_history_key, is_page_key, is_reserved_key},
+    limits::{is_history_key, is_page_key, is_reserved_key},
+    rows::RaftRow,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -114,8 +115,7 @@ impl View {
     /// Returns a key's row. A search in the history starts at `revision`.
     pub(super) fn get(&self, group: GroupId, key: &[u8], revision: u64) -> Result<Option<Row>, StoreError> {
         guarded(|| {
-            let is_key_record = matches!(key.strip_prefix(&RESERVED_KEY_PREFIX), Some([KEY_RECORD_KIND, ..]));
-            if is_key_record && !self.has_key_records(group)? {
+            if RaftRow::KeyRecord.suffix(key).is_some() && !self.has_key_records(group)? {
                 return Ok(None);
             }
             let row = self.look_up(group, key, &row_key(group, key), revision)?;
@@ -128,8 +128,8 @@ impl View {
         if let Some(has) = known.get() {
             return Ok(*has);
         }
-        let [start, end] = [KEY_RECORD_KIND, KEY_RECORD_KIND + 1]
-            .map(|kind| [row_key(group, &RESERVED_KEY_PREFIX), vec![kind]].concat());
+        let [start, end] =
+            [RaftRow::KeyRecord.key(&[]), RaftRow::KeyRecord.end()].map(|key| row_key(group, &key));
         let has = self.rows.range(start.as_slice()..end.as_slice()).map_err(engine_error)?.next().is_some();
         Ok(*known.get_or_init(|| has))
     }

@@ -12,7 +12,6 @@ mod claims;
 mod export;
 mod groups;
 mod inspection;
-mod inventory;
 mod locate;
 mod log;
 mod producers;
@@ -32,7 +31,6 @@ use storage::{ReadRows, StoreError, segments::SegmentChange};
 use types::{GroupId, Now};
 
 pub use export::export;
-pub use inventory::{ROW_KINDS, RowKind, Treatment};
 pub use locate::{LocatedBlocks, locate};
 pub use queries::answer;
 pub use recovery::{EMPTIED_MEMBERSHIP, Gaps};

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, marker::PhantomData};
 
 use serde::{Serialize, de::DeserializeOwned};
 use storage::{ReadRows, STATE_FILE, StoreError, segments::KEY_PREFIX};
-use types::GroupId;
+use types::{GroupId, rows::StreamRow};
 
 /// The key of a row with a value of type `T`.
 #[derive(Clone)]
@@ -12,10 +12,10 @@ pub struct Key<T>(Vec<u8>, PhantomData<T>);
 
 impl<T> Key<T> {
     /// A key of a letter, big-endian numbers, and a name.
-    pub fn new(letter: u8, numbers: &[u64], name: &[u8]) -> Key<T> {
+    pub fn new(row: StreamRow, numbers: &[u64], name: &[u8]) -> Key<T> {
         let mut key = Vec::with_capacity(KEY_PREFIX.len() + 1 + 8 * numbers.len() + name.len());
         key.extend_from_slice(&KEY_PREFIX);
-        key.push(letter);
+        key.push(row as u8);
         key.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
         key.extend_from_slice(name);
         Key(key, PhantomData)

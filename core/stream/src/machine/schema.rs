@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use storage::segments::Block;
-use types::Now;
+use types::{Now, rows::StreamRow};
 
 use super::rows::Value;
 use crate::{Bounds, CommittedOffset, GroupSummary, Producer, Stream};
@@ -30,73 +30,73 @@ pub mod key {
     use super::{super::rows::Key, *};
 
     pub fn head() -> Key<Head> {
-        Key::new(b'h', &[], &[])
+        Key::new(StreamRow::Head, &[], &[])
     }
     pub fn stream(name: &str) -> Key<Stream> {
-        Key::new(b's', &[], name.as_bytes())
+        Key::new(StreamRow::Stream, &[], name.as_bytes())
     }
     pub fn stream_name(id: u64) -> Key<String> {
-        Key::new(b'n', &[id], &[])
+        Key::new(StreamRow::Name, &[id], &[])
     }
     /// [`Head::last_id`] at the last deletion of a stream whose name has the same hash.
     pub fn deleted(name: &str) -> Key<u64> {
-        Key::new(b'r', &[crate::batch::partition_of(name.as_bytes(), 1 << 16).into()], &[])
+        Key::new(StreamRow::Deleted, &[crate::batch::partition_of(name.as_bytes(), 1 << 16).into()], &[])
     }
     pub fn log((stream, partition): Place) -> Key<Log> {
-        Key::new(b'l', &[stream, partition.into()], &[])
+        Key::new(StreamRow::Partition, &[stream, partition.into()], &[])
     }
     /// A closed segment.
     pub fn segment((stream, partition): Place, end: u64) -> Key<Segment> {
-        Key::new(b'c', &[stream, partition.into(), end], &[])
+        Key::new(StreamRow::Segment, &[stream, partition.into(), end], &[])
     }
     pub fn block(file: u64, rank: u64) -> Key<BlockRow> {
         Key::of(storage::segments::block_key(file, rank))
     }
     /// The first offset of a leader epoch.
     pub fn epoch((stream, partition): Place, epoch: u64) -> Key<u64> {
-        Key::new(b'e', &[stream, partition.into(), epoch], &[])
+        Key::new(StreamRow::Epoch, &[stream, partition.into(), epoch], &[])
     }
     pub fn aborted((stream, partition): Place, marker: u64) -> Key<AbortedTxn> {
-        Key::new(b'a', &[stream, partition.into(), marker], &[])
+        Key::new(StreamRow::Aborted, &[stream, partition.into(), marker], &[])
     }
     pub fn producer(id: i64) -> Key<ProducerRow> {
-        Key::new(b'p', &[id as u64], &[])
+        Key::new(StreamRow::Producer, &[id as u64], &[])
     }
     pub fn sequence(producer: i64, (stream, partition): Place) -> Key<Sequence> {
-        Key::new(b'q', &[producer as u64, stream, partition.into()], &[])
+        Key::new(StreamRow::Sequence, &[producer as u64, stream, partition.into()], &[])
     }
     /// The producer of a transactional ID.
     pub fn transactional(id: &str) -> Key<i64> {
-        Key::new(b'x', &[], id.as_bytes())
+        Key::new(StreamRow::Transactional, &[], id.as_bytes())
     }
     pub fn group(name: &str) -> Key<Group> {
-        Key::new(b'g', &[], name.as_bytes())
+        Key::new(StreamRow::Group, &[], name.as_bytes())
     }
     pub fn membership(group: u64) -> Key<Bytes> {
-        Key::new(b'm', &[group], &[])
+        Key::new(StreamRow::Membership, &[group], &[])
     }
     pub fn progress(group: u64, (stream, partition): Place) -> Key<Progress> {
-        Key::new(b'o', &[group, stream, partition.into()], &[])
+        Key::new(StreamRow::Progress, &[group, stream, partition.into()], &[])
     }
     pub fn timer(timer: TimerId) -> Key<(TimerId, Timer)> {
-        Key::new(b't', &[timer.due_ms, timer.id], &[])
+        Key::new(StreamRow::Timer, &[timer.due_ms, timer.id], &[])
     }
     pub fn delayed(due_wall_ms: u64, id: u64) -> Key<DelayedBatch> {
-        Key::new(b'd', &[due_wall_ms, id], &[])
+        Key::new(StreamRow::Delayed, &[due_wall_ms, id], &[])
     }
     /// The last restore.
     pub fn restore() -> Key<RestoreRow> {
-        Key::new(b'u', &[], &[])
+        Key::new(StreamRow::Restore, &[], &[])
     }
     pub fn hidden(name: &str) -> Key<HiddenStream> {
-        Key::new(b'i', &[], name.as_bytes())
+        Key::new(StreamRow::Hidden, &[], name.as_bytes())
     }
     pub fn hidden_partition((stream, partition): Place) -> Key<HiddenPartition> {
-        Key::new(b'w', &[stream, partition.into()], &[])
+        Key::new(StreamRow::HiddenPartition, &[stream, partition.into()], &[])
     }
     /// A delayed record of a hidden stream, under [`RestoreRow::id`].
     pub fn hidden_delayed(restore: u64, due_wall_ms: u64, number: u64) -> Key<DelayedBatch> {
-        Key::new(b'j', &[restore, due_wall_ms, number], &[])
+        Key::new(StreamRow::HiddenDelayed, &[restore, due_wall_ms, number], &[])
     }
 }
 

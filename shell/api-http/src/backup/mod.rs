@@ -1,8 +1,6 @@
 //! Backups: exports a shard as the sections of a backup file ([`export`]), and restores such sections ([`target`]).
 
 mod cluster;
-#[cfg(test)]
-mod declared_state;
 mod export;
 mod last;
 mod majority;

@@ -1,6 +1,6 @@
 //! The data that a backup lacks, or may lack. The backup records it, so all commands name it in the same words.
 
-use backup::{Contents, Omission, Start, inventory};
+use backup::{Contents, Omission, Start, inventory::GAPS};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -87,13 +87,13 @@ impl Caveats {
         event["omitted"] = if self.start.lists_omissions { omitted.collect() } else { Value::Null };
         event["may_lack"] = json!(self.risks);
         event["never_included"] =
-            inventory::left_out().map(|(name, reason)| json!({"name": name, "reason": reason})).collect();
+            GAPS.iter().map(|gap| json!({"name": gap.name, "reason": gap.reason})).collect();
         event
     }
 
     /// Prints a note for each caveat.
     pub fn print(&self) {
-        let never: Vec<&str> = inventory::left_out().map(|(name, _)| name).collect();
+        let never: Vec<&str> = GAPS.iter().map(|gap| gap.name).collect();
         note(&format!("no backup contains: {}", never.join("; ")), None);
         if !self.start.lists_omissions {
             let message = format!(

@@ -90,3 +90,17 @@ fn restrict_one(path: &Path) -> io::Result<()> {
     }
     fs::set_permissions(path, fs::Permissions::from_mode(mode & !NOT_OWNER))
 }
+
+#[cfg(test)]
+mod tests {
+    use backup::inventory::{Place, treatment};
+
+    use super::*;
+
+    #[test]
+    fn all_files_of_a_node_are_in_the_inventory_of_backups() {
+        for name in NAMES.into_iter().chain(PATTERNS.map(|(prefix, _)| prefix)) {
+            assert!(treatment(Place::File, name.as_bytes()).is_some(), "backup::inventory lacks {name}");
+        }
+    }
+}

@@ -13,17 +13,18 @@ mod read;
 mod write;
 
 use redb::TableDefinition;
-use types::{GroupId, limits::RESERVED_KEY_PREFIX};
+use types::{GroupId, limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
-pub(super) use self::{
-    read::{Cursor, Packed},
-    write::{Appender, Packer},
-};
 use super::{
     engine::corrupt,
     format::{checksum, u64_at},
 };
 use crate::StoreError;
+
+pub(super) use self::{
+    read::{Cursor, Packed},
+    write::{Appender, Packer},
+};
 
 /// Table from a run and the last key of a block to the block.
 pub(super) const BLOCKS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("blocks");
@@ -32,13 +33,10 @@ pub(super) const RUNS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("r
 
 /// Bytes of a [`Run`] at the start of a block's key.
 const RUN_BYTES: usize = 16;
-/// The bytes after the reserved prefix in the keys of events and versions.
-const EVENT: u8 = b'h';
-const VERSION: u8 = b'v';
 
 /// Whether a key of the history belongs to an event.
 pub(super) fn is_event_key(key: &[u8]) -> bool {
-    key.get(RESERVED_KEY_PREFIX.len()) == Some(&EVENT)
+    key.get(RESERVED_KEY_PREFIX.len()) == Some(&(RaftRow::Event as u8))
 }
 
 /// A run of one group.

@@ -3,11 +3,9 @@
 use std::{collections::BTreeMap, ops::Bound};
 
 use redb::{Range, ReadOnlyTable, ReadTransaction, ReadableTable};
-use types::{GroupId, limits::RESERVED_KEY_PREFIX};
+use types::{GroupId, limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
-use super::{
-    BLOCKS, EVENT, RUN_BYTES, RUNS, Run, RunEntry, VERSION, block::Reader, decode_runs, is_event_key,
-};
+use super::{BLOCKS, RUN_BYTES, RUNS, Run, RunEntry, block::Reader, decode_runs, is_event_key};
 use crate::{
     StoreError,
     store::{engine::engine_error, format::Head},
@@ -81,8 +79,8 @@ impl Packed {
         };
         let includes =
             |kind| start < &first_key(kind + 1)[..] && end.is_none_or(|end| end > &first_key(kind)[..]);
-        let events = includes(EVENT).then_some(Run::events(group));
-        let versions = if includes(VERSION) { self.runs(group) } else { &[] };
+        let events = includes(RaftRow::Event as u8).then_some(Run::events(group));
+        let versions = if includes(RaftRow::Version as u8) { self.runs(group) } else { &[] };
         let runs = events.into_iter().chain(versions.iter().map(|run| Run { group, number: run.number }));
         runs.filter_map(|run| self.seek(run, start).transpose()).collect()
     }
