@@ -9,8 +9,8 @@ use types::{
 
 use crate::{
     Abort, Damage, IdempotencyRecord, Kind, Lease, LeaseTime, LocalCopy, LocatedSection, Row, Section,
-    SectionError, Shard, ShardEnd, Start, Users,
-    redis_records::{Page, RedisCounts, RedisKey},
+    SectionError, Shard, ShardEnd, Start, Subject, Users,
+    redis_records::RedisCounts,
     state_records::{ClusterCounts, StateCounts},
     stream_records::{StreamCheck, StreamCounts},
 };
@@ -33,18 +33,18 @@ pub struct Contents {
 
 /// The shard that is being read.
 #[derive(Clone, Debug, PartialEq)]
-struct OpenShard {
+pub(crate) struct OpenShard {
     /// Totals of its keys so far.
-    sum: ShardEnd,
+    pub sum: ShardEnd,
     /// The revision from which it continues after a restore; `None` unless it is a Raft shard.
-    restored_revision: Option<u64>,
-    /// The [`phase`] of its last section.
-    phase: u8,
+    pub restored_revision: Option<u64>,
+    /// The [`Kind::phase`] of its last section.
+    phase: (Subject, u32),
     streams: StreamCheck,
 }
 
 impl OpenShard {
-    fn add_row(&mut self, row: &Row) -> Result<(), String> {
+    pub fn add_row(&mut self, row: &Row) -> Result<(), String> {
         if !(1..=KEY_BYTES_MAX).contains(&row.key.len()) || is_reserved_key(&row.key) {
             return Err("a key that no keyspace has".to_owned());
         }
@@ -52,22 +52,6 @@ impl OpenShard {
         self.restored_revision.map_or(Ok(()), |reached| row.check_reached(reached))?;
         self.sum.count(row);
         Ok(())
-    }
-}
-
-/// The place of a kind among the sections of a shard. A restore relies on this order, for example to find the lease of
-/// a key.
-fn phase(kind: Kind) -> u8 {
-    match kind {
-        Kind::Users => 0,
-        Kind::Leases => 1,
-        Kind::Rows => 2,
-        Kind::Pages => 3,
-        Kind::RedisKeys => 4,
-        Kind::Once => 5,
-        kind if kind.is_stream() => 6,
-        kind if kind.is_shard_state() => 7,
-        _ => 8,
     }
 }
 
@@ -197,16 +181,16 @@ impl Contents {
         if kind.format() > shard.format.max(1) {
             return Err(format!("a shard of format 1 has no sections of kind {}", kind as u32));
         }
-        if phase(kind) < open.phase {
+        if kind.phase() < open.phase {
             return Err(format!("a section of kind {} is out of order", kind as u32));
         }
-        open.phase = phase(kind);
-        match kind {
-            Kind::Users => {
+        open.phase = kind.phase();
+        match kind.subject() {
+            Subject::EtcdUsers => {
                 let Users { .. } = section.record().map_err(said)?;
                 keyspace.users = true;
             }
-            Kind::Leases => {
+            Subject::Leases => {
                 for lease in section.records::<Lease>() {
                     let lease = lease.map_err(said)?;
                     lease.check_id()?;
@@ -216,38 +200,22 @@ impl Contents {
                     shard.leases += 1;
                 }
             }
-            Kind::Rows => {
+            Subject::Keys => {
                 for row in section.records::<Row>() {
                     open.add_row(&row.map_err(said)?)?;
                 }
             }
-            Kind::Pages | Kind::RedisKeys if open.restored_revision.is_none() => {
-                return Err("pages or deadlines in a keyspace without replication = raft".to_owned());
-            }
-            Kind::Pages => {
-                for page in section.records::<Page>() {
-                    let page = page.map_err(said)?;
-                    shard.redis.add_page(&page, open.restored_revision.unwrap_or_default())?;
-                    open.sum.bytes += page.bytes.len() as u64;
-                }
-            }
-            Kind::RedisKeys => {
-                for key in section.records::<RedisKey>() {
-                    let key = key.map_err(said)?;
-                    open.add_row(&key.row)?;
-                    shard.redis.add_key(&key);
-                }
-            }
-            Kind::Once => {
+            Subject::Redis => shard.redis.add(section, open)?,
+            Subject::Idempotency => {
                 for once in section.records::<IdempotencyRecord>() {
                     once.map_err(said)?;
                     shard.once += 1;
                 }
             }
-            Kind::Times => {
+            Subject::LeaseTimes => {
                 section.records::<LeaseTime>().try_for_each(|time| time.map(drop)).map_err(said)?
             }
-            Kind::ShardEnd => {
+            Subject::ShardEnd => {
                 let end: ShardEnd = section.record().map_err(said)?;
                 let sum = open.sum;
                 if end != sum {
@@ -264,13 +232,14 @@ impl Contents {
                 shard.streams = open.streams.finish()?;
                 self.open = None;
             }
-            kind if kind.is_stream() => {
+            Subject::Streams => {
                 if keyspace.contract.replication != Replication::Raft {
                     return Err("streams in a keyspace without replication = raft".to_owned());
                 }
                 open.streams.add(section)?;
             }
-            _ => shard.state.add(section)?,
+            Subject::Provisional | Subject::Superseded => shard.state.add(section)?,
+            Subject::Frame | Subject::Cluster => return Err("a section that belongs to no shard".to_owned()),
         }
         Ok(())
     }
@@ -301,7 +270,12 @@ impl Contents {
         let shard = ShardContent { shard, revision, format, node, local, ..ShardContent::default() };
         self.keyspaces.last_mut().expect("it was just there").shards.push(shard);
         let streams = StreamCheck::new(self.allows_left_out);
-        self.open = Some(OpenShard { sum: ShardEnd::default(), restored_revision, phase: 0, streams });
+        self.open = Some(OpenShard {
+            sum: ShardEnd::default(),
+            restored_revision,
+            phase: Kind::Shard.phase(),
+            streams,
+        });
         Ok(())
     }
 }

@@ -9,6 +9,7 @@
 
 mod contents;
 pub mod inventory;
+mod kind;
 mod numbers;
 mod packing;
 mod records;
@@ -21,11 +22,12 @@ pub mod stream_records;
 mod tests;
 
 pub use contents::{Contents, KeyspaceContent, ShardContent};
+pub use kind::{Kind, Subject, Window};
 pub use numbers::REVISIONS_SKIPPED;
 pub use records::{
     Abort, End, IdempotencyRecord, Lease, LeaseTime, LocalCopy, Omission, Row, Shard, ShardEnd, Start, Users,
 };
-pub use section::{CONTENT_BYTES_MAX, Kind, RECORDS_MAX, Section, SectionBuilder, SectionError};
+pub use section::{CONTENT_BYTES_MAX, RECORDS_MAX, Section, SectionBuilder, SectionError};
 pub use sections::{FORMAT, LocatedSection, PREAMBLE_BYTES, Sections, preamble, preamble_of};
 
 /// Error for an invalid backup, with its position.

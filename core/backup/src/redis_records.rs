@@ -4,7 +4,7 @@ use prost::Message;
 use types::limits::PAGE_BYTES_MAX;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::Row;
+use crate::{Kind, Row, Section, contents::OpenShard};
 
 /// A page of a collection.
 #[derive(Clone, PartialEq, Message)]
@@ -47,8 +47,28 @@ pub struct RedisCounts {
 }
 
 impl RedisCounts {
+    /// Adds the shard's next section of pages or keys.
+    pub(crate) fn add(&mut self, section: &Section, shard: &mut OpenShard) -> Result<(), String> {
+        let reached =
+            shard.restored_revision.ok_or("pages or deadlines in a keyspace without replication = raft")?;
+        if section.kind() == Kind::Pages {
+            for page in section.records::<Page>() {
+                let page = page.map_err(|error| error.to_string())?;
+                self.add_page(&page, reached)?;
+                shard.sum.bytes += page.bytes.len() as u64;
+            }
+        } else {
+            for key in section.records::<RedisKey>() {
+                let key = key.map_err(|error| error.to_string())?;
+                shard.add_row(&key.row)?;
+                self.add_key(&key);
+            }
+        }
+        Ok(())
+    }
+
     /// Adds the next page of a shard that continues from the revision `reached`.
-    pub(crate) fn add_page(&mut self, page: &Page, reached: u64) -> Result<(), String> {
+    fn add_page(&mut self, page: &Page, reached: u64) -> Result<(), String> {
         let Page { collection, number, .. } = *page;
         let last = self.last_page.replace((collection, number));
         if last >= self.last_page || collection >= reached || page.bytes.len() > PAGE_BYTES_MAX {
@@ -62,7 +82,7 @@ impl RedisCounts {
         Ok(())
     }
 
-    pub(crate) fn add_key(&mut self, key: &RedisKey) {
+    fn add_key(&mut self, key: &RedisKey) {
         self.deadlines += u64::from(key.remaining_ms.is_some());
         if let Some(collection) = key.collection {
             self.collections += 1;

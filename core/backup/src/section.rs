@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use prost::Message;
 
-use crate::packing;
+use crate::{Kind, packing};
 
 /// Length of the header before the compressed records.
 pub(crate) const HEADER_BYTES: usize = 16;
@@ -15,117 +15,6 @@ const FULL_BYTES: usize = 256 * 1024;
 pub const CONTENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Most records of a section.
 pub const RECORDS_MAX: usize = 4_096;
-
-macro_rules! kinds {
-    ($($(#[$doc:meta])* $kind:ident = $number:literal,)+) => {
-        /// Kinds of records. Numbers are never reused.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Kind {
-            $($(#[$doc])* $kind = $number,)+
-        }
-
-        impl Kind {
-            /// All kinds.
-            pub const ALL: &[Kind] = &[$(Kind::$kind,)+];
-
-            fn of(number: u32) -> Option<Kind> {
-                match number {
-                    $($number => Some(Kind::$kind),)+
-                    _ => None,
-                }
-            }
-        }
-    };
-}
-
-kinds! {
-    /// One [`crate::Start`].
-    Start = 1,
-    /// One [`crate::Shard`].
-    Shard = 2,
-    /// One [`crate::Users`].
-    Users = 3,
-    /// [`crate::Lease`]s, before the rows that are bound to them.
-    Leases = 4,
-    /// [`crate::Row`]s.
-    Rows = 5,
-    /// [`crate::IdempotencyRecord`]s, the oldest first.
-    Once = 6,
-    /// [`crate::LeaseTime`]s.
-    Times = 7,
-    /// One [`crate::ShardEnd`].
-    ShardEnd = 8,
-    /// One [`crate::End`].
-    End = 9,
-    /// One [`crate::stream_records::StreamCounters`].
-    StreamCounters = 10,
-    /// [`crate::stream_records::StreamRecord`]s.
-    Streams = 11,
-    /// One [`crate::stream_records::Segment`].
-    Segment = 12,
-    /// [`crate::stream_records::SegmentBlock`]s of the last segment.
-    Batches = 13,
-    /// [`crate::stream_records::AbortedRecord`]s.
-    Aborted = 14,
-    /// [`crate::stream_records::DelayedRecord`]s.
-    Delayed = 15,
-    /// [`crate::stream_records::ProducerRecord`]s.
-    Producers = 16,
-    /// [`crate::stream_records::GroupRecord`]s.
-    Groups = 17,
-    /// [`crate::stream_records::OffsetRecord`]s.
-    Offsets = 18,
-    /// [`crate::stream_records::PartitionRecord`]s, before the segments.
-    Partitions = 19,
-    /// One [`crate::state_records::ProvisionalStart`].
-    ProvisionalStart = 20,
-    /// [`crate::state_records::Writer`]s.
-    Writers = 21,
-    /// [`crate::state_records::Decision`]s, in the order of their numbers.
-    Decisions = 22,
-    /// [`crate::state_records::Reservation`]s.
-    Reservations = 23,
-    /// [`crate::state_records::PendingWrite`]s, causes first.
-    Pending = 24,
-    /// One [`crate::state_records::ProvisionalEnd`].
-    ProvisionalEnd = 25,
-    /// [`crate::state_records::Superseded`] writes.
-    Superseded = 26,
-    /// [`crate::state_records::LostWrite`]s.
-    LostWrites = 27,
-    /// One [`crate::state_records::KafkaUsers`].
-    KafkaUsers = 28,
-    /// One [`crate::state_records::Access`].
-    Access = 29,
-    /// One [`crate::Abort`]. It ends a node's response, and is in no file.
-    Abort = 30,
-    /// [`crate::redis_records::Page`]s, in order.
-    Pages = 31,
-    /// [`crate::redis_records::RedisKey`]s, after all pages.
-    RedisKeys = 32,
-}
-
-impl Kind {
-    /// Whether the records belong to a shard's streams.
-    pub fn is_stream(self) -> bool {
-        (10..20).contains(&(self as u32))
-    }
-
-    /// Whether the records are state of a shard other than its keys, leases and streams.
-    pub fn is_shard_state(self) -> bool {
-        (20..27).contains(&(self as u32))
-    }
-
-    /// Whether the records belong to the whole cluster.
-    pub fn is_cluster(self) -> bool {
-        (27..30).contains(&(self as u32))
-    }
-
-    /// The first format that has this kind.
-    pub fn format(self) -> u32 {
-        if self as u32 <= Kind::End as u32 { 1 } else { 2 }
-    }
-}
 
 /// Errors of sections.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -71,7 +71,6 @@ use problem::HttpProblem;
 use route::Route;
 use state::{HttpApi, RequestState};
 
-pub use crate::backup::stopped;
 pub use console::ConsoleFiles;
 pub use explain::explain;
 pub use server::serve;

@@ -9,7 +9,7 @@ use super::SourceFile;
 /// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
 /// is its only way to the node. Each API also has only its own protocol. The node and its host know no users. No API
 /// depends on the console, so a changed page rebuilds little. No part of a server can reach the lab's faults.
-const ALLOWED: [(&str, &[&str]); 15] = [
+const ALLOWED: [(&str, &[&str]); 16] = [
     ("quorate-console", &[]),
     ("survey", &[]),
     ("access", &[]),
@@ -19,7 +19,8 @@ const ALLOWED: [(&str, &[&str]); 15] = [
     ("lua", &["redis"]),
     ("host", &["node"]),
     ("gateway", &["access", "etcd", "redis", "node", "host"]),
-    ("api-http", &["access", "node", "gateway", "survey"]),
+    ("backups", &["access", "node", "gateway"]),
+    ("api-http", &["access", "node", "gateway", "backups", "survey"]),
     ("api-etcd", &["access", "node", "gateway", "etcd"]),
     ("api-redis", &["access", "node", "gateway", "redis", "lua"]),
     ("api-kafka", &["access", "node", "gateway"]),
@@ -31,6 +32,7 @@ const ALLOWED: [(&str, &[&str]); 15] = [
             "lua",
             "host",
             "gateway",
+            "backups",
             "api-http",
             "api-etcd",
             "api-redis",

@@ -25,35 +25,6 @@ use crate::{
     tree::progress::Progress,
 };
 
-/// Sections that may be under way together. Any other section is sent alone, after all earlier sections.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Window {
-    /// Rows and pages, whose order is irrelevant.
-    Rows,
-    /// Keys with pages or deadlines, which need all pages.
-    RedisKeys,
-    /// Segments and their batches. They start in the backup's order, and the nodes keep that order.
-    Batches,
-}
-
-impl Window {
-    fn of(kind: Kind) -> Option<Window> {
-        match kind {
-            Kind::Rows | Kind::Pages => Some(Window::Rows),
-            Kind::RedisKeys => Some(Window::RedisKeys),
-            Kind::Segment | Kind::Batches => Some(Window::Batches),
-            _ => None,
-        }
-    }
-
-    fn sections_max(self) -> usize {
-        match self {
-            Window::Rows | Window::RedisKeys => 8,
-            Window::Batches => 4,
-        }
-    }
-}
-
 /// Result of a section that was sent concurrently.
 struct SectionResult {
     /// Position of its keyspace among the chosen keyspaces.
@@ -205,7 +176,7 @@ impl Transfer<'_> {
         let mut cluster_state = Vec::new();
         while let Some(found) = reader.take().await? {
             let kind = found.section.kind();
-            let next = Window::of(kind);
+            let next = kind.window();
             self.settle(next.filter(|_| next == window).map_or(0, |same| same.sections_max() - 1)).await?;
             window = next;
             if kind == Kind::Shard {
@@ -234,7 +205,7 @@ impl Transfer<'_> {
 
     async fn send_section(&mut self, place: usize, shard: u32, found: LocatedSection) -> Result<(), Failure> {
         let (name, kind) = (self.chosen[place].name, found.section.kind());
-        if Window::of(kind).is_some() {
+        if kind.window().is_some() {
             let keys = found.section.keys();
             let (target, name, bytes) = (self.target.clone(), name.to_owned(), found.bytes);
             self.under_way.spawn(async move {

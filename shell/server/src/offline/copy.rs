@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, fmt::Display, path::Path, sync::Arc};
 
-use api_http::stopped::{self, Emit, ExportError};
 use backup::Section;
+use backups::{Emit, ExportError, stopped};
 use host::disk::ReadOnlyDir;
 use node::{KeyspaceInfo, recovery::StoppedState};
 use storage::OverlayFiles;

@@ -7,25 +7,23 @@ use std::{collections::BTreeSet, time::Duration};
 
 use backup::{Kind, Section};
 use futures_util::future::join_all;
+use gateway::unexpected;
 use keyspace::{Command, Outcome, Query, QueryAnswer};
-use node::{CatalogAnswer, CatalogOp, FactOp, Op, Options, ReplyBody, Request, backup::ShardView};
+use node::{FactOp, backup::ShardView};
 use stream::{Answer, BlockRun, Change, ChangeResult, Refusal, RestoreStep};
 use tokio::time::{Instant, sleep};
-use types::{
-    ErrorCode, Problem,
-    contract::{Ack, Read},
-};
+use types::{ErrorCode, Problem, contract::Read};
 
-use super::{
+use crate::{
     export::{Emit, ExportError},
-    target::Target,
+    restore::Target,
 };
 
 /// Interval at which a section of batches checks whether the earlier sections are restored.
 const TURN_PAUSE: Duration = Duration::from_millis(3);
 
 /// Sends the streams of a Raft shard. Closed segments with a `known` digest come without their batches.
-pub(super) fn export(
+pub(crate) fn export(
     view: &ShardView,
     known: &BTreeSet<[u8; 16]>,
     emit: Emit<'_>,
@@ -35,7 +33,7 @@ pub(super) fn export(
 }
 
 /// Restores a section of streams, and returns the number of its records.
-pub(super) async fn take(target: &Target<'_>, section: &Section) -> Result<u64, Problem> {
+pub(crate) async fn restore(target: &Target<'_>, section: &Section) -> Result<u64, Problem> {
     let run = if section.kind() == Kind::StreamCounters { run_of(target).await? } else { 0 };
     let (steps, records) = RestoreStep::of_section(section, run)?;
     let mut runs = Vec::new();
@@ -59,11 +57,9 @@ pub(super) async fn take(target: &Target<'_>, section: &Section) -> Result<u64, 
 }
 
 /// Makes the restored streams of a Raft keyspace visible, if the backup has any.
-pub(super) async fn finish(target: &Target<'_>) -> Result<(), Problem> {
-    match ask(target, &target.keyspace, Op::Catalog(CatalogOp::Show), Options::default()).await? {
-        ReplyBody::Catalog(CatalogAnswer::Shown(info)) if info.contract.shards > 1 => return Ok(()),
-        ReplyBody::Catalog(CatalogAnswer::Shown(_)) => {}
-        _ => return Err(unexpected()),
+pub(crate) async fn finish(target: &Target<'_>) -> Result<(), Problem> {
+    if target.info().await?.contract.shards > 1 {
+        return Ok(());
     }
     loop {
         match apply(target, RestoreStep::Finish).await {
@@ -118,39 +114,29 @@ async fn restore_blocks(target: &Target<'_>, runs: &[BlockRun]) -> Result<(), Pr
 
 async fn restored_bytes(target: &Target<'_>, run: &BlockRun) -> Result<Option<u64>, Problem> {
     let query = stream::Query::Restored { at: run.at.clone(), segment_end: run.segment_end };
-    let options = Options { read: Some(Read::Strong), ..Options::default() };
-    match ask(target, &target.keyspace, Op::Query(Query::Stream(query)), options).await? {
-        ReplyBody::Answer(QueryAnswer::Stream { result: Ok(Answer::Restored(bytes)), .. }) => Ok(bytes),
-        ReplyBody::Answer(QueryAnswer::Stream { result: Err(refusal), .. }) => Err(refusal.into()),
+    match target.query(Query::Stream(query), Read::Strong).await? {
+        QueryAnswer::Stream { result: Ok(Answer::Restored(bytes)), .. } => Ok(bytes),
+        QueryAnswer::Stream { result: Err(refusal), .. } => Err(refusal.into()),
         _ => Err(unexpected()),
     }
 }
 
 /// The number of this restore: the revision of the record that marks it as running.
 async fn run_of(target: &Target<'_>) -> Result<u64, Problem> {
-    let name = format!("restore/{}", target.keyspace);
-    match ask(target, &name, Op::Catalog(CatalogOp::Fact(FactOp::Get)), Options::default()).await? {
-        ReplyBody::Catalog(CatalogAnswer::Fact(fact)) if fact.value.starts_with(target.backup.as_bytes()) => {
-            Ok(fact.revision)
-        }
-        // The restore has ended meanwhile. A late copy of its first section must not begin another.
-        ReplyBody::Catalog(CatalogAnswer::Fact(_)) => Err(Refusal::NoRestore.into()),
-        _ => Err(unexpected()),
-    }
+    let mark = target.mark(FactOp::Get).await?;
+    // If the restore has ended meanwhile, a late copy of its first section must not begin another.
+    mark.value
+        .starts_with(target.backup.as_bytes())
+        .then_some(mark.revision)
+        .ok_or_else(|| Refusal::NoRestore.into())
 }
 
 async fn apply(target: &Target<'_>, step: RestoreStep) -> Result<Result<ChangeResult, Refusal>, Problem> {
-    let command = Command::Stream(Change::Restore { backup: target.backup.clone(), step }.into());
-    let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
-    match ask(target, &target.keyspace, Op::Command(command), options).await? {
-        ReplyBody::Outcome(Outcome::Stream { result, .. }) => Ok(result),
+    let change = Change::Restore { backup: target.backup.clone(), step };
+    match target.command(Command::Stream(change.into())).await? {
+        Outcome::Stream { result, .. } => Ok(result),
         _ => Err(unexpected()),
     }
-}
-
-async fn ask(target: &Target<'_>, name: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
-    let time_left = target.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-    Ok(target.node.request(Request { keyspace: name.to_owned(), op, options }, time_left).await?.body)
 }
 
 fn exists(target: &Target<'_>, stream: &str) -> Problem {
@@ -158,14 +144,5 @@ fn exists(target: &Target<'_>, stream: &str) -> Problem {
         ErrorCode::Conflict,
         format!("the keyspace {:?} has a stream {stream:?} that is not from this restore", target.keyspace),
         "restore under another name with --as, or replace the stream with --replace",
-    )
-}
-
-fn unexpected() -> Problem {
-    let message = "the node's response does not match the restore: the nodes may run incompatible releases";
-    Problem::unknown(
-        ErrorCode::UnsupportedVersion,
-        message,
-        "compare the nodes' releases with GET /v1/status",
     )
 }

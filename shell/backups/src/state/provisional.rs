@@ -1,32 +1,32 @@
-//! Exports and restores a shard's state beside its keys and streams: provisional writes with their outcomes,
-//! reservations, and superseded writes.
+//! Provisional writes, with their outcomes and reservations.
+
+use std::time::Duration;
 
 use backup::{
     Kind, Section, SectionBuilder,
-    state_records::{
-        Decision, PendingWrite, PendingWrites, ProvisionalStart, Reservation, Superseded, Writer,
-    },
+    state_records::{Decision, PendingWrite, PendingWrites, ProvisionalStart, Reservation, Writer},
 };
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
+use gateway::{NodeHandle, unexpected};
 use keyspace::{
-    Command, DecodeError, Outcome, Restore,
+    Command, DecodeError, Outcome,
     provisional::{
         self, Holder, ProvisionalCommand, Records, RestoreStep, SavedDecision, SavedReservation, Write,
     },
 };
 use node::{
+    Op, ReplyBody, Request,
     backup::ShardView,
-    degrade::{stored_disk, stored_writes},
+    degrade::{Lookup, LookupAnswer, stored_disk, stored_writes},
 };
-use prost::Message;
 use types::{
     Contract, NodeId, Problem,
-    contract::{OnPartition, Reconcile, Replication},
+    contract::{OnPartition, Reconcile},
 };
 
-use super::{
-    export::{Emit, ExportError},
-    target::{Target, all, damaged, inconsistent, invalid, unexpected},
+use crate::{
+    export::{Emit, ExportError, emit_all},
+    restore::{Target, all, damaged, inconsistent, misplaced},
 };
 
 /// Reservations that one read of the checkpoint returns.
@@ -34,19 +34,7 @@ const RESERVATIONS_PER_PAGE: usize = 1_000;
 /// Reservations that are returned to their counters concurrently. Each is a log entry.
 const RETURNS_AT_ONCE: usize = 32;
 
-/// Emits the sections of kinds 20 to 26.
-pub(super) fn export(view: &ShardView, emit: Emit<'_>) -> Result<(), ExportError> {
-    match view.contract.replication {
-        Replication::Raft => export_provisional(view, emit),
-        Replication::Leaderless => {
-            let writes = view.superseded()?.into_iter().map(|body| Superseded { body });
-            emit_all(Kind::Superseded, writes, emit)
-        }
-        Replication::Paxos => Ok(()),
-    }
-}
-
-fn export_provisional(view: &ShardView, emit: Emit<'_>) -> Result<(), ExportError> {
+pub(crate) fn export(view: &ShardView, emit: Emit<'_>) -> Result<(), ExportError> {
     let (records, stored) = (Records::of(&view.rows, view.group), stored_writes(&view.rows, view.group)?);
     let forgotten_index = records.forgotten_index()?;
     if forgotten_index.is_none() && stored.is_empty() && view.contract.on_partition != OnPartition::Degrade {
@@ -92,63 +80,67 @@ fn export_reservations(records: Records<'_>, emit: Emit<'_>) -> Result<(), Expor
     filling.finish().map_or(Ok(()), emit)
 }
 
-/// Emits records in as many sections as they fill.
-pub(super) fn emit_all<M: Message>(
-    kind: Kind,
-    records: impl Iterator<Item = M>,
-    emit: Emit<'_>,
-) -> Result<(), ExportError> {
-    let mut filling = SectionBuilder::new(kind);
-    for record in records {
-        filling.push(&record).map_or(Ok(()), &mut *emit)?;
-    }
-    filling.finish().map_or(Ok(()), emit)
+/// The sections with the writes of a shard that are pending on this node.
+pub fn export_pending<'a>(
+    node: &'a NodeHandle,
+    keyspace: &'a str,
+    shard: u32,
+    time_limit: Duration,
+) -> BoxFuture<'a, Result<Vec<Section>, Problem>> {
+    Box::pin(async move {
+        let (mut pending, mut after) = (PendingWrites::default(), None);
+        loop {
+            let request = Request::new(keyspace, Op::Provisional(Lookup::Pending { shard, after }));
+            let ReplyBody::Lookup(answer) = node.request(request, time_limit).await?.body else {
+                return Err(unexpected());
+            };
+            let LookupAnswer::Pending { writes, more, disk } = *answer else { return Err(unexpected()) };
+            writes.iter().for_each(|write| pending.push(pending_write(write)));
+            after = writes.last().filter(|_| more).map(|write| write.id);
+            if after.is_none() {
+                pending.disks.extend(disk);
+                return Ok(pending.into_sections());
+            }
+        }
+    })
 }
 
 /// The record of a write without an outcome.
-pub(super) fn pending_write(write: &Write) -> PendingWrite {
+fn pending_write(write: &Write) -> PendingWrite {
     let dot = write.id.dot;
     PendingWrite { time: write.time.0, writer: dot.actor, number: dot.counter, write: write.encode() }
 }
 
-/// Restores a section of kinds 20 to 26, and returns the number of its records. `skipped` gets a sentence for each
+/// Restores a section, and returns the number of its records. `skipped` gets a sentence for each
 /// reservation that its counter refuses.
-pub(super) async fn take(
+pub(crate) async fn restore(
     target: &Target<'_>,
     contract: &Contract,
     section: &Section,
     skipped: &mut Vec<String>,
 ) -> Result<u64, Problem> {
     let unreadable = |error: DecodeError| inconsistent(error.to_string());
-    let (count, steps) = match (contract.replication, section.kind()) {
-        (Replication::Leaderless, Kind::Superseded) => {
-            let writes: Vec<_> = all::<Superseded>(section)?.into_iter().map(|write| write.body).collect();
-            let count = writes.len() as u64;
-            target
-                .command(Command::Restore { shard: target.shard, restore: Restore::Superseded(writes) })
-                .await?;
-            return Ok(count);
-        }
-        (Replication::Raft, Kind::ProvisionalStart) => {
+    let (count, steps) = match section.kind() {
+        Kind::ProvisionalStart => {
             let ProvisionalStart { forgotten_index } = section.record().map_err(damaged)?;
             (1, vec![RestoreStep::Start { forgotten_index, is_afresh: target.replace }])
         }
-        (Replication::Raft, Kind::Writers) => {
+        Kind::Writers => {
             let pair = |Writer { writer, reconciled }| (writer, reconciled);
             let writers: Vec<_> = all(section)?.into_iter().map(pair).collect();
             (writers.len(), vec![RestoreStep::Writers(writers)])
         }
-        (Replication::Raft, Kind::Decisions) => {
+        Kind::Decisions => {
             let decoded =
                 all::<Decision>(section)?.into_iter().map(|saved| SavedDecision::decode(&saved.body));
             let decisions: Vec<_> = decoded.collect::<Result<_, _>>().map_err(unreadable)?;
             (decisions.len(), vec![RestoreStep::Decisions(decisions)])
         }
-        (Replication::Raft, Kind::Reservations) => {
+        Kind::Reservations => {
             let reservations: Vec<_> = all(section)?.into_iter().map(saved_reservation).collect();
             (reservations.len(), vec![RestoreStep::Reservations(reservations)])
         }
-        (Replication::Raft, Kind::Pending) => {
+        Kind::Pending => {
             // A contract that no longer degrades has no rule, and gets the cautious one.
             let rule = contract.reconcile.unwrap_or(Reconcile::Refuse);
             let step = |pending: PendingWrite| {
@@ -159,10 +151,8 @@ pub(super) async fn take(
                 all(section)?.into_iter().map(step).collect::<Result<_, _>>().map_err(unreadable)?;
             (steps.len(), steps)
         }
-        (Replication::Raft, Kind::ProvisionalEnd) => return return_reservations(target, skipped).await,
-        (replication, _) => {
-            return Err(invalid(format!("a keyspace with replication = {replication} has no such records")));
-        }
+        Kind::ProvisionalEnd => return return_reservations(target, skipped).await,
+        _ => return Err(misplaced()),
     };
     for step in steps {
         while !matches!(run(target, step.clone()).await?, Outcome::Restored { .. }) {}

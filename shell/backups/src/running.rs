@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, io, time::Duration};
 use access::Need;
 use backup::{Abort, Kind, Section};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use gateway::NodeHandle;
 use tokio::{
     runtime::Handle,
@@ -16,9 +17,10 @@ use tokio::{
 };
 use types::{ErrorCode, Problem, SessionToken, contract::Replication};
 
-use super::{
+use crate::{
     export::{Authority, ExportError, ShardExport},
     majority::Majority,
+    state::redis,
 };
 
 /// Sections that wait for the client to receive them. A section of batches has several megabytes.
@@ -27,11 +29,13 @@ const SECTIONS_WAITING_MAX: usize = 2;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Data for a client: sections, or an error if the backup ends early.
-pub(crate) type Stream = mpsc::Receiver<io::Result<Bytes>>;
+pub type SectionStream = mpsc::Receiver<io::Result<Bytes>>;
 
 /// A client's request for a shard.
-pub(super) struct ShardRequest {
+pub struct ShardRequest {
+    /// The keyspace's name.
     pub keyspace: String,
+    /// The shard's number.
     pub shard: u32,
     /// The format whose kinds of sections the client reads.
     pub format: u32,
@@ -47,12 +51,21 @@ pub(super) struct ShardRequest {
 ///
 /// # Errors
 /// If there is no such shard, no replica of it on this node, or no checkpoint by the deadline.
-pub(super) async fn stream(
+pub fn export_shard(
     node: &NodeHandle,
     request: ShardRequest,
     deadline: Instant,
     place: OwnedSemaphorePermit,
-) -> Result<Stream, Problem> {
+) -> BoxFuture<'_, Result<SectionStream, Problem>> {
+    Box::pin(stream(node, request, deadline, place))
+}
+
+async fn stream(
+    node: &NodeHandle,
+    request: ShardRequest,
+    deadline: Instant,
+    place: OwnedSemaphorePermit,
+) -> Result<SectionStream, Problem> {
     let ShardRequest { keyspace, shard, format, is_eventual, users, known } = request;
     let needs = [Need::Copy(keyspace.clone().into())];
     let (node, runtime) = (node.under(needs.to_vec()), Handle::current());
@@ -66,7 +79,7 @@ pub(super) async fn stream(
     let view = node.checkpointed(&keyspace, shard, session, deadline).await?;
     if format == 1
         && view.contract.replication == Replication::Raft
-        && let Err(ExportError::Failed(problem)) = super::redis::check_first_format(&view)
+        && let Err(ExportError::Failed(problem)) = redis::check_first_format(&view)
     {
         return Err(problem);
     }

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 
 use backup::FORMAT;
+use gateway::SavedUsers;
 use node::{
     catalog::facts,
+    lost_writes,
     recovery::{StoppedShard, StoppedState},
 };
 
-use super::export::{Authority, ShardExport};
-pub use super::export::{Emit, ExportError};
+use crate::{
+    export::{Authority, Emit, ExportError, ShardExport},
+    state::cluster,
+};
 
 /// Emits the sections of a shard. The batches of the segments with the `known` digests are left out.
 ///
@@ -35,5 +39,7 @@ pub fn export_shard(
 /// # Errors
 /// If the node's state is damaged, or `emit` fails.
 pub fn export_cluster(state: &StoppedState, emit: Emit<'_>) -> Result<(), ExportError> {
-    super::cluster::export_stopped(&state.rows(), emit)
+    let rows = state.rows();
+    let sections = cluster::sections(&lost_writes::list(&rows)?, SavedUsers::of(&facts::all(&rows)?)?)?;
+    sections.into_iter().try_for_each(emit)
 }

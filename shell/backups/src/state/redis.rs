@@ -1,4 +1,4 @@
-//! Exports the keys that have pages or a deadline.
+//! The keys that have pages or a deadline.
 //!
 //! Format 1 knows neither. It gets each deadline as a lease that ends with its key, as release 0.2.0 stores an expiry.
 //! A shard with pages has no backup in that format.
@@ -6,27 +6,32 @@
 use std::collections::BTreeSet;
 
 use backup::{
-    Kind, Lease, Row, ShardEnd,
+    Kind, Lease, Row, Section, ShardEnd,
     redis_records::{Page, RedisKey},
 };
 use keyspace::{
-    lease,
+    Restore, lease,
     program::{self, KeyRecord, PageId},
+    restore,
 };
-use node::backup::ShardView;
+use node::{KeyspaceInfo, backup::ShardView};
 use storage::{ReadRows, StoreError};
 use types::{
     ErrorCode, LeaseId, Problem,
     limits::{LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, LEASES_MAX},
 };
 
-use super::export::{Emit, ExportError, Records, row_of};
+use super::keys::{check_revisions, check_row, restored, row_of};
+use crate::{
+    export::{Emit, ExportError, Records, ShardExport},
+    restore::{Target, all, misplaced},
+};
 
 /// The lowest ID that release 0.2.0 gives to the lease of an expiry.
 const EXPIRY_LEASES_FROM: u64 = 0x3ed16 << 44;
 
 /// Emits the pages that belong to keys, and then the keys with records.
-pub(super) fn export(view: &ShardView, sum: &mut ShardEnd, emit: Emit<'_>) -> Result<(), ExportError> {
+pub(crate) fn export(view: &ShardView, sum: &mut ShardEnd, emit: Emit<'_>) -> Result<(), ExportError> {
     let dropped = BTreeSet::from_iter(program::dropped(&view.rows, view.group)?);
     let mut pages = Records::new(Kind::Pages, &mut *emit);
     let first = PageId { collection: 0, number: 0 };
@@ -47,8 +52,43 @@ pub(super) fn export(view: &ShardView, sum: &mut ShardEnd, emit: Emit<'_>) -> Re
     keys.finish()
 }
 
+pub(crate) async fn restore(
+    target: &Target<'_>,
+    info: &KeyspaceInfo,
+    section: &Section,
+) -> Result<u64, Problem> {
+    match section.kind() {
+        Kind::Pages => {
+            let page = |Page { collection, number, bytes }| restore::RestoredPage {
+                page: PageId { collection, number },
+                bytes,
+            };
+            let pages: Vec<_> = all(section)?.into_iter().map(page).collect();
+            target.restore_counted(pages.len(), Restore::Pages(pages)).await
+        }
+        Kind::RedisKeys => {
+            let keys: Vec<RedisKey> = all(section)?;
+            keys.iter().try_for_each(|key| check_row(target, info, &key.row))?;
+            let newest = keys.iter().map(|key| &key.row).max_by_key(|row| row.mod_revision);
+            check_revisions(target, newest).await?;
+            let now_ms = target.node.wall_ms();
+            let expiry = |remaining_ms| restore::RestoredExpiry {
+                remaining_ms,
+                wall_ms: now_ms.saturating_add(remaining_ms),
+            };
+            let key = |key: RedisKey| restore::RestoredKey {
+                row: restored(key.row),
+                collection: key.collection,
+                expiry: key.remaining_ms.map(expiry),
+            };
+            target.restore_counted(keys.len(), Restore::Keys(keys.into_iter().map(key).collect())).await
+        }
+        _ => Err(misplaced()),
+    }
+}
+
 /// Rejects a backup in format 1 that could not be restored completely.
-pub(super) fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
+pub(crate) fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
     let totals = program::totals(&view.rows, view.group)?;
     if totals.collections > 0 {
         return Err(beyond_first_format("Redis lists, streams or paged collections"));
@@ -60,12 +100,14 @@ pub(super) fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
 }
 
 /// Visits the keys with deadlines for format 1, each with its lease, until `visit` returns false. The lease's time to
-/// live is the key's remaining time. Every call gives a key the same lease.
-pub(super) fn visit_leased(
-    view: &ShardView,
-    shard: u32,
+/// live is the key's remaining time. Every call gives a key the same lease. Later formats have no such keys.
+pub(crate) fn visit_leased(
+    &ShardExport { view, shard, format, .. }: &ShardExport<'_>,
     visit: &mut dyn FnMut(Row, Lease) -> bool,
 ) -> Result<(), ExportError> {
+    if format > 1 {
+        return Ok(());
+    }
     let (shards, clock_ms) = (u64::from(view.contract.shards), view.clock_ms()?);
     let mut id = EXPIRY_LEASES_FROM.next_multiple_of(shards) + u64::from(shard);
     visit_keys(view, &mut |row, record| {

@@ -1,0 +1,318 @@
+//! Restores sections of a backup into a keyspace. Sections are independent, and each may be sent twice.
+//!
+//! A keyspace that has keys is not restored into, unless the keys came from the same backup, whose restore was
+//! interrupted. A record in the cluster's own group, `restore/KEYSPACE`, names the backup and the group until the
+//! restore has ended.
+
+use std::time::Duration;
+
+use access::Need;
+use backup::{Kind, Section, SectionError, Shard, Subject, Users};
+use futures_util::future::BoxFuture;
+use gateway::{NodeHandle, unexpected};
+use keyspace::{Command, LeaseOutcome, Outcome, Query, QueryAnswer, Restore};
+use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, ReplyBody, Request};
+use quorate_api::backup::SectionRestored;
+use tokio::time::{Instant, sleep};
+use types::{
+    ErrorCode, Problem,
+    contract::{Ack, Read, Replication},
+};
+
+use crate::state::{idempotency, keys, leaderless, leases, paxos, provisional, redis, streams};
+
+/// Keys of one section that are written concurrently in a Paxos or leaderless keyspace, where each is a request.
+pub(crate) const KEYS_AT_ONCE: usize = 32;
+/// Interval for checking whether the old history has been removed.
+const HISTORY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Destination of a section.
+#[derive(Clone, Debug)]
+pub struct Target<'a> {
+    /// The node, with the caller's permissions.
+    pub node: &'a NodeHandle,
+    /// The keyspace's name in this cluster.
+    pub keyspace: String,
+    /// The shard's number.
+    pub shard: u32,
+    /// ID of the backup.
+    pub backup: String,
+    /// Whether existing users and streams are replaced.
+    pub replace: bool,
+    /// The deadline for the whole section.
+    pub deadline: Instant,
+}
+
+/// Restores the records of a section.
+///
+/// # Errors
+/// If the records are invalid here, or the keyspace has other keys. It is safe to send the section again.
+pub fn restore_shard<'a>(
+    target: &'a Target<'a>,
+    section: &'a Section,
+) -> BoxFuture<'a, Result<SectionRestored, Problem>> {
+    Box::pin(async move {
+        let mut skipped = Vec::new();
+        let records = take(target, section, &mut skipped).await?;
+        Ok(SectionRestored { records, skipped })
+    })
+}
+
+async fn take(target: &Target<'_>, section: &Section, skipped: &mut Vec<String>) -> Result<u64, Problem> {
+    let info = target.info().await?;
+    let replication = info.contract.replication;
+    if target.shard >= info.contract.shards {
+        return Err(invalid(format!(
+            "the keyspace has {} shards, and no shard {}",
+            info.contract.shards, target.shard
+        )));
+    }
+    match section.kind() {
+        Kind::Shard => {
+            let head: Shard = section.record().map_err(damaged)?;
+            if target.replace {
+                target.node.check_unprotected(&target.keyspace, None).await?;
+            }
+            // The gate audits only the restore of a Raft shard by itself.
+            if replication != Replication::Raft {
+                let what = format!("restore shard {} of keyspace {}", target.shard, target.keyspace);
+                target.node.check_admin(&[target.need()], &what).await?;
+            }
+            target.begin(&info).await?;
+            if replication == Replication::Raft {
+                target.begin_shard(head.restored_revision().map_err(inconsistent)?).await?;
+            }
+            return Ok(1);
+        }
+        Kind::End => return target.finish(&info).await.map(|()| 1),
+        _ => target.check_begun(&info).await?,
+    }
+    match section.kind().subject() {
+        Subject::EtcdUsers => {
+            let Users { value } = section.record().map_err(damaged)?;
+            let restoring =
+                target.node.restore_etcd_users(&target.keyspace, &value, target.replace, target.time_left());
+            restoring.await.map(|()| 1)
+        }
+        Subject::Keys => keys::restore(target, &info, section, skipped).await,
+        Subject::ShardEnd if replication == Replication::Paxos => {
+            paxos::raise_floor(target, &info, section).await.map(|()| 1)
+        }
+        Subject::ShardEnd => Ok(1),
+        Subject::Superseded if replication == Replication::Leaderless => {
+            leaderless::restore_superseded(target, section).await
+        }
+        Subject::Superseded => Err(unsupported(replication)),
+        _ if replication != Replication::Raft => Err(unsupported(replication)),
+        Subject::Leases => leases::restore(target, section).await,
+        Subject::Redis => redis::restore(target, &info, section).await,
+        Subject::Idempotency => idempotency::restore(target, section).await,
+        Subject::Streams => streams::restore(target, section).await,
+        Subject::Provisional => provisional::restore(target, &info.contract, section, skipped).await,
+        Subject::LeaseTimes => leases::restore_times(target, section).await,
+        Subject::Frame | Subject::Cluster => Err(misplaced()),
+    }
+}
+
+fn unsupported(replication: Replication) -> Problem {
+    invalid(format!("a keyspace with replication = {replication} has no such records"))
+}
+
+pub(crate) fn misplaced() -> Problem {
+    invalid("a section of this kind belongs to no keyspace".to_owned())
+}
+
+pub(crate) fn all<M: prost::Message + Default>(section: &Section) -> Result<Vec<M>, Problem> {
+    section.records().collect::<Result<_, _>>().map_err(damaged)
+}
+
+pub(crate) fn damaged(error: SectionError) -> Problem {
+    invalid(error.to_string())
+}
+
+pub(crate) fn invalid(message: String) -> Problem {
+    let next_step = "check the file with `quorate restore --dry-run FILE`";
+    Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
+}
+
+pub(crate) fn inconsistent(message: String) -> Problem {
+    let next_step = "the backup is inconsistent; restore another backup with --replace";
+    Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
+}
+
+impl Target<'_> {
+    /// The permission for a restore.
+    fn need(&self) -> Need<'static> {
+        Need::Admin(self.keyspace.clone().into())
+    }
+
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+    }
+
+    async fn ask(&self, keyspace: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
+        let request = Request { keyspace: keyspace.to_owned(), op, options };
+        Ok(self.node.request(request, self.time_left()).await?.body)
+    }
+
+    pub(crate) async fn command(&self, command: Command) -> Result<Outcome, Problem> {
+        let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
+        match self.ask(&self.keyspace, Op::Command(command), options).await? {
+            ReplyBody::Outcome(outcome) => Ok(outcome),
+            _ => Err(unexpected()),
+        }
+    }
+
+    pub(crate) async fn query(&self, query: Query, read: Read) -> Result<QueryAnswer, Problem> {
+        let options = Options { read: Some(read), ..Options::default() };
+        match self.ask(&self.keyspace, Op::Query(query), options).await? {
+            ReplyBody::Answer(answer) => Ok(answer),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Restores a step with `count` records, and returns that number.
+    pub(crate) async fn restore_counted(&self, count: usize, restore: Restore) -> Result<u64, Problem> {
+        self.restore(restore).await.map(|()| count as u64)
+    }
+
+    pub(crate) async fn restore(&self, restore: Restore) -> Result<(), Problem> {
+        self.restore_step(restore).await.map(drop)
+    }
+
+    /// Returns the shard's revision after the step.
+    pub(crate) async fn restore_step(&self, restore: Restore) -> Result<u64, Problem> {
+        match self.command(Command::Restore { shard: self.shard, restore }).await? {
+            Outcome::Restored { revision } => Ok(revision),
+            Outcome::Lease(LeaseOutcome::Full { .. }) => {
+                Err(invalid("the keyspace has as many leases as it may have".to_owned()))
+            }
+            Outcome::Conflict { .. } => Err(self.not_begun()),
+            _ => Err(unexpected()),
+        }
+    }
+
+    pub(crate) async fn info(&self) -> Result<KeyspaceInfo, Problem> {
+        match self.ask(&self.keyspace, Op::Catalog(CatalogOp::Show), Options::default()).await? {
+            ReplyBody::Catalog(CatalogAnswer::Shown(info)) => Ok(info),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Reads or writes the fact that marks the keyspace's restore as running.
+    pub(crate) async fn mark(&self, op: FactOp) -> Result<Fact, Problem> {
+        match self.ask(&self.mark_name(), Op::Catalog(CatalogOp::Fact(op)), Options::default()).await? {
+            ReplyBody::Catalog(CatalogAnswer::Fact(fact)) => Ok(fact),
+            _ => Err(unexpected()),
+        }
+    }
+
+    fn mark_name(&self) -> String {
+        format!("restore/{}", self.keyspace)
+    }
+
+    fn mark_value(&self, info: &KeyspaceInfo) -> Vec<u8> {
+        format!("{} {}", self.backup, info.group.0).into_bytes()
+    }
+
+    async fn begin(&self, info: &KeyspaceInfo) -> Result<(), Problem> {
+        let value = self.mark_value(info);
+        let known = self.mark(FactOp::Get).await?;
+        if known.value == value {
+            return Ok(());
+        }
+        if self.holds_keys(info).await? {
+            return Err(Problem::not_applied(
+                ErrorCode::Conflict,
+                format!("the keyspace {:?} contains keys that are not from this backup", self.keyspace),
+                "restore under another name with --as, or replace the keyspace with --replace",
+            ));
+        }
+        self.mark(FactOp::Put { value, revision: known.revision }).await?;
+        Ok(())
+    }
+
+    async fn check_begun(&self, info: &KeyspaceInfo) -> Result<(), Problem> {
+        let value = self.mark_value(info);
+        // The local copy is cheap to read, and suffices if it has the record. If it does not, it may be stale, so the
+        // meta group is asked.
+        if self.node.facts().borrow().get(&self.mark_name()).is_some_and(|fact| fact.value == value) {
+            return Ok(());
+        }
+        if self.mark(FactOp::Get).await?.value == value {
+            return Ok(());
+        }
+        Err(self.not_begun())
+    }
+
+    pub(crate) fn not_begun(&self) -> Problem {
+        Problem::not_applied(
+            ErrorCode::Conflict,
+            format!("no restore of this backup into the keyspace {:?} has begun", self.keyspace),
+            "send the shard's first section first",
+        )
+    }
+
+    /// Begins the restore in a shard's group. The rest of its history is removed first: no version that is restored
+    /// may exist from before.
+    async fn begin_shard(&self, revision: u64) -> Result<(), Problem> {
+        while Instant::now() < self.deadline {
+            let command = Command::Restore { shard: self.shard, restore: Restore::Begin { revision } };
+            match self.command(command).await? {
+                Outcome::Restored { .. } => return Ok(()),
+                Outcome::Conflict { revision, .. } => {
+                    if self.replace {
+                        // A keyspace that was only emptied may still be in the restore of another backup.
+                        self.command(Command::Restore { shard: self.shard, restore: Restore::End }).await?;
+                    }
+                    let compact = Command::Compact { revision, shard: Some(self.shard) };
+                    self.command(compact).await?;
+                    sleep(HISTORY_PAUSE).await;
+                }
+                _ => return Err(unexpected()),
+            }
+        }
+        Err(Problem::not_applied(
+            ErrorCode::Unavailable,
+            format!(
+                "the history of the keyspace {:?} is still being removed, or another restore is in progress",
+                self.keyspace
+            ),
+            "retry; if the error persists, restore with --replace",
+        ))
+    }
+
+    async fn finish(&self, info: &KeyspaceInfo) -> Result<(), Problem> {
+        let value = self.mark_value(info);
+        let known = self.mark(FactOp::Get).await?;
+        if known.value != value {
+            return Ok(());
+        }
+        if info.contract.replication == Replication::Raft {
+            for shard in 0..info.contract.shards {
+                let end = || self.command(Command::Restore { shard, restore: Restore::End });
+                while matches!(end().await?, Outcome::Conflict { current: 1.., .. }) {}
+            }
+            streams::finish(self).await?;
+        }
+        self.mark(FactOp::Put { value: Vec::new(), revision: known.revision }).await.map(drop)
+    }
+
+    async fn holds_keys(&self, info: &KeyspaceInfo) -> Result<bool, Problem> {
+        let read = match info.contract.replication {
+            Replication::Raft => Read::Strong,
+            Replication::Leaderless => Read::Eventual,
+            // The keys of a Paxos keyspace cannot be listed. Every node that was present when they were written has
+            // them.
+            Replication::Paxos => {
+                let status = self.node.under(vec![self.need()]).status().await?;
+                return Ok(status.paxos.iter().any(|own| own.keyspace == self.keyspace && own.keys > 0));
+            }
+        };
+        let query = Query::Range { range: keyspace::KeyRange::default(), limit: 1, keys_only: true };
+        match self.query(query, read).await? {
+            QueryAnswer::Range { items, next, .. } => Ok(!items.is_empty() || next.is_some()),
+            _ => Err(unexpected()),
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The state of the whole cluster: its users, and the list of lost writes.
+
+use std::time::Duration;
+
+use access::{Action, Need, Record};
+use backup::{
+    Kind, Section, SectionBuilder,
+    inventory::{self, Place},
+    state_records::{Access, KafkaUsers, LostWrite},
+};
+use futures_util::future::BoxFuture;
+use gateway::{NodeHandle, SavedUsers, unexpected};
+use node::{
+    META_NAME, Op, Options, ReplyBody, Request,
+    lost_writes::{LostAnswer, LostItem, LostOp},
+};
+use quorate_api::backup::SectionRestored;
+use types::{Problem, contract::Read, limits::TXN_OPS_MAX};
+
+use crate::restore::{all, damaged, inconsistent, invalid};
+
+/// The sections of the whole cluster. With `is_eventual`, they are from the node's own copy.
+pub fn export_cluster(
+    node: &NodeHandle,
+    is_eventual: bool,
+    time_limit: Duration,
+) -> BoxFuture<'_, Result<Vec<Section>, Problem>> {
+    Box::pin(async move {
+        let is_listed = |name: &&String| inventory::treatment(Place::Fact, name.as_bytes()).is_some();
+        debug_assert_eq!(
+            node.facts().borrow().keys().find(|name| !is_listed(name)),
+            None,
+            "not in the inventory"
+        );
+        let users = node.users_for_backup(is_eventual).await?;
+        let read = if is_eventual { Read::Eventual } else { Read::Strong };
+        sections(
+            &lost_items(&node.under(vec![Need::Cluster(Action::Backup)]), read, time_limit).await?,
+            users,
+        )
+    })
+}
+
+pub(crate) fn sections(
+    lost: &[LostItem],
+    SavedUsers { kafka, record }: SavedUsers,
+) -> Result<Vec<Section>, Problem> {
+    let mut filling = SectionBuilder::new(Kind::LostWrites);
+    let mut sections: Vec<Section> = lost
+        .iter()
+        .filter_map(|item| filling.push(&LostWrite { id: item.id(), body: item.saved() }))
+        .collect();
+    sections.extend(filling.finish());
+    if let Some(users) = kafka {
+        let saved = KafkaUsers { value: users.encode(), users: users.names().count() as u64 };
+        sections.push(Section::of(Kind::KafkaUsers, &saved));
+    }
+    let Some(record) = record else { return Ok(sections) };
+    let saved = Access {
+        value: record.encode()?,
+        users: record.users.len() as u64,
+        roles: record.roles.len() as u64,
+        protections: record.protected.len() as u64,
+        is_enforced: record.is_enforced,
+    };
+    sections.push(Section::of(Kind::Access, &saved));
+    Ok(sections)
+}
+
+async fn lost_items(node: &NodeHandle, read: Read, time_limit: Duration) -> Result<Vec<LostItem>, Problem> {
+    let mut listed: Vec<LostItem> = Vec::new();
+    loop {
+        let op = Op::Lost(LostOp::List { after: listed.last().map(LostItem::id) });
+        let options = Options { read: Some(read), ..Options::default() };
+        let reply = node.request(Request { options, ..Request::new(META_NAME, op) }, time_limit).await?;
+        let ReplyBody::Lost(LostAnswer::Listed { items, more }) = reply.body else {
+            return Err(unexpected());
+        };
+        let is_last = !more || items.is_empty();
+        listed.extend(items);
+        if is_last {
+            return Ok(listed);
+        }
+    }
+}
+
+/// Restores a section of the whole cluster. Existing users are kept, unless `replace` is set.
+pub fn restore_cluster<'a>(
+    node: &'a NodeHandle,
+    section: &'a Section,
+    replace: bool,
+    time_limit: Duration,
+) -> BoxFuture<'a, Result<SectionRestored, Problem>> {
+    Box::pin(async move {
+        let (records, kept) = match section.kind() {
+            Kind::LostWrites => (restore_lost(node, section, time_limit).await?, None),
+            Kind::KafkaUsers => {
+                let KafkaUsers { value, .. } = section.record().map_err(damaged)?;
+                (1, node.restore_kafka_users(&value, replace).await?)
+            }
+            Kind::Access => {
+                let Access { value, .. } = section.record().map_err(damaged)?;
+                let record = Record::decode(&value).map_err(|problem| inconsistent(problem.message))?;
+                (1, node.restore_users(&record, replace).await?)
+            }
+            _ => return Err(invalid("the section does not belong to the whole cluster".to_owned())),
+        };
+        let skipped: Vec<String> = kept.into_iter().map(str::to_owned).collect();
+        Ok(SectionRestored { records: if skipped.is_empty() { records } else { 0 }, skipped })
+    })
+}
+
+/// Lists the lost writes of a backup, except those that the cluster still lists itself.
+async fn restore_lost(node: &NodeHandle, section: &Section, time_limit: Duration) -> Result<u64, Problem> {
+    let decode = |LostWrite { id, body }| {
+        LostItem::from_saved(&id, &body)
+            .ok_or_else(|| inconsistent(format!("the lost write {id:?} is damaged")))
+    };
+    let mut items: Vec<LostItem> = all(section)?.into_iter().map(decode).collect::<Result<_, _>>()?;
+    let (count, own) = (items.len() as u64, lost_items(node, Read::Strong, time_limit).await?);
+    items.retain(|item| !own.contains(item));
+    for some in items.chunks(TXN_OPS_MAX) {
+        let op = Op::Lost(LostOp::Restore { items: some.to_vec() });
+        node.request(Request::new(META_NAME, op), time_limit).await?;
+    }
+    Ok(count)
+}
