@@ -34,6 +34,13 @@ step_doc() {
     RUSTDOCFLAGS="-D warnings" ci_cargo doc --workspace --no-deps --quiet
 }
 
+step site "the manual's site: its links, and its search in Chromium" mdbook chromium playwright
+step_site() {
+    build --bin xtask
+    target/debug/xtask site
+    "$venv/python3" verify/process/manual_site.py target/site/html
+}
+
 step sim "thousands of simulated seeds, on the simulator's optimized build"
 step_sim() {
     sim_tests --test planted --no-run

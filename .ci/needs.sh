@@ -99,7 +99,7 @@ step_tools() {
     fi
     for need in "${others[@]}"; do
         case $need in
-        actionlint | docker-compose | kube-apiserver | kubectl | rclone)
+        actionlint | docker-compose | kube-apiserver | kubectl | mdbook | rclone)
             is_installed "$need" || from_conda "${conda[$need]:-$need}" ||
                 { echo "$need is missing: install it, or micromamba" >&2 && return 1; }
             ;;

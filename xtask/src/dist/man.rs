@@ -9,8 +9,8 @@ pub fn write_pages(binary: &Path, folder: &Path) -> Result<(), String> {
     let mut commands = vec!["quorate".to_owned()];
     while let Some(command) = commands.pop() {
         let mut ask = Command::new(binary);
-        // The help shows the values of variables, and wraps its lines at COLUMNS.
-        ask.args(command.split(' ').skip(1)).arg("--help").env_clear().env("COLUMNS", "10000");
+        // The help shows the values of variables.
+        ask.args(command.split(' ').skip(1)).arg("--help").env_clear();
         let (help, name) = (output(&mut ask)?, command.replace(' ', "-"));
         commands.extend(subcommands(&help).map(|subcommand| format!("{command} {subcommand}")));
         write(&folder.join(format!("{name}.1")), &page(&name, &help), 0o644)?;
@@ -40,19 +40,21 @@ fn page(name: &str, help: &str) -> String {
         format!(".TH {} 1 \"\" \"Quorate {}\"", name.to_uppercase(), env!("CARGO_PKG_VERSION")),
         format!(".ad l\n.nh\n.SH NAME\n{name} \\-"),
     ];
-    for line in help.lines().map(str::trim_end) {
+    // Deeply indented lines describe the option above them.
+    let is_deep = |line: &str| line.starts_with("        ");
+    let mut rest = help.lines().map(str::trim_end).peekable();
+    while let Some(line) = rest.next() {
         let heading =
             line.strip_suffix(':').filter(|text| text.starts_with(char::is_uppercase) && !text.contains('.'));
-        // Deeper lines describe the option above them.
-        let entry = entry(line).filter(|_| !line.starts_with("        "));
+        let entry = entry(line).filter(|_| !is_deep(line));
         lines.push(if let Some(usage) = line.strip_prefix("Usage: ") {
             format!(".SH SYNOPSIS\n{}", plain(usage))
         } else if let Some(heading) = heading {
             format!(".SH {}", heading.to_uppercase())
         } else if let Some((term, text)) = entry {
-            format!(".TP\n\\fB{}\\fR\n{}", plain(term), plain(text))
+            format!(".TP\n\\fB{}\\fR\n{}", plain(term), plain(text)).trim_end_matches("\n\\&").to_owned()
         } else if line.is_empty() {
-            ".PP".to_owned()
+            if rest.peek().is_some_and(|next| is_deep(next)) { ".IP" } else { ".PP" }.to_owned()
         } else {
             plain(line.trim_start())
         });

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::SourceFile;
 
+/// The manual's table of contents.
+pub const SUMMARY: &str = "docs/SUMMARY.md";
 const ERRORS: &str = "core/types/src/error.rs";
 const DEPENDENCIES: &str = "docs/internals/dependencies.md";
 
@@ -15,6 +17,16 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
     findings.extend(check_links(files));
     findings.extend(check_tables(files));
     findings
+}
+
+/// Checks that the table of contents has every page of `docs/`, since the site has only these pages.
+pub fn check_summary(files: &[SourceFile]) -> Vec<String> {
+    let summary = find(files, SUMMARY).map_or("", |file| file.text.as_str());
+    let listed: BTreeSet<String> = links(summary).map(|link| resolve("docs", link)).collect();
+    let pages =
+        files.iter().map(|file| &file.path).filter(|path| path.starts_with("docs/") && path.ends_with(".md"));
+    let missing = pages.filter(|path| *path != SUMMARY && !listed.contains(*path));
+    missing.map(|path| format!("{SUMMARY}: no line for {path}")).collect()
 }
 
 fn find<'a>(files: &'a [SourceFile], path: &str) -> Option<&'a SourceFile> {
@@ -96,7 +108,7 @@ fn anchored(text: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Returns the targets of relative Markdown links, without fragments.
-pub(super) fn links(text: &str) -> impl Iterator<Item = &str> {
+pub fn links(text: &str) -> impl Iterator<Item = &str> {
     text.split("](").skip(1).filter_map(|rest| {
         let target = rest.split([')', '#', ' ']).next().unwrap_or_default();
         let relative = !target.is_empty() && !target.contains("://") && !target.starts_with('/');
@@ -105,7 +117,7 @@ pub(super) fn links(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Resolves a relative link to a path from the repository's root.
-pub(super) fn resolve(folder: &str, link: &str) -> String {
+pub fn resolve(folder: &str, link: &str) -> String {
     let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
     for part in link.split('/') {
         match part {

@@ -4,7 +4,7 @@ use std::{path::Path, process::Command};
 
 mod defaults;
 mod directions;
-mod docs;
+pub mod docs;
 mod guarantees;
 mod layout;
 pub mod limits;
@@ -49,6 +49,7 @@ pub fn run(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(directions::check_crates(&metadata));
     findings.extend(directions::check_modules(&files));
     findings.extend(docs::check(&files));
+    findings.extend(docs::check_summary(&files));
     findings.extend(marks::check(&files));
     findings.extend(metrics::check(&files));
     findings.extend(defaults::check(&files));

@@ -218,3 +218,9 @@ fn a_copy_of_a_list_that_lacks_a_name_is_found() {
     assert_eq!(lacking, ["shell/client/src/error.rs: the error code `CORRUPT` is missing"]);
     assert_eq!(findings("").len(), 1);
 }
+
+#[test]
+fn a_page_that_the_summary_lacks_is_found() {
+    let files = [file(docs::SUMMARY, "- [A](a.md)"), file("docs/a.md", ""), file("docs/b.md", "")];
+    assert_eq!(docs::check_summary(&files), ["docs/SUMMARY.md: no line for docs/b.md"]);
+}
