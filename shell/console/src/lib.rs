@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 
-/// A file of the folder `ui/`.
+/// A file of the folder `ui/`, or of the manual.
 struct StaticFile {
     /// Path in URLs.
     path: &'static str,
@@ -108,6 +108,27 @@ mod tests {
         assert_eq!([status("/", &[]), status("/uix", &[]), status("/v1/status", &[])], [None; 3]);
         assert_eq!([status("/", &[(header::ACCEPT, "text/html,*/*")]), status("/ui", &[])], [Some(302); 2]);
         assert_eq!(respond(&Method::PUT, ROOT, &HeaderMap::new()).unwrap().status(), 405);
+    }
+
+    #[test]
+    fn each_link_of_the_manual_leads_to_a_served_file_and_heading() {
+        assert_eq!(status("/ui/docs/SUMMARY.html", &[]), Some(200));
+        for page in FILES.iter().filter(|file| file.media_type.starts_with("text/html")) {
+            let html = String::from_utf8_lossy(page.content);
+            let links = html.split("<a href=\"").skip(1).filter_map(|rest| rest.split('"').next());
+            for link in links.filter(|link| !link.contains("://")) {
+                let (name, anchor) = link.split_once('#').unwrap_or((link, ""));
+                let up = name.matches("../").count() + usize::from(!name.is_empty());
+                let folder = std::path::Path::new(page.path).ancestors().nth(up).unwrap();
+                let path = folder.join(name.trim_start_matches("../"));
+                let target = FILES.iter().find(|file| path == std::path::Path::new(file.path));
+                let has_anchor = |file: &StaticFile| {
+                    anchor.is_empty()
+                        || String::from_utf8_lossy(file.content).contains(&format!("id=\"{anchor}\""))
+                };
+                assert!(target.is_some_and(has_anchor), "{}: {link}", page.path);
+            }
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ import { h, icon, render } from './lib/dom.js';
 import { labEndpoints, problemView } from './lib/explain.js';
 import { capital, duration } from './lib/format.js';
 import { href, route, startRouter } from './lib/router.js';
-import { button, empty, notice, select } from './lib/ui.js';
+import { button, empty, manualLink, notice, select } from './lib/ui.js';
 
 /** Pages with their icons. The first page is the start page. @type {Record<string, string>} */
 const PAGES = {
@@ -17,8 +17,10 @@ const PAGES = {
   locks: 'lock',
   attention: 'warn',
   access: 'user',
+  api: 'code',
 };
 const START = Object.keys(PAGES)[0];
+const pageTitle = (/** @type {string} */ id) => (id === 'api' ? 'API' : capital(id));
 const THEME = 'quorate.theme';
 
 const [top, banner, main] = ['top', 'banner', 'main'].map((id) => document.getElementById(id) ?? h('div'));
@@ -41,7 +43,7 @@ function drawTop() {
   const links = Object.entries(PAGES).map(([id, symbol]) => {
     const keyspace = ['keys', 'streams', 'locks'].includes(id) ? params.get('keyspace') : null;
     const current = id === (name || START) ? 'page' : null;
-    return h('a', { href: href(id, { keyspace }), 'aria-current': current }, icon(symbol), capital(id));
+    return h('a', { href: href(id, { keyspace }), 'aria-current': current }, icon(symbol), pageTitle(id));
   });
   const running = labNodes.filter((n) => n.process === 'up').map((n) => [String(n.node), `through node ${n.node}`]);
   const useNode = (/** @type {string} */ node) => {
@@ -56,6 +58,7 @@ function drawTop() {
     h(
       'div.row',
       isLab && (name || START) !== 'lab' && select(running, String(connection.node), useNode, 'Node for requests'),
+      manualLink('docs/SUMMARY.md', 'Manual'),
       user && h('span.muted.clip', user),
       hasCredential() && button('Log out', logOut, { kind: 'quiet' }),
       !hasCredential() && !isLab && button('Log in', loginDialog, { kind: 'quiet' }),
@@ -84,7 +87,7 @@ async function followLab() {
 /** @param {string} name @param {import('./lib/router.js').Page} page */
 async function show(name, page) {
   const id = name || START;
-  document.title = `${capital(id)} · Quorate`;
+  document.title = `${pageTitle(id)} · Quorate`;
   page.root.className = 'page';
   main.replaceChildren(page.root);
   hasFailed = false;

@@ -86,8 +86,11 @@ class Tab:
         path = self._options.ui / (name or "index.html")
         if is_lab:
             route.fulfill(body=path.read_text().replace("<html", "<html data-lab", 1), content_type="text/html")
-        else:
+        elif path.exists():
             route.fulfill(path=path)
+        else:
+            # The build renders the manual, so the folder lacks it.
+            route.continue_()
 
     def go(self, page: str, **selection: str) -> None:
         """Opens a page. Only the first call loads the document."""

@@ -108,6 +108,8 @@ def lessons(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
                     tab.review("lab-lesson")
             panel.locator("summary", has_text="Answer").click()
             expect(panel.locator("details[open]")).to_contain_text("Read more")
+            link = panel.locator("details[open] a").first.get_attribute("href")
+            assert "<h1" in tab.page.evaluate("async (link) => (await fetch(link)).text()", link), link
     return f"{blocks} blocks of lessons 1 and 2 print what the lessons say"
 
 

@@ -23,6 +23,10 @@ export const card = (title, body, ...actions) =>
 export const empty = (title, text, ...children) =>
   h('div.empty', h('strong', title), text && h('p.muted', text), children);
 
+/** Opens a page of the manual in a new tab. @param {string} path From the repository's root. @param {Child} text */
+export const manualLink = (path, text) =>
+  h('a', { href: `/ui/${path.replace(/\.md(?=#|$)/, '.html')}`, target: '_blank' }, text);
+
 /** @param {Child} text @param {string} [tone] */
 export const badge = (text, tone = '') => h('span.badge', { class: tone }, toneIcon(tone), text);
 

@@ -1,19 +1,19 @@
 // The tutorial's lessons, with a Run button for each block of commands.
 import { get, request } from '../../lib/api.js';
 import { h, icon, render } from '../../lib/dom.js';
-import { button, copyButton, live, notice, table } from '../../lib/ui.js';
+import { button, copyButton, live, manualLink, notice, table } from '../../lib/ui.js';
 
 /** @typedef {import('../../lib/dom.js').Child} Child */
 
 /** The supervisor ends a script after 120 s. */
 const SCRIPT_MS = 125e3;
 
-/** No docs are served, so a link shows its path. @param {any[]} items @returns {Child} */
+/** @param {any[]} items @returns {Child} */
 const spans = (items) =>
-  items.map(({ text, code, strong, emphasis, link }) => [
-    code ? h('code', text) : strong ? h('strong', text) : emphasis ? h('em', text) : text,
-    link && h('span.muted.small', ` (${link})`),
-  ]);
+  items.map(({ text, code, strong, emphasis, link }) => {
+    const styled = code ? h('code', text) : strong ? h('strong', text) : emphasis ? h('em', text) : text;
+    return link ? manualLink(link, styled) : styled;
+  });
 
 /** The rows of a command's table begin with one space. They become cells, which fit the panel. @param {string} text */
 const output = (text) =>

@@ -1,0 +1,44 @@
+"""The page API shows the OpenAPI document, and the manual opens from the console."""
+
+import argparse
+import random
+
+from playwright.sync_api import expect
+
+import harness
+from browser import open_console
+from cluster import Cluster
+
+
+def api(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
+    with (
+        Cluster(options.binary, f"{folder}/data", nodes=1).start() as cluster,
+        open_console(options, f"http://127.0.0.1:{cluster.base}") as tab,
+    ):
+        page = tab.page
+        document = page.request.get(f"{tab.url}/v1/openapi.json").json()
+        title = page.get_by_role("heading", level=2)
+        for path, item in document["paths"].items():
+            for method in item.keys() - {"parameters"}:
+                tab.go("api", request=item[method]["operationId"])
+                expect(title).to_have_text(f"{method.upper()} {path}")
+        for name in document["components"]["schemas"]:
+            tab.go("api", body=name)
+            expect(title).to_have_text(name)
+
+        page.get_by_role("searchbox").fill("put /keys/")
+        page.get_by_role("list", name="Requests").get_by_role("link").click()
+        expect(page.get_by_role("table", name="Parameter")).to_contain_text("Idempotency-Key")
+        page.get_by_role("searchbox").fill("")
+        tab.review("api")
+        page.get_by_role("link", name="Problem").first.click()
+        expect(page.get_by_role("table", name="Field")).to_contain_text("retry_safe")
+
+        page.goto(f"{tab.url}{page.get_by_role('link', name='Manual', exact=True).get_attribute('href')}")
+        page.get_by_role("link", name="Observe a cluster").click()
+        expect(page.get_by_role("heading", level=1)).to_have_text("Observe a cluster")
+        tab.review("manual")
+    return f"{len(document['paths'])} paths, their bodies and the manual open"
+
+
+PARTS: dict[str, harness.Part] = {"api": api}
