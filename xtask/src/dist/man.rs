@@ -45,7 +45,7 @@ fn page(name: &str, help: &str) -> String {
     let mut rest = help.lines().map(str::trim_end).peekable();
     while let Some(line) = rest.next() {
         let heading =
-            line.strip_suffix(':').filter(|text| text.starts_with(char::is_uppercase) && !text.contains('.'));
+            line.strip_suffix(':').filter(|text| text.starts_with(char::is_uppercase) && text.len() < 50);
         let entry = entry(line).filter(|_| !is_deep(line));
         lines.push(if let Some(usage) = line.strip_prefix("Usage: ") {
             format!(".SH SYNOPSIS\n{}", plain(usage))

@@ -115,7 +115,7 @@ pub struct DevRemove {
 Examples:
   quorate server --config /etc/quorate/server.toml
   quorate server --config /etc/quorate/server.toml --check               check the file
-  quorate server --data-dir /var/lib/quorate --http 127.0.0.1:7400       a single node
+  quorate server --data-dir /var/lib/quorate --cluster-id 6f1c…          a single node
   quorate server --data-dir /var/lib/quorate --join-token 3.token        a node that `quorate node add` invited
 
   quorate server --node 0 --data-dir /var/lib/quorate --http 10.0.0.1:7400 \\
