@@ -26,6 +26,9 @@ fn main() -> io::Result<()> {
         println!("cargo::rerun-if-changed={folder}");
         for source in files(Path::new(folder))? {
             let mut path = source.strip_prefix(folder).expect("the file is in the folder").to_owned();
+            if path.starts_with(manual::OMITTED) {
+                continue;
+            }
             let mut content = fs::read(&source)?;
             if path.extension().is_some_and(|own| own == "md") {
                 content =

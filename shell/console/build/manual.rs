@@ -2,13 +2,16 @@
 
 use pulldown_cmark::{Alignment, Event, Options, Parser, Tag, TagEnd, html};
 
+/// The contributors' pages stay out of the binary. They name the planted bugs, which no release may contain.
+pub const OMITTED: &str = "internals/";
+
 /// Returns the HTML of a page that lies `depth` folders below `docs/`.
 pub fn page(markdown: &str, depth: usize) -> String {
     let mut events: Vec<Event<'_>> = Parser::new_ext(markdown, Options::ENABLE_TABLES).collect();
     let mut title = String::new();
     html::push_html(&mut title, [Event::Text(heading(&events).into())].into_iter());
     let outside = "../".repeat(depth + 1);
-    // Files outside `docs/` are not served, so a link to such a file only names it.
+    // A link to a file that is not served only names the file.
     let mut is_outside = false;
     let mut rest = events.as_mut_slice();
     while let [event, later @ ..] = rest {
@@ -17,8 +20,9 @@ pub fn page(markdown: &str, depth: usize) -> String {
             // Alignment needs inline styles, which the console's policy forbids.
             Event::Start(Tag::Table(columns)) => columns.fill(Alignment::None),
             Event::Start(Tag::Link { dest_url, .. }) => {
-                is_outside = dest_url.starts_with(&outside);
-                if let Some(path) = dest_url.strip_prefix(&outside) {
+                let path = dest_url.trim_start_matches("../");
+                is_outside = dest_url.starts_with(&outside) || path.starts_with(OMITTED);
+                if is_outside {
                     *event = Event::InlineHtml(format!("<abbr title=\"{path} in the repository\">").into());
                 } else if !dest_url.contains("://") {
                     *dest_url = dest_url.replace(".md", ".html").into();

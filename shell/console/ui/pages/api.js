@@ -15,7 +15,6 @@ const BOUNDS = Object.entries({
   maxLength: 'length at most',
   minItems: 'items at least',
   maxItems: 'items at most',
-  pattern: 'pattern',
   default: 'default',
 });
 
