@@ -207,6 +207,11 @@ step_tutorial() {
     process tutorial
 }
 
+step recipes "the manual's recipes in Python, Rust and curl" quorate recipes python-client curl jq
+step_recipes() {
+    process_in_venv recipes --rust target/ci/recipes
+}
+
 step monitoring "the alert rules and the dashboard's queries, with promtool and Prometheus" quorate prometheus
 step_monitoring() {
     process monitoring

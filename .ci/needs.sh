@@ -47,6 +47,7 @@ declare -A programs=(
     [check]=check
     [etcd-diff]=etcd-diff
     [quorate]=quorate
+    [recipes]=examples/recipes
     [sim]=sim
     [steady_load]=examples/steady_load
 )

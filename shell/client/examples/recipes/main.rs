@@ -1,0 +1,27 @@
+//! The recipes of the manual. Each module is the Rust code of one page in `docs/recipes`.
+
+mod agent;
+mod consumer;
+mod lock;
+mod offline_site;
+mod payment;
+mod sessions;
+mod slow_dependency;
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["agent", ticket] => agent::fetch(ticket).await?,
+        ["consumer"] => consumer::bill().await?,
+        ["lock", line] => lock::add_line(line).await?,
+        ["offline-site", seat, guest] => offline_site::book(seat, guest).await?,
+        ["payment", order, account, amount] => {
+            println!("{}", payment::charge(order, account, amount.parse()?).await?);
+        }
+        ["sessions", theme] => sessions::save_and_load(theme).await?,
+        ["slow-dependency", key] => slow_dependency::show_price(key).await?,
+        _ => return Err("name a recipe and its arguments, as its page in docs/recipes shows".into()),
+    }
+    Ok(())
+}
