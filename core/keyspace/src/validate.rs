@@ -2,10 +2,13 @@
 //!
 //! Applying does not check them again: an entry in the log is valid even if a later version has other limits.
 
-use types::limits::{
-    COUNT_KEYS_MAX, KEY_BYTES_MAX, RANGE_ITEMS_MAX, RESERVED_KEY_PREFIX, VALUE_BYTES_MAX, is_reserved_key,
+use types::{
+    ErrorCode, Feature, Problem,
+    limits::{
+        COUNT_KEYS_MAX, KEY_BYTES_MAX, RANGE_ITEMS_MAX, RESERVED_KEY_PREFIX, VALUE_BYTES_MAX, is_reserved_key,
+    },
+    versions,
 };
-use types::{ErrorCode, Problem, versions};
 use values::Operation;
 
 use crate::command::{Command, Expect, KeyRange, Query};
@@ -80,26 +83,27 @@ impl Command {
     /// The first cluster version whose releases can all read and apply the command. Only from that version on may
     /// it be written to a log.
     pub fn cluster_version(&self) -> u32 {
-        let is_new = match self {
+        let feature = match self {
             Command::Txn(txn) => return txn.cluster_version(),
             Command::Operate { operations, .. } if operations.iter().any(Operation::is_of_restore) => {
-                return versions::SEVENTH;
+                Feature::CompleteRestores
             }
-            Command::Operate { operations, .. } => Operation::are_new(operations),
-            Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
-            Command::Lease(LeaseCommand::RevokeWithin { .. })
-            | Command::Program(_)
-            | Command::Restore { restore: crate::Restore::Pages(_) | crate::Restore::Keys(_), .. }
-            | Command::ReclaimPages { .. } => return versions::EIGHTH,
-            Command::CompactBefore { .. } | Command::Rewind(_) => return versions::SEVENTH,
+            Command::Operate { operations, .. } if Operation::are_new(operations) => Feature::LargeCommands,
+            Command::Lease(LeaseCommand::GrantToKeys { .. }) => Feature::LargeCommands,
+            Command::Lease(LeaseCommand::RevokeWithin { .. }) => Feature::RevokeWithin,
+            Command::Program(_) => Feature::RedisPrograms,
+            Command::Restore { restore: crate::Restore::Pages(_) | crate::Restore::Keys(_), .. }
+            | Command::ReclaimPages { .. } => Feature::Pages,
+            Command::CompactBefore { .. } => Feature::CompactBefore,
+            Command::Rewind(_) => Feature::Rewind,
             Command::Provisional(crate::provisional::ProvisionalCommand::Restore { .. })
-            | Command::Restore { restore: crate::Restore::Superseded(_), .. } => return versions::SEVENTH,
-            Command::Provisional(_) => return versions::THIRD,
+            | Command::Restore { restore: crate::Restore::Superseded(_), .. } => Feature::CompleteRestores,
+            Command::Provisional(_) => Feature::Degrade,
             Command::Stream(command) => return command.cluster_version(),
-            Command::StreamTxn { txn, .. } => return txn.cluster_version().max(versions::FOURTH),
-            _ => false,
+            Command::StreamTxn { txn, .. } => return txn.cluster_version().max(Feature::Streams.since()),
+            _ => return versions::FIRST,
         };
-        if is_new { versions::SECOND } else { versions::FIRST }
+        feature.since()
     }
 }
 
@@ -107,8 +111,9 @@ impl Query {
     /// The first cluster version whose releases all accept the query when another node forwards it.
     pub fn cluster_version(&self) -> u32 {
         match self {
-            Query::Txn(txn) if txn.is_deep() => versions::SEVENTH,
-            Query::Count { limit: COUNT_UNLIMITED, .. } | Query::Rewind(_) => versions::SEVENTH,
+            Query::Txn(txn) if txn.is_deep() => Feature::DeepTransactions.since(),
+            Query::Count { limit: COUNT_UNLIMITED, .. } => Feature::UnlimitedCounts.since(),
+            Query::Rewind(_) => Feature::Rewind.since(),
             Query::At { query, .. } => query.cluster_version(),
             Query::Stream(query) => query.cluster_version(),
             _ => versions::FIRST,

@@ -1,6 +1,6 @@
 //! The parts of streams that need a newer cluster version than the first with streams.
 
-use types::versions::{FOURTH, SEVENTH};
+use types::{ClusterVersion, Feature};
 
 use crate::{
     Change, Command, Contract, MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, Query,
@@ -21,7 +21,7 @@ pub enum RuleSet {
 impl RuleSet {
     /// The rules for the new entries of a cluster at this version.
     pub fn of_cluster(version: u32) -> RuleSet {
-        if version >= SEVENTH { RuleSet::Second } else { RuleSet::First }
+        if version.has(Feature::SecondStreamRules) { RuleSet::Second } else { RuleSet::First }
     }
 
     /// Most partitions, and most offsets, of a producer's transaction.
@@ -35,7 +35,7 @@ impl RuleSet {
 
 impl Contract {
     /// Kafka's name of a setting that releases before cluster version 7 would ignore or reject with this value.
-    pub fn setting_of_seventh_version(&self) -> Option<&'static str> {
+    pub fn setting_of_second_rules(&self) -> Option<&'static str> {
         let settings = [
             (MIN_COMPACTION_LAG, self.min_compaction_lag_ms() > 0),
             (MAX_COMPACTION_LAG, self.max_compaction_lag_ms().is_some()),
@@ -51,12 +51,13 @@ impl Command {
     pub fn cluster_version(&self) -> u32 {
         match &self.change {
             Change::Create { contract, .. } | Change::Alter { contract, .. }
-                if contract.setting_of_seventh_version().is_some() =>
+                if contract.setting_of_second_rules().is_some() =>
             {
-                SEVENTH
+                Feature::SecondStreamRules.since()
             }
-            Change::CommitAhead { .. } | Change::StageAhead { .. } | Change::Restore { .. } => SEVENTH,
-            _ => FOURTH,
+            Change::CommitAhead { .. } | Change::StageAhead { .. } => Feature::OffsetsAhead.since(),
+            Change::Restore { .. } => Feature::CompleteRestores.since(),
+            _ => Feature::Streams.since(),
         }
     }
 }
@@ -68,9 +69,9 @@ impl Query {
             Query::SegmentAge { .. }
             | Query::Transactions { .. }
             | Query::Transaction { .. }
-            | Query::Producers { .. }
-            | Query::Restored { .. } => SEVENTH,
-            _ => FOURTH,
+            | Query::Producers { .. } => Feature::StreamInspection.since(),
+            Query::Restored { .. } => Feature::CompleteRestores.since(),
+            _ => Feature::Streams.since(),
         }
     }
 }

@@ -40,3 +40,4 @@ pub use shard::{has_tag, shard_of};
 pub use time::Now;
 pub use timing::{FORWARD_SILENCE_MS, Timing};
 pub use topology::Topology;
+pub use versions::{ClusterVersion, Feature};

@@ -5,35 +5,128 @@
 //! permanently. The version decides which formats are written, never what a stored entry means: applying an entry
 //! does not depend on it.
 //!
-//! A new log entry kind, record field or row that releases of an earlier version reject belongs to the newest
-//! version below. Once that version is released, the next one begins here.
+//! A new log entry kind, record field or row that an earlier release rejects needs a [`Feature`], with a version
+//! above those of all [`RELEASES`]. `UPDATE=1 cargo test -p types upgrade_page` adds it to `docs/operating/upgrade.md`.
 
-/// Log entries, rows and records of commit b7708da. A cluster that has recorded no version is at this one.
+use crate::{ErrorCode, Problem};
+
+/// The version without any [`Feature`]. A cluster that has recorded no version is at this one.
 pub const FIRST: u32 = 1;
 
-/// Restores of backups, leases that end with their keys, and further operations on typed values.
-pub const SECOND: u32 = 2;
-
-/// Contracts with `on_partition = degrade` or `at_least`, and their log entries and rows.
-pub const THIRD: u32 = 3;
-
-/// Streams: their log entries, rows and segment files.
-pub const FOURTH: u32 = 4;
-
-/// IDs of leases and streams that continue above those of deleted keyspaces, and leaderless messages in parts.
-pub const FIFTH: u32 = 5;
-
-/// Format 2 of the state file, which has the packed history.
-pub const SIXTH: u32 = 6;
-
-/// The formats and effects of release 0.3.0, which `docs/operating/upgrade.md` lists.
-pub const SEVENTH: u32 = 7;
-
-/// Redis programs with their records, deadlines and pages, and the other formats that `docs/operating/upgrade.md` lists.
-pub const EIGHTH: u32 = 8;
-
 /// The newest version that this release knows. New clusters begin with it.
-pub const NEWEST: u32 = EIGHTH;
+pub const NEWEST: u32 = Feature::ALL[Feature::ALL.len() - 1].since();
 
 /// Time for which all members must run a newer version until the upgrade is finalized automatically, in seconds.
 pub const FINALIZE_AFTER_S: u64 = 24 * 60 * 60;
+
+/// An earlier release of Quorate.
+#[derive(Clone, Copy, Debug)]
+pub struct Release {
+    /// The release number.
+    pub name: &'static str,
+    /// The commit that was released.
+    pub commit: &'static str,
+    /// The newest cluster version that the release knows.
+    pub version: u32,
+}
+
+/// The releases before this one, oldest first.
+pub const RELEASES: &[Release] = &[
+    Release { name: "0.1.0", commit: "b7708da", version: 1 },
+    Release { name: "0.2.0", commit: "66cad2e", version: 6 },
+    Release { name: "0.3.0", commit: "2b346ad", version: 8 },
+];
+
+macro_rules! features {
+    ($($since:literal $name:ident: $adds:literal, else $before:literal;)*) => {
+        /// A format or an effect that a cluster may use only from some version on.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $(#[doc = $adds] $name,)*
+        }
+
+        impl Feature {
+            /// All features, ordered by version.
+            pub const ALL: &[Feature] = &[$(Feature::$name,)*];
+
+            /// The first cluster version with the feature.
+            pub const fn since(self) -> u32 {
+                match self { $(Feature::$name => $since,)* }
+            }
+
+            /// What the feature adds, and how a cluster behaves without it, as Markdown for the page on upgrades.
+            pub fn description(self) -> (&'static str, &'static str) {
+                match self { $(Feature::$name => ($adds, $before),)* }
+            }
+        }
+    };
+}
+
+features! {
+    2 RaftRestores: "the restore of backups into Raft keyspaces", else "rejected";
+    2 LargeCommands: "larger transactions, more operations on typed values, and leases that end with their keys",
+        else "rejected; Redis commands take fewer keys";
+    2 FirstRevisions: "revisions that continue above those of deleted keyspaces", else "revisions begin at 1";
+    2 LeaderlessParts: "large leaderless values stored in parts", else "each change rewrites the whole value";
+    3 Degrade: "contracts with `on_partition = degrade` or `at_least`", else "rejected";
+    4 Streams: "streams and the Kafka API", else "rejected";
+    5 ContinuedIds: "IDs of leases and streams that continue above those of deleted keyspaces", else "IDs can repeat";
+    5 LongMessages: "leaderless messages in several frames", else "a value must fit into one frame";
+    6 PackedHistory: "format 2 of the state file, with the packed history", else "the file keeps format 1";
+    7 NodeChanges: "changes of the nodes", else "rejected; replacing a disk needs all other nodes";
+    7 Users: "users and roles, protections and the audit log",
+        else "rejected; each API keeps its own credentials";
+    7 PeerQuestions: "questions between nodes about credentials and status",
+        else "each request of an etcd user needs a strong read, and a node collects no status from its peers";
+    7 CompleteRestores: "the restore of complete backups", else "rejected";
+    7 Rewind: "`quorate rewind`", else "rejected";
+    7 ShardClock: "the shard's clock",
+        else "each change of leader restarts leases, Redis expiries and the age of the history";
+    7 ExactIncrements: "leaderless values of format 3, with exact increments",
+        else "concurrent increments of a score are lost, and an increment that races with a deletion restores the \
+              old total";
+    7 LeaderlessPieces: "leaderless messages and records in pieces",
+        else "a value too long for a message stops the replication of its shard; `quorate status` names the key";
+    7 CompactBefore: "etcd API: compaction that keeps its own revision", else "a watch from that revision fails";
+    7 DeepTransactions: "etcd API: deep transactions", else "transactions have at most 4 levels";
+    7 UnlimitedCounts: "counts of keys from memory", else "each page of an etcd list counts its range";
+    7 SecondStreamRules: "a second set of rules for streams",
+        else "compaction lags, transactions over more than 1,024 partitions and batches that expand beyond 64 MiB are \
+              rejected";
+    7 OffsetsAhead: "Kafka API: committed offsets beyond the end", else "rejected";
+    7 MixedGroups: "Kafka API: groups with both protocols", else "rejected";
+    7 StreamInspection: "requests that describe transactions, producers and the age of segments", else "rejected";
+    8 RedisPrograms: "Redis API: lists, streams, scripts, blocking commands and deadlines",
+        else "these commands are rejected, the others run as in release 0.2.0, and each expiry is a lease";
+    8 Pages: "contracts with `collections = paged`, and the restore of pages and deadlines", else "rejected";
+    8 RevokeWithin: "the revocation of a lease checks the caller's grants when it is applied",
+        else "the lease's keys are checked just before the request";
+}
+
+/// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.
+pub trait ClusterVersion {
+    /// Whether a cluster at this version may use the feature.
+    fn has(self, feature: Feature) -> bool;
+}
+
+impl ClusterVersion for u32 {
+    fn has(self, feature: Feature) -> bool {
+        self >= feature.since()
+    }
+}
+
+/// Checks that a cluster at `version` may use `subject`, such as "the command", which needs version `needed`.
+///
+/// # Errors
+///
+/// `UNSUPPORTED_VERSION`, with both versions and the next step.
+pub fn require(subject: &str, needed: u32, version: u32) -> Result<(), Problem> {
+    if needed <= version {
+        return Ok(());
+    }
+    Err(Problem::not_applied(
+        ErrorCode::UnsupportedVersion,
+        format!("{subject} needs cluster version {needed}, and the cluster is at {version}"),
+        "once all nodes run this release, finalize the upgrade: quorate upgrade finalize",
+    ))
+}

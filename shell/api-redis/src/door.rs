@@ -13,7 +13,7 @@ use gateway::{Caller, Gateway, LogLimit, NodeHandle};
 use node::{Op, Options, Reply, Request};
 use redis::all_keys;
 use tokio::{sync::Semaphore, time::Instant};
-use types::{ErrorCode, Problem, SessionToken, versions};
+use types::{ClusterVersion, ErrorCode, Feature, Problem, SessionToken};
 
 use super::{
     channels::Channels, clients::Clients, connection::ReadAheadMemory, cursors::Cursors,
@@ -214,7 +214,7 @@ impl Door {
 
     /// Whether the cluster's version is at least 2, so that all nodes support the formats of that version.
     pub(super) fn is_new(&self) -> bool {
-        self.gateway().view().is_ok_and(|node| node.cluster_version() >= versions::SECOND)
+        self.gateway().view().is_ok_and(|node| node.cluster_version().has(Feature::LargeCommands))
     }
 
     /// Whether the configuration allows degraded replies.

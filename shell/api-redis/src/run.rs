@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use redis::Protocol;
 use tokio::time::{Instant, sleep};
-use types::{ErrorCode, Problem, contract::Replication, versions};
+use types::{ClusterVersion, ErrorCode, Feature, Problem, contract::Replication, versions};
 
 use super::{
     Door,
@@ -168,7 +168,8 @@ impl Door {
 
     /// The number of shards of a keyspace that runs programs. The node awaits or rejects an unknown keyspace.
     pub(super) fn shards_with_programs(&self, keyspace: &str) -> Option<u32> {
-        let view = self.gateway().view().ok().filter(|view| view.cluster_version() >= versions::EIGHTH)?;
+        let view =
+            self.gateway().view().ok().filter(|view| view.cluster_version().has(Feature::RedisPrograms))?;
         let contract = view.contract(keyspace).unwrap_or_default();
         (contract.replication == Replication::Raft).then_some(contract.shards)
     }
@@ -181,7 +182,7 @@ impl Door {
         })
         .await;
         if needs_program {
-            wait_until(FINALIZATION_WAIT, || view.cluster_version() >= versions::EIGHTH).await;
+            wait_until(FINALIZATION_WAIT, || view.cluster_version().has(Feature::RedisPrograms)).await;
         }
     }
 

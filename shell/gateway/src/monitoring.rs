@@ -7,7 +7,7 @@ use keyspace::Query;
 use node::{NodeStatus, Op, Request};
 use serde_json::Value;
 use tokio::time::Instant;
-use types::{NodeId, Problem, contract::Read, versions};
+use types::{ClusterVersion, Feature, NodeId, Problem, contract::Read};
 
 use crate::{
     backups::last_backup_ms,
@@ -84,7 +84,7 @@ impl NodeHandle {
     /// Asks another node for its status, once. `None` if no answer arrives in time, below cluster version 7, or if the
     /// caller lacks `monitor`.
     pub async fn peer_status(&self, peer: NodeId, time_limit: Duration) -> Option<Value> {
-        if self.cluster_version() < versions::SEVENTH {
+        if !self.cluster_version().has(Feature::PeerQuestions) {
             return None;
         }
         self.pass().check_own("read status", Need::Cluster(Action::Monitor)).await.ok()?;

@@ -7,10 +7,9 @@ use host::run::replace_disk;
 use node::{CatalogAnswer, CatalogOp, Op, ReplyBody, Request, TopologyAnswer, TopologyOp};
 use tokio::time::{sleep, timeout};
 use types::{
-    ErrorCode, KnownStart, NodeId, Problem, Receipt, Topology,
+    ClusterVersion, ErrorCode, Feature, KnownStart, NodeId, Problem, Receipt, Topology,
     contract::Read,
     topology::{NodeAddresses, TopologyChange},
-    versions,
 };
 
 use crate::{
@@ -152,7 +151,7 @@ impl NodeHandle {
     pub async fn replace_disk(&self, member: NodeId) -> Result<KnownStart, Problem> {
         let members = &self.running().members;
         let need = Need::Cluster(Action::Operate);
-        if self.cluster_version() < versions::SEVENTH {
+        if !self.cluster_version().has(Feature::NodeChanges) {
             let resource = format!("replacement of the disk of node {member}");
             let call = Administration { action: "change nodes", resource, frees_space: true };
             return self.pass().administer(call, need, replace_disk(members, member)).await;

@@ -3,7 +3,7 @@
 use keyspace::{
     Command, Expect, KeyRange, Keys, Outcome, PutLease, PutValue, Txn, TxnOp, TxnOutcome, TxnResult,
 };
-use types::versions;
+use types::{ClusterVersion, Feature};
 
 use super::check;
 use crate::{
@@ -115,7 +115,7 @@ pub fn compact(revision: i64, cluster_version: u32) -> Result<Compaction, Refuse
             let op = TxnOp::Range { range, limit: 1, keys_only: true, count: false, at: Some(0) };
             Ok(Compaction::ToTheBeginning(Txn { then: vec![op], ..Txn::default() }))
         }
-        Ok(shown) if cluster_version < versions::SEVENTH => {
+        Ok(shown) if !cluster_version.has(Feature::CompactBefore) => {
             Ok(Compaction::To(Command::Compact { revision: shown - 1, shard: None }))
         }
         Ok(shown) => Ok(Compaction::To(Command::CompactBefore { revision: shown - 1, shard: None })),

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, mem, sync::Arc};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stream::GroupSummary;
-use types::versions;
+use types::{ClusterVersion, Feature, versions};
 
 use super::{
     Event, Reply, Ticket,
@@ -217,7 +217,7 @@ impl Group {
         const MIXED: &str = "the heartbeat was not applied: the group's members use the classic protocol; stop them \
                              all, or finalize the upgrade to cluster version 7: quorate upgrade finalize";
         let (out, topics) = (&mut self.unstored, &*self.topics);
-        let may_mix = self.cluster_version >= versions::SEVENTH;
+        let may_mix = self.cluster_version.has(Feature::MixedGroups);
         let result = match (&mut self.membership, request) {
             (Membership::Classic(group), Request::Join(request)) => group.join(arrival, request, out),
             (Membership::Classic(group), Request::Sync(request)) => group.sync(arrival, request, out),

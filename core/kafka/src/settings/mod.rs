@@ -15,7 +15,7 @@ use stream::{
     batch::{BatchRules, RECORDS_BYTES_MAX, TimestampLimit, UNPACKED_BYTES_MAX},
     limits::{HINTS_BYTES_MAX, STREAM_PARTITIONS_MAX},
 };
-use types::versions::SEVENTH;
+use types::{ClusterVersion, Feature, versions};
 
 use crate::{
     Code, Failure,
@@ -135,7 +135,7 @@ impl Settings {
             needs_keys: contract.cleanup.contains(&Cleanup::Compact),
             earliest: limit(TIMESTAMP_BEFORE, i64::saturating_sub),
             latest: limit(TIMESTAMP_AFTER, i64::saturating_add),
-            records_bytes_max: if self.cluster_version >= SEVENTH {
+            records_bytes_max: if self.cluster_version.has(Feature::SecondStreamRules) {
                 RECORDS_BYTES_MAX
             } else {
                 UNPACKED_BYTES_MAX
@@ -185,14 +185,13 @@ impl Settings {
 
     fn validated(self, contract: Contract) -> Result<Contract, Failure> {
         contract.validate().map_err(|refusal| Code::INVALID_CONFIG.because(refusal.to_string()))?;
-        match contract.setting_of_seventh_version() {
-            Some(name) if self.cluster_version < SEVENTH => Err(Code::INVALID_CONFIG.because(format!(
-                "this value of {name} needs cluster version {SEVENTH}, and the cluster is at {}; once all nodes run \
-                 this release, finalize the upgrade: quorate upgrade finalize",
-                self.cluster_version
-            ))),
-            _ => Ok(contract),
+        if let Some(name) = contract.setting_of_second_rules() {
+            let (subject, needed) = (format!("this value of {name}"), Feature::SecondStreamRules.since());
+            versions::require(&subject, needed, self.cluster_version).map_err(|problem| {
+                Code::INVALID_CONFIG.because(format!("{}; {}", problem.message, problem.next_step))
+            })?;
         }
+        Ok(contract)
     }
 }
 

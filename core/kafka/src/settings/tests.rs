@@ -6,7 +6,7 @@ use super::{describe::FROM_TOPIC, *};
 use crate::{Api, Role};
 
 fn settings() -> Settings {
-    Settings::new(5, 4, SEVENTH)
+    Settings::new(5, 4, Feature::SecondStreamRules.since())
 }
 
 fn changed(contract: Contract, name: &str, operation: i8, value: &str) -> Result<Contract, Failure> {
@@ -50,7 +50,7 @@ fn every_setting_is_shown_as_set_with_its_default_until_it_is_deleted() {
         let (name, default) = (setting.name, settings().default_value(setting));
         let contract = changed(Contract::default(), name, SET, &default).unwrap();
         assert_eq!(own(&contract), [format!("{name}={default}")]);
-        assert_eq!(contract.setting_of_seventh_version(), None);
+        assert_eq!(contract.setting_of_second_rules(), None);
         assert_eq!(changed(contract, name, DELETE, ""), Ok(Contract::default()));
     }
 }
@@ -99,7 +99,7 @@ fn a_refusal_names_the_setting() {
 
 #[test]
 fn promises_that_an_earlier_release_would_break_wait_for_the_upgrade() {
-    let earlier = Settings::new(5, 4, SEVENTH - 1);
+    let earlier = Settings::new(5, 4, Feature::SecondStreamRules.since() - 1);
     let set = |name: &str, value: &str| {
         earlier.replace(Contract::default(), &[Config { name: name.into(), value: Some(value.into()) }])
     };
@@ -175,7 +175,11 @@ fn the_manual_lists_exactly_the_requests_and_settings() {
             Effect::Hint(_) => "no effect",
             Effect::Refused(_) => "refused",
         };
-        format!("`{}` {} {treatment}", setting.name, Settings::new(3, 1, SEVENTH).default_value(setting))
+        format!(
+            "`{}` {} {treatment}",
+            setting.name,
+            Settings::new(3, 1, Feature::SecondStreamRules.since()).default_value(setting)
+        )
     });
     assert_eq!(rows("Topic settings"), expected.collect::<Vec<_>>());
 }

@@ -17,7 +17,7 @@ mod spans;
 use std::sync::{Mutex, PoisonError};
 
 use storage::{ReadRows, StoreError};
-use types::{GroupId, limits::COUNT_KEYS_MAX, versions};
+use types::{ClusterVersion, Feature, GroupId, limits::COUNT_KEYS_MAX};
 
 use crate::command::{KeyRange, Query, QueryAnswer};
 use crate::history;
@@ -34,7 +34,7 @@ const RECENT_EVENTS_MAX: u64 = 4_096;
 
 /// The highest `limit` of a [`Query::Count`] that all nodes accept at this cluster version.
 pub fn count_limit(cluster_version: u32) -> u32 {
-    if cluster_version >= versions::SEVENTH { COUNT_UNLIMITED } else { COUNT_KEYS_MAX }
+    if cluster_version.has(Feature::UnlimitedCounts) { COUNT_UNLIMITED } else { COUNT_KEYS_MAX }
 }
 
 /// The known counts of one replica. They must be replaced when a snapshot replaces the replica's rows.

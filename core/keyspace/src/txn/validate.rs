@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use types::limits::{
-    TXN_BYTES_MAX, TXN_DEPTH_MAX, TXN_KEYS_MAX, TXN_OPS_MAX, TXN_PARTS_MAX, VALUE_BYTES_MAX,
+use types::{
+    Feature, Problem,
+    limits::{TXN_BYTES_MAX, TXN_DEPTH_MAX, TXN_KEYS_MAX, TXN_OPS_MAX, TXN_PARTS_MAX, VALUE_BYTES_MAX},
+    versions,
 };
-use types::{Problem, versions};
 
 use super::{Keys, PutLease, PutValue, Target, Txn, TxnOp};
 use crate::command::KeyRange;
@@ -57,8 +58,8 @@ impl Txn {
             txn.compares.len() + txn.then.len() + txn.otherwise.len() + txn.nested().map(parts).sum::<usize>()
         }
         match self {
-            txn if txn.is_deep() => versions::SEVENTH,
-            txn if parts(txn) > TXN_PARTS_MAX => versions::SECOND,
+            txn if txn.is_deep() => Feature::DeepTransactions.since(),
+            txn if parts(txn) > TXN_PARTS_MAX => Feature::LargeCommands.since(),
             _ => versions::FIRST,
         }
     }

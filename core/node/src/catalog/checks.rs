@@ -3,7 +3,7 @@
 use keyspace::Command;
 use storage::{ReadRows, Store};
 use types::{
-    Contract, ErrorCode, GroupId, Now, Problem, Role, SYSTEM_KEYSPACE,
+    Contract, ErrorCode, Feature, GroupId, Now, Problem, Role, SYSTEM_KEYSPACE,
     contract::check_name,
     limits::{GROUPS_MAX, KEYSPACES_MAX, SHARDS_MAX},
     versions,
@@ -21,7 +21,6 @@ use crate::{
     directory::{Directory, creates_keyspace},
     problems,
     raft::{RaftGroups, lost_writes},
-    request::versions::refuse_version,
 };
 
 impl Catalog {
@@ -105,7 +104,7 @@ fn refuse_groups(directory: &Directory, shards: u32, unapplied: u64) -> Option<P
 /// Why a keyspace cannot be created under this name and contract, in a cluster of this size and version.
 pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32, version: u32) -> Option<Problem> {
     let checked = match name {
-        SYSTEM_KEYSPACE => refuse_version("audit log", versions::SEVENTH, version),
+        SYSTEM_KEYSPACE => versions::require("the audit log", Feature::Users.since(), version),
         _ => check_name(name),
     };
     if let Err(problem) = checked {
@@ -118,7 +117,7 @@ pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32, versi
         let next_step = format!("change it, for example {}", refusal.changes.join(", "));
         return invalid(refusal.reason, next_step);
     }
-    if let Err(problem) = refuse_version("contract", contract.cluster_version(), version) {
+    if let Err(problem) = versions::require("the contract", contract.cluster_version(), version) {
         return Some(problem);
     }
     let unsupported = contract.unsupported(nodes)?;

@@ -10,7 +10,7 @@
 //! stays when its contract is altered.
 
 use storage::{ReadRows, Store};
-use types::GroupId;
+use types::{ClusterVersion, Feature, GroupId};
 
 use super::{Catalog, facts, records};
 use crate::{
@@ -20,13 +20,11 @@ use crate::{
 
 /// The fact that a keyspace was deleted.
 const DELETED: &str = "keyspaces/deleted";
-/// The first cluster version that records first revisions.
-const SINCE_VERSION: u32 = 2;
 
 impl Catalog {
     /// The number above which revisions begin in a keyspace that is created now.
     pub(super) fn revisions_from_now(&self, clock: &mut NodeClock) -> u64 {
-        if self.cluster_version() < SINCE_VERSION { 0 } else { clock.rising_ms() * 1_000 }
+        if self.cluster_version().has(Feature::FirstRevisions) { clock.rising_ms() * 1_000 } else { 0 }
     }
 
     /// The request that records this cluster's first deletion. `None` if it is already recorded, or the cluster's
@@ -35,7 +33,7 @@ impl Catalog {
         // A read error is harmless here: the fact is recorded only once, however often that is requested.
         let noted = store.meta(GroupId::META, &facts::key(DELETED)).is_ok_and(|noted| noted.is_some());
         let put = FactOp::Put { value: Vec::new(), revision: 0 };
-        (self.cluster_version() >= SINCE_VERSION && !noted).then(|| facts::asked(DELETED, &put))
+        (self.cluster_version().has(Feature::FirstRevisions) && !noted).then(|| facts::asked(DELETED, &put))
     }
 }
 

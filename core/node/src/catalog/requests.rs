@@ -9,7 +9,7 @@
 use keyspace::{Command, Outcome, Query, QueryAnswer};
 use storage::{ReadRows, Row, Store};
 use types::{
-    Applied, GroupId, Now, Problem, Receipt, Topology,
+    Applied, Feature, GroupId, Now, Problem, Receipt, Topology,
     contract::{Read, Replication},
     limits::RANGE_ITEMS_MAX,
     topology::ChangeFacts,
@@ -33,7 +33,7 @@ use crate::{
     outbox::Outbox,
     problems::{self, not_understood},
     raft::RaftGroups,
-    request::{Origin, Submission, versions::refuse_version},
+    request::{Origin, Submission},
 };
 
 /// Request that waits for the meta group, or for this node to follow its change.
@@ -127,7 +127,11 @@ impl Catalog {
             CatalogOp::Upgrade(op) => Op::Query(Query::Get { key: cluster_version::key_of(*op) }),
             CatalogOp::Topology(op) => {
                 if **op != TopologyOp::Show {
-                    refuse_version("change of nodes", versions::SEVENTH, self.cluster_version())?;
+                    versions::require(
+                        "the change of nodes",
+                        Feature::NodeChanges.since(),
+                        self.cluster_version(),
+                    )?;
                 }
                 topology::query()
             }

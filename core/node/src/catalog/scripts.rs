@@ -10,7 +10,7 @@ use keyspace::{
 };
 use redis::Script;
 use storage::{ReadRows, StoreError};
-use types::{ErrorCode, GroupId, Problem, contract::Read, limits::TXN_OPS_MAX, versions};
+use types::{ErrorCode, Feature, GroupId, Problem, contract::Read, limits::TXN_OPS_MAX, versions};
 
 use super::facts;
 use crate::{
@@ -20,7 +20,6 @@ use crate::{
     },
     directory::META_NAME,
     problems,
-    request::versions::refuse_version,
 };
 
 const ALL: &[u8] = b"scripts/";
@@ -45,7 +44,7 @@ pub(crate) fn request(
     op: &ScriptOp,
     read: Option<Read>,
 ) -> Result<Request, Problem> {
-    refuse_version("command", versions::EIGHTH, cluster_version)?;
+    versions::require("the command", Feature::RedisPrograms.since(), cluster_version)?;
     let op = match op {
         ScriptOp::Read(sha) => Op::Query(Query::Get { key: [TEXTS, sha].concat() }),
         ScriptOp::Store(script) => store(script, stored(rows).map_err(unreadable)?).into(),

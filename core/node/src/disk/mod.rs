@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use keyspace::provisional::Records;
 use storage::{Format, ReadRows, Store, StoreError, wal::RecoveredGroup};
-use types::{GroupId, Limits, Now, WriteBatch, WriteSeq, versions};
+use types::{ClusterVersion, Feature, GroupId, Limits, Now, WriteBatch, WriteSeq};
 
 use self::log_speed::LogSpeed;
 use crate::api::NodeConfig;
@@ -61,7 +61,7 @@ impl Disk {
 
     /// Lets the store write the formats of this cluster version.
     pub fn follow_version(&mut self, cluster_version: u32) {
-        if cluster_version >= versions::SIXTH {
+        if cluster_version.has(Feature::PackedHistory) {
             self.store.allow_format(Format::PackedHistory);
         }
     }

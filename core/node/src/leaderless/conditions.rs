@@ -1,7 +1,7 @@
 //! The conditions of this node's replicas: disk space, the cluster's version, the clock and the durable topology.
 
 use leaderless::{Conditions, DiskAllowance};
-use types::{GroupId, NodeId, versions};
+use types::{ClusterVersion, Feature, GroupId, NodeId};
 
 use super::long_messages::LongMessages;
 use crate::{api::space_level::SpaceLevel, engine::EngineContext};
@@ -24,7 +24,7 @@ pub(super) fn conditions(context: &EngineContext<'_>, trusts_clock: bool) -> Con
         room,
         short_peers: peers.filter(is_short).collect(),
         bytes_max: LongMessages::bytes_max(&context.config.limits, context.cluster_version),
-        splits: context.cluster_version >= versions::SEVENTH,
+        splits: context.cluster_version.has(Feature::LeaderlessPieces),
         trusts_clock,
         durable_generation: if is_topology_durable { topology.generation() } else { 0 },
     }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{Limits, NodeId, limits::FRAME_BYTES_MAX, versions};
+use types::{ClusterVersion, Feature, Limits, NodeId, limits::FRAME_BYTES_MAX};
 use wire::{
     PeerBody,
     message::{LeaderlessPart, MERGE_BYTES_MAX},
@@ -43,7 +43,7 @@ impl LongMessages {
     /// Length of the longest value that fits into both a message and a segment of the log, in bytes.
     pub(super) fn bytes_max(limits: &Limits, cluster_version: u32) -> usize {
         let message =
-            if cluster_version >= versions::FIFTH { MERGE_BYTES_MAX } else { FRAME_BYTES_MAX - 1024 };
+            if cluster_version.has(Feature::LongMessages) { MERGE_BYTES_MAX } else { FRAME_BYTES_MAX - 1024 };
         message.min((limits.segment_bytes - SEGMENT_OVERHEAD_BYTES.min(limits.segment_bytes / 4)) as usize)
     }
 

@@ -27,7 +27,7 @@ use leaderless::{Config, Input, Limits, Output, Replica};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use storage::wal::RecoveredGroup;
-use types::{Contract, GroupId, NodeId, versions};
+use types::{ClusterVersion, Contract, Feature, GroupId, NodeId};
 use wire::{
     PeerBody,
     message::{LeaderlessPart, LeaderlessRequest, LeaderlessResponse},
@@ -234,10 +234,10 @@ impl LeaderlessGroups {
 
     /// Lets the replicas write the formats that the cluster version allows.
     fn follow_cluster_version(&mut self, context: &EngineContext<'_>) {
-        if context.cluster_version >= versions::SECOND {
+        if context.cluster_version.has(Feature::LeaderlessParts) {
             self.replicas.keep_parts();
         }
-        if context.cluster_version >= versions::SEVENTH {
+        if context.cluster_version.has(Feature::ExactIncrements) {
             self.replicas.use_concurrent_rules();
         }
     }
@@ -256,7 +256,7 @@ impl LeaderlessGroups {
     fn send(&mut self, context: &mut EngineContext<'_>, group: GroupId, to: NodeId, message: bytes::Bytes) {
         if !LongMessages::fits(message.len(), &context.config.limits, self.replicas.split_records()) {
             context.event(NodeEvent::ValueTooLong { group, bytes: message.len() });
-        } else if LongMessages::is_long(message.len()) && context.cluster_version >= versions::FIFTH {
+        } else if LongMessages::is_long(message.len()) && context.cluster_version.has(Feature::LongMessages) {
             for part in self.long_messages.split(context.boot, message) {
                 context.send(group, to, part);
             }

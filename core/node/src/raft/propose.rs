@@ -5,7 +5,7 @@ use keyspace::{
 };
 use raft_group::ProposeError;
 use stream::RuleSet;
-use types::{GroupId, SessionToken, versions};
+use types::{ClusterVersion, Feature, GroupId, SessionToken};
 
 use super::{
     RaftGroups, early_acks,
@@ -201,7 +201,7 @@ fn ids_from_of(context: &EngineContext<'_>, group: &Group, command: &Command) ->
         command,
         Command::Lease(LeaseCommand::Grant { id: None, .. }) | Command::Stream(_) | Command::StreamTxn { .. }
     );
-    if !chooses || context.cluster_version < versions::FIFTH {
+    if !chooses || !context.cluster_version.has(Feature::ContinuedIds) {
         return None;
     }
     context.directory.get(&group.name).map(|keyspace| keyspace.revisions_from).filter(|from| *from > 0)

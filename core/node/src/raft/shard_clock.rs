@@ -9,7 +9,7 @@
 
 use keyspace::clock::{self, ClockEntry, Outage, Stamp};
 use storage::{ReadRows, StoreError};
-use types::{Entry, GroupId, Role, versions};
+use types::{ClusterVersion, Entry, Feature, GroupId, Role};
 
 use super::group::Group;
 use crate::{api::space_level::SpaceLevel, engine::EngineContext};
@@ -71,7 +71,7 @@ impl ShardClock {
     /// Whether times are recorded in the log. A stamp proves the cluster's version to a node that has not learned it
     /// yet. Such a node must log renewals too, since the next leader trusts the recorded ends.
     pub(super) fn is_logged(&self, context: &EngineContext<'_>) -> bool {
-        self.stamp.is_some() || context.cluster_version >= versions::SEVENTH
+        self.stamp.is_some() || context.cluster_version.has(Feature::ShardClock)
     }
 
     /// Whether a stamp of this term is applied. Before that, the next leader's clock may be ahead of this clock.

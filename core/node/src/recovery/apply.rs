@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use keyspace::{Command, recovery::Jump};
 use storage::{ReadRows, RecoveredWal, Store, StoreError};
-use types::{GroupId, LogPosition, Members, Replica, contract::Replication, versions};
+use types::{ClusterVersion, Feature, GroupId, LogPosition, Members, Replica, contract::Replication};
 
 use super::{
     FORMAT, GroupPlan, Inspection, KeyspaceSummary, Plan, Progress, RecoveryError, StoppedNode, inspect,
@@ -158,8 +158,8 @@ impl Survivor<'_> {
     fn record(&self, store: &mut Store) -> Result<(), Fatal> {
         let (plan, revision) = (self.plan, self.plan.revision());
         let mut rows = vec![(topology::KEY.to_vec(), topology::encode(&plan.topology))];
-        if inspect::cluster_version(store)? < versions::SEVENTH
-            && let Command::Put { key, value, .. } = records::raise_version(versions::SEVENTH, 0)
+        if !inspect::cluster_version(store)?.has(Feature::NodeChanges)
+            && let Command::Put { key, value, .. } = records::raise_version(Feature::NodeChanges.since(), 0)
         {
             rows.push((key, value));
         }

@@ -1,6 +1,6 @@
 //! Checks of a request that arrives, before it waits for its group.
 
-use types::Problem;
+use types::{Problem, versions};
 
 use super::Router;
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     directory::Directory,
     leaderless, problems,
     raft::early_acks,
-    request::versions::{refuse_newer, refuse_version},
+    request::versions::refuse_newer,
 };
 
 /// Most waits of blocked clients on a node. They do not count as pending requests.
@@ -30,7 +30,7 @@ impl Router {
             // A leader of an earlier release could not decode the query.
             Op::Query(query) => query
                 .validate()
-                .and_then(|()| refuse_version("request", query.cluster_version(), cluster_version)),
+                .and_then(|()| versions::require("the request", query.cluster_version(), cluster_version)),
             Op::Fetch(fetch) => fetch.validate().map_err(Problem::from),
             Op::Superseded { .. } | Op::Provisional(_) => Ok(()),
             Op::Each(ops) => leaderless::validate(ops),

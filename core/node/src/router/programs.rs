@@ -6,7 +6,7 @@
 //! again. The outcome stays unknown after a snapshot, at the deadline, and without a majority.
 
 use types::{
-    Contract, ErrorCode, GroupId, Problem,
+    Contract, ErrorCode, Feature, GroupId, Problem,
     contract::{Ack, Replication},
     versions,
 };
@@ -19,7 +19,7 @@ use crate::{
     },
     directory::Directory,
     raft::early_acks::ack_of,
-    request::{Origin, Place, versions::refuse_version},
+    request::{Origin, Place},
 };
 
 /// What the log of this node can prove about a forwarded request.
@@ -94,7 +94,7 @@ impl Router {
 pub(super) fn refuse_by_contract(contract: &Contract, request: &Request, version: u32) -> Option<Problem> {
     let (Op::Redis(_), replication) = (&request.op, contract.replication) else { return None };
     if replication == Replication::Raft {
-        return refuse_version("command", versions::EIGHTH, version).err();
+        return versions::require("the command", Feature::RedisPrograms.since(), version).err();
     }
     Some(Problem::not_applied(
         ErrorCode::InvalidArgument,

@@ -3,9 +3,8 @@
 use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer};
 use node::{CatalogOp, Op, Options, ReplyBody};
 use types::{
-    Applied, Contract, ErrorCode, Guarantee, Limits, NodeId, SessionToken,
+    Applied, Contract, ErrorCode, Feature, Guarantee, Limits, NodeId, SessionToken,
     contract::{Ack, Copies, OnPartition, Read, Replication, Values},
-    versions,
 };
 use values::{Body, Operation, Part, ReadResult};
 
@@ -347,22 +346,25 @@ fn agreement_on_growing_value<const ROUNDS: usize>(version: u32, segment_bytes: 
 
 #[test]
 fn a_merged_value_longer_than_a_frame_does_not_stop_replication() {
-    assert_eq!(agreement_on_growing_value(versions::SIXTH, 16 << 20), [true; 4]);
+    assert_eq!(agreement_on_growing_value(Feature::LeaderlessPieces.since() - 1, 16 << 20), [true; 4]);
 }
 
 #[test]
 fn a_merged_value_longer_than_a_segment_of_the_log_stops_no_node_before_the_upgrade() {
-    assert_eq!(agreement_on_growing_value(versions::SIXTH, 6_307_840), [true, true, false]);
+    assert_eq!(
+        agreement_on_growing_value(Feature::LeaderlessPieces.since() - 1, 6_307_840),
+        [true, true, false]
+    );
 }
 
 #[test]
 fn a_merged_value_longer_than_a_segment_of_the_log_is_replicated() {
-    assert_eq!(agreement_on_growing_value(versions::SEVENTH, 6_307_840), [true; 3]);
+    assert_eq!(agreement_on_growing_value(Feature::LeaderlessPieces.since(), 6_307_840), [true; 3]);
 }
 
 #[test]
 fn a_merged_value_that_nearly_fills_a_segment_of_the_log_is_replicated() {
-    assert_eq!(agreement_on_growing_value(versions::SIXTH, 7 << 20), [true; 3]);
+    assert_eq!(agreement_on_growing_value(Feature::LeaderlessPieces.since() - 1, 7 << 20), [true; 3]);
 }
 
 /// Time that a quorum write at node 0 takes.

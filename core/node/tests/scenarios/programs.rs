@@ -3,9 +3,8 @@
 use node::{CatalogOp, Op, RedisOp, Request};
 use redis::{Program, Script};
 use types::{
-    Applied, Contract, ErrorCode, GroupId, Guarantee, Limits,
+    Applied, Contract, ErrorCode, Feature, GroupId, Guarantee, Limits,
     contract::{Ack, Read},
-    versions,
 };
 
 use super::keyspaces::call;
@@ -166,8 +165,8 @@ fn slow_scripts_leave_time_for_ticks_and_for_other_keyspaces() {
 }
 
 #[test]
-fn programs_need_the_eighth_cluster_version() {
-    let mut cluster = Cluster::knowing(versions::SEVENTH, 1, Limits::default());
+fn programs_need_their_cluster_version() {
+    let mut cluster = Cluster::knowing(Feature::RedisPrograms.since() - 1, 1, Limits::default());
     let at = cluster.elect();
     let problem = cluster.call(at, run("INCR n")).expect_err("a node could not read the entry");
     assert_eq!((problem.code, problem.applied), (ErrorCode::UnsupportedVersion, Applied::NotApplied));

@@ -16,10 +16,9 @@ use stream::{
     batch::Header,
 };
 use types::{
-    Contract, DiskId, ErrorCode, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role,
+    Contract, DiskId, ErrorCode, Feature, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role,
     contract::{Read, Replication},
     limits::WATCH_BUFFER_BYTES_MAX,
-    versions,
 };
 
 use super::keyspaces::{call, created};
@@ -357,13 +356,17 @@ fn keyspaces_without_a_log_continue() {
 
 #[test]
 fn a_recovery_raises_the_cluster_version() {
-    let (mut cluster, leader, _) = with_key(Cluster::knowing(versions::SIXTH, 3, Limits::default()));
+    let (mut cluster, leader, _) =
+        with_key(Cluster::knowing(Feature::NodeChanges.since() - 1, 3, Limits::default()));
     let disks = Disks::stop(&mut cluster);
     disks.apply(leader, &disks.plan(&[leader]).expect("a majority is lost")).expect("it is applied");
     let refused = cluster.recover(leader, &disks.0[&leader]).map(drop);
     assert_eq!(
         refused,
-        Err(node::Fatal::ClusterVersion { found: versions::SEVENTH, newest: versions::SIXTH })
+        Err(node::Fatal::ClusterVersion {
+            found: Feature::NodeChanges.since(),
+            newest: Feature::NodeChanges.since() - 1
+        })
     );
     cluster.knows.clear();
     disks.start(&mut cluster, &[leader]);

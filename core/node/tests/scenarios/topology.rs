@@ -4,10 +4,9 @@ use keyspace::{Command, Expect, Outcome, QueryAnswer};
 use node::{CatalogOp, Input, Op, Options, ReplyBody, WatchEvent, lost_writes::LostItem};
 use stream::Change;
 use types::{
-    Acks, Applied, Contract, ErrorCode, GroupId, Limits, NodeId, ReplicaId, Role,
+    Acks, Applied, Contract, ErrorCode, Feature, GroupId, Limits, NodeId, ReplicaId, Role,
     contract::{Ack, Read, Replication, Values},
     topology::{Departure, NodeState, TopologyChange},
-    versions,
 };
 use wire::PeerBody;
 
@@ -428,7 +427,7 @@ fn only_an_invited_disk_joins() {
 
 #[test]
 fn nodes_do_not_change_before_the_upgrade_is_finalized() {
-    let mut cluster = Cluster::knowing(versions::SEVENTH - 1, 3, Limits::default());
+    let mut cluster = Cluster::knowing(Feature::NodeChanges.since() - 1, 3, Limits::default());
     let leader = cluster.elect();
     let refused = cluster.change_nodes(leader, invitation_of(NodeId(3), false)).unwrap_err();
     assert_eq!((refused.applied, cluster.topology().revision), (Applied::NotApplied, 0));

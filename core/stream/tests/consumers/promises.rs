@@ -5,7 +5,7 @@ use stream::batch::{self, BatchError, BatchRules, Codec, InvalidRecord, RecordFa
 use stream::compact::{KEYS_MAX, compact};
 use stream::consume::Streams;
 use stream::*;
-use types::versions::{FOURTH, SEVENTH};
+use types::Feature;
 
 use crate::replica::{Replica, at, done, record};
 
@@ -107,10 +107,13 @@ fn only_contracts_that_an_earlier_release_would_break_need_the_seventh_version()
     };
     let defaults =
         [(MIN_COMPACTION_LAG, "0"), (MAX_COMPACTION_LAG, "9223372036854775807"), ("flush.ms", "1")];
-    assert_eq!(version(compacted(1, &defaults)), FOURTH);
-    assert_eq!(version(compacted(1, &[(MIN_COMPACTION_LAG, "1")])), SEVENTH);
-    assert_eq!(version(compacted(1, &[(MAX_COMPACTION_LAG, "1")])), SEVENTH);
-    assert_eq!([SEVENTH - 1, SEVENTH].map(RuleSet::of_cluster), [RuleSet::First, RuleSet::Second]);
+    assert_eq!(version(compacted(1, &defaults)), Feature::Streams.since());
+    assert_eq!(version(compacted(1, &[(MIN_COMPACTION_LAG, "1")])), Feature::SecondStreamRules.since());
+    assert_eq!(version(compacted(1, &[(MAX_COMPACTION_LAG, "1")])), Feature::SecondStreamRules.since());
+    assert_eq!(
+        [Feature::SecondStreamRules.since() - 1, Feature::SecondStreamRules.since()].map(RuleSet::of_cluster),
+        [RuleSet::First, RuleSet::Second]
+    );
     assert!(compacted(1, &[(MIN_COMPACTION_LAG, "a day")]).validate().is_err());
 }
 

@@ -15,7 +15,7 @@ pub use support::UnsupportedSetting;
 
 use std::fmt;
 
-use crate::{ErrorCode, Guarantee, Problem, limits::KEYSPACE_NAME_BYTES_MAX, versions};
+use crate::{ErrorCode, Feature, Guarantee, Problem, limits::KEYSPACE_NAME_BYTES_MAX, versions};
 
 /// Defines an enum of settings, each with its name in contracts.
 macro_rules! words {
@@ -269,15 +269,15 @@ impl Contract {
     /// The first cluster version whose releases can all keep the contract.
     pub fn cluster_version(&self) -> u32 {
         if self.collections == Collections::Paged {
-            return versions::EIGHTH;
+            return Feature::Pages.since();
         }
         let is_new = self.on_partition == OnPartition::Degrade || self.at_least.is_some();
-        if is_new { versions::THIRD } else { versions::FIRST }
+        if is_new { Feature::Degrade.since() } else { versions::FIRST }
     }
 
     /// The lowest cluster version at which a backup can be restored into a keyspace with this contract.
     pub fn restore_version(&self) -> u32 {
-        if self.replication == Replication::Raft { versions::SECOND } else { versions::FIRST }
+        if self.replication == Replication::Raft { Feature::RaftRestores.since() } else { versions::FIRST }
     }
 
     /// All fields with their values as text, in the order of the documentation. `None`: the field is not set.

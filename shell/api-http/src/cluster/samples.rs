@@ -20,7 +20,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
 };
-use types::{NodeId, versions};
+use types::{ClusterVersion, Feature, NodeId};
 
 use crate::{HttpApi, status};
 
@@ -130,7 +130,7 @@ impl PeerSamples {
         let status = &own.status;
         let shards = status.groups.len() + status.leaderless.len() + status.paxos.len();
         let every = ROUND_EVERY + ROUND_EVERY_PER_SHARD * shards as u32;
-        let is_gathered = node.cluster_version() >= versions::SEVENTH;
+        let is_gathered = node.cluster_version().has(Feature::PeerQuestions);
         if is_gathered {
             let begun = self.join_round(node, &status.peers, every);
             let is_complete = |last: &BTreeMap<u64, ReceivedSample>| {

@@ -16,7 +16,7 @@ use stream::{
     Answer, Change, ChangeResult, Commit, Delivery, GroupOffset, Partition, Query, Refusal, Transactional,
     limits::COMMITTED_PARTITIONS_MAX,
 };
-use types::{contract::Read, versions};
+use types::{ClusterVersion, Feature, contract::Read};
 
 use super::{Call, Close, LedTerm, term::TermOfCall};
 use crate::permissions::MANAGE;
@@ -93,9 +93,9 @@ async fn try_commit(term: LedTerm, call: &Call, request: &OffsetCommitRequest) -
     };
     // Kafka's tools reset offsets by a commit without a generation, which only an empty group accepts.
     let (committed, reset) = (partitions(&offsets), by.generation < 0);
-    let commit = match term.cluster_version() {
-        versions::SEVENTH.. => Change::CommitAhead { group: group.clone(), offsets, reset },
-        _ => Change::Commit { group: group.clone(), offsets, reset },
+    let commit = match term.cluster_version().has(Feature::OffsetsAhead) {
+        true => Change::CommitAhead { group: group.clone(), offsets, reset },
+        false => Change::Commit { group: group.clone(), offsets, reset },
     };
     let changes = [
         (committed, commit),
@@ -161,9 +161,9 @@ async fn try_stage(
         transactional: true,
     };
     let (staged, group) = (partitions(&offsets), request.group_id.clone());
-    let change = match term.cluster_version() {
-        versions::SEVENTH.. => Change::StageAhead { by, group, offsets, joins },
-        _ => Change::Stage { by, group, offsets, joins },
+    let change = match term.cluster_version().has(Feature::OffsetsAhead) {
+        true => Change::StageAhead { by, group, offsets, joins },
+        false => Change::Stage { by, group, offsets, joins },
     };
     let outcome = admitted(term, &request.group_id, member, || term.submit(change)).await?;
     verdicts.record(staged, outcome.await?)?;

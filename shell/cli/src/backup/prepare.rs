@@ -12,7 +12,7 @@ use quorate::{
 };
 use server::config::KEYSPACE_DEFAULT;
 use tokio::time::{sleep, timeout};
-use types::{Contract, ErrorCode, versions};
+use types::{Contract, ErrorCode, Feature, versions};
 
 use super::{check::KeyspaceDetails, keyspaces, target::Target};
 use crate::{
@@ -256,16 +256,17 @@ async fn check_version(
         let has_records =
             content.shards.iter().any(|shard| shard.redis.collections + shard.redis.deadlines > 0);
         let of_sections = if has_records {
-            versions::EIGHTH
+            Feature::Pages.since()
         } else if details.format > 1 {
-            versions::SEVENTH
+            Feature::CompleteRestores.since()
         } else {
             versions::FIRST
         };
         let of_contract = content.contract.cluster_version().max(content.contract.restore_version());
         (of_contract.max(of_sections), format!("keyspace {name}"))
     });
-    let of_cluster = has_cluster_state.then(|| (versions::SEVENTH, "the restore of users".to_owned()));
+    let of_cluster =
+        has_cluster_state.then(|| (Feature::CompleteRestores.since(), "the restore of users".to_owned()));
     let Some((needed, subject)) = needs.chain(of_cluster).max() else { return Ok(()) };
     let mut version = cluster_version(client).await?;
     if version < needed {
@@ -277,21 +278,17 @@ async fn check_version(
             }
         }
     }
-    if version >= needed {
-        return Ok(());
-    }
-    let message = format!(
-        "nothing was changed: {subject} needs cluster version {needed}, and the cluster is at {version}"
-    );
-    let failure = coded(Exit::Error, ErrorCode::UnsupportedVersion, message);
-    Err(failure.next("finalize the upgrade with `quorate upgrade finalize`, then restore again"))
+    versions::require(&subject, needed, version).map_err(|problem| {
+        let failure = coded(Exit::Error, problem.code, format!("nothing was changed: {}", problem.message));
+        failure.next("finalize the upgrade with `quorate upgrade finalize`, then restore again")
+    })
 }
 
 /// The cluster's version. Only a cluster with users denies the status of upgrades, and every release with users has
-/// the eighth version.
+/// pages.
 async fn cluster_version(client: &Client) -> Result<u32, Failure> {
     match upgrade::ask(client, Client::upgrade).await {
-        Err(failure) if failure.code.as_deref() == Some("PERMISSION_DENIED") => Ok(versions::EIGHTH),
+        Err(failure) if failure.code.as_deref() == Some("PERMISSION_DENIED") => Ok(Feature::Pages.since()),
         status => Ok(status?.cluster_version),
     }
 }

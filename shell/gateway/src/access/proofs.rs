@@ -18,7 +18,7 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, timeout_at},
 };
-use types::{Applied, ErrorCode, Problem, versions};
+use types::{Applied, ClusterVersion, ErrorCode, Feature, Problem};
 
 use super::{
     KAFKA_FACT, Keeper, RECORD_FACT, etcd_fact, facts,
@@ -121,7 +121,7 @@ impl Keeper {
     pub(super) async fn require_current(&self) -> Result<(), Problem> {
         let is_recent = self.proofs.freshness().admits(access::Strictness::Strict, 0, self.clock.mono_ms());
         // In earlier versions, a change does not wait for the other nodes.
-        if is_recent && self.cluster_version() >= versions::SEVENTH {
+        if is_recent && self.cluster_version().has(Feature::PeerQuestions) {
             return Ok(());
         }
         self.prove(TIME_LIMIT).await
@@ -171,7 +171,7 @@ impl Keeper {
         };
         let (has_record, has_etcd_realm) = (policies.has_record(), policies.has_etcd_realm());
         // In earlier versions, a change does not wait for the other nodes, so each request needs a proof of its own.
-        let etcd_ms = match has_etcd_realm && self.cluster_version() < versions::SEVENTH {
+        let etcd_ms = match has_etcd_realm && !self.cluster_version().has(Feature::PeerQuestions) {
             true => 0,
             false => until_ms(access::Strictness::Strict, has_record || has_etcd_realm),
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use access::{Change, Need, Record, Secret};
 use node::FactOp;
-use types::{ErrorCode, NodeId, Problem, versions};
+use types::{ErrorCode, Feature, NodeId, Problem, versions};
 
 use crate::{
     access::{
@@ -114,7 +114,9 @@ impl NodeHandle {
             if record == *policies.record() {
                 return Ok((record, policies.revision(), false));
             }
-            check_version(self.cluster_version())?;
+            // Nodes of an earlier release would ignore the record, and admit everybody.
+            let subject = "this change of users, roles or protections";
+            versions::require(subject, Feature::Users.since(), self.cluster_version())?;
             if record.secret.0.is_empty() {
                 record.secret = Secret(entropy()?.to_vec());
             }
@@ -146,19 +148,4 @@ impl NodeHandle {
             }
         }
     }
-}
-
-/// Nodes of an earlier release would ignore the record, and admit everybody.
-fn check_version(version: u32) -> Result<(), Problem> {
-    if version >= versions::SEVENTH {
-        return Ok(());
-    }
-    Err(Problem::not_applied(
-        ErrorCode::UnsupportedVersion,
-        format!(
-            "users, roles and protections need cluster version {}, and the cluster is at {version}",
-            versions::SEVENTH
-        ),
-        "once all nodes run this release, finalize the upgrade: quorate upgrade finalize",
-    ))
 }

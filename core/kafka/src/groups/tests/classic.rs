@@ -104,7 +104,7 @@ fn a_static_member_restarts_without_a_rebalance_unless_its_topics_change() {
 
 #[test]
 fn only_an_empty_group_accepts_resets_and_before_version_7_the_other_protocol() {
-    let mut broker = Broker { cluster_version: versions::SIXTH, ..Broker::new([1, 0, 0]) };
+    let mut broker = Broker { cluster_version: Feature::MixedGroups.since() - 1, ..Broker::new([1, 0, 0]) };
     let id = broker.join(3, join("", Some("i"))).member_id;
     assert_eq!(broker.code(sync(&id, 1, vec![share_of(&id, &[(1, 0)].into())])), Code::NONE);
     let consumer = Request::Consumer(beat("m", 0, &Parts::new()));

@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use stream::{Contract, Stream};
-use types::versions;
+use types::{Feature, versions};
 
 use super::{messages::*, *};
 use crate::{

@@ -30,7 +30,7 @@ use std::{
 };
 
 use storage::{OwnDisk, PeerRecords};
-use types::{KnownStart, NodeId, ReplicaId, StartHistory, Topology, disk::Contradiction, versions};
+use types::{Feature, KnownStart, NodeId, ReplicaId, StartHistory, Topology, disk::Contradiction, versions};
 use wire::{Hello, Introduction, joining::InvitationClaim};
 
 pub use crate::api::participation::Participation;
@@ -211,7 +211,10 @@ impl Roster {
     fn compare(&mut self, peer: NodeId, said: Option<&Introduction>) -> Result<(), Mismatch> {
         let Some(said) = said else {
             return if self.records.has_changed {
-                Err(Mismatch::PeerRelease { peer, required: self.cluster_version.max(versions::SEVENTH) })
+                Err(Mismatch::PeerRelease {
+                    peer,
+                    required: self.cluster_version.max(Feature::NodeChanges.since()),
+                })
             } else if self.is_new() {
                 // The peer cannot report whether it is new.
                 Err(Mismatch::Silent { peer })

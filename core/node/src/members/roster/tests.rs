@@ -53,7 +53,7 @@ fn edit(member: &mut Roster, edit: impl FnOnce(&mut Topology)) {
     let mut next = member.topology().clone();
     edit(&mut next);
     next.revision += 1;
-    member.follow(&Arc::new(next), versions::SEVENTH);
+    member.follow(&Arc::new(next), Feature::NodeChanges.since());
 }
 
 fn change(member: &mut Roster, change: &TopologyChange) {
@@ -198,7 +198,7 @@ fn emptied_founders_that_know_of_a_change_do_not_form_the_cluster_again() {
         |node: u8| Roster::new(NodeId(node.into()), disk(10 + node, &FOUNDERS), None, None, false, false);
     let (mut member, mut new, mut first) = (inviting(), joiner(9), empty(1));
     admit(&mut member, &mut new);
-    new.follow(&member.topology, versions::SEVENTH);
+    new.follow(&member.topology, Feature::NodeChanges.since());
     assert!(meet(&mut new, &mut first).iter().all(Result::is_err));
     for other in [0, 2] {
         assert!(meet(&mut first, &mut empty(other))[0].is_err());
@@ -243,7 +243,7 @@ fn a_second_founding_is_refused_by_both_sides() {
     for has_changed in [false, true] {
         let (mut member, mut later, mut second) = (inviting(), joiner(9), second_founder());
         admit(&mut member, &mut later);
-        later.follow(&member.topology, versions::SEVENTH);
+        later.follow(&member.topology, Feature::NodeChanges.since());
         if has_changed {
             // The second cluster has used the later node's ID, so its topology calls that node removed.
             edit(&mut second, |topology| topology.next_replica = ReplicaId(9));
@@ -262,7 +262,7 @@ fn a_second_founding_by_removed_founders_removes_no_node() {
     let (mut member, mut later, mut second) = (inviting(), joiner(9), second_founder());
     admit(&mut member, &mut later);
     remove(&mut member, NodeId(0));
-    later.follow(&member.topology, versions::SEVENTH);
+    later.follow(&member.topology, Feature::NodeChanges.since());
     edit(&mut second, |topology| topology.next_replica = ReplicaId(9));
     // Each topology calls the other side removed, so neither side believes the other.
     let refused = [Err(Mismatch::PeerRemoved { peer: NodeId(0) }), Err(Mismatch::PeerRemoved { peer: NEW })];
@@ -274,7 +274,7 @@ fn a_second_founding_by_removed_founders_removes_no_node() {
 fn a_second_founding_is_refused_by_a_node_that_has_never_met_the_founder() {
     let mut member = founder(1);
     assert_eq!(meet(&mut member, &mut founder(0)), [Ok(()), Ok(())]);
-    member.follow(&inviting().topology, versions::SEVENTH);
+    member.follow(&inviting().topology, Feature::NodeChanges.since());
     let mut later = joiner(9);
     admit(&mut member, &mut later);
     let refused = [Err(Mismatch::PeerFounding { peer: NodeId(0) }), Err(Mismatch::OwnFounding { by: NEW })];
