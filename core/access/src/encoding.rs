@@ -1,7 +1,7 @@
 //! The stored form of the record: a format byte, then the record in postcard. Fields and variants are encoded by
 //! position, so a change of their order needs a new format.
 
-use types::{ErrorCode, Problem};
+use types::{ErrorCode, Feature, Problem, versions};
 
 use crate::{Record, invalid};
 
@@ -22,6 +22,24 @@ impl Record {
         check_size("users", self.users.len(), USERS_MAX)?;
         check_size("bytes of users and roles", bytes.len(), RECORD_BYTES_MAX)?;
         Ok(bytes)
+    }
+
+    /// The value to store in a cluster at this version. A node of an earlier release would ignore the record and admit
+    /// everybody, or take a record with an unknown action for damaged.
+    ///
+    /// # Errors
+    /// `UNSUPPORTED_VERSION` if the record or an action needs a newer version, and those of [`Record::encode`].
+    pub fn encode_for(&self, cluster_version: u32) -> Result<Vec<u8>, Problem> {
+        let actions = self.roles.values().flat_map(|role| &role.grants).map(|grant| grant.action);
+        if let Some(newest) = actions.max_by_key(|action| action.since()) {
+            versions::require(&format!("a grant of {newest}"), newest.since(), cluster_version)?;
+        }
+        versions::require(
+            "a change of users, roles or protections",
+            Feature::Users.since(),
+            cluster_version,
+        )?;
+        self.encode()
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {

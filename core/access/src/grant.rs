@@ -3,11 +3,12 @@
 //! A grant names its keyspace, so it outlives the keyspace and applies to a new keyspace of the same name.
 
 use serde::{Deserialize, Serialize};
-use types::{Problem, SYSTEM_KEYSPACE, contract::check_name};
+use types::{Feature, Problem, SYSTEM_KEYSPACE, contract::check_name};
 
-use crate::invalid;
+use crate::{invalid, words::words};
 
-/// What a grant allows. No action includes another, except for `admin`.
+/// What a grant allows. No action includes another, except for `admin`. Records store the position, so a new action
+/// comes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Action {
     /// Reading and watching data, or subscribing to channels.
@@ -26,6 +27,27 @@ pub enum Action {
     Operate,
     /// Taking a complete backup.
     Backup,
+}
+
+words!(Action, "an action", 8, {
+    Read = "read",
+    Write = "write",
+    Manage = "manage",
+    Admin = "admin",
+    Monitor = "monitor",
+    Audit = "audit",
+    Operate = "operate",
+    Backup = "backup",
+});
+
+impl Action {
+    /// The first cluster version whose releases all read a grant of the action.
+    pub const fn since(self) -> u32 {
+        use Action::*;
+        match self {
+            Read | Write | Manage | Admin | Monitor | Audit | Operate | Backup => Feature::Users.since(),
+        }
+    }
 }
 
 /// A kind of named things in a keyspace.

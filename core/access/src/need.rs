@@ -48,7 +48,7 @@ pub enum Need<'a> {
     Admin(Cow<'a, str>),
     /// `admin` of the keyspace, or `operate`.
     AdminOrOperator(Cow<'a, str>),
-    /// `monitor`, `audit`, `operate` or `backup`.
+    /// An action on the cluster, such as `monitor`.
     Cluster(Action),
     /// Any valid credential, or any grant to `anonymous`. It reveals the cluster's nodes and their addresses.
     Known,

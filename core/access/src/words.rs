@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::{Action, Api, AuditLevel, Change, Grant, Kind, Names, Need, Protected, Resource, UserEdit};
+use crate::{Api, AuditLevel, Change, Grant, Kind, Names, Need, Protected, Resource, UserEdit};
 
 /// Descriptions cut longer names, so that an error fits into the headers of a response.
 const SHOWN_BYTES_MAX: usize = 256;
@@ -44,16 +44,6 @@ macro_rules! words {
 }
 pub(crate) use words;
 
-words!(Action, "an action", 8, {
-    Read = "read",
-    Write = "write",
-    Manage = "manage",
-    Admin = "admin",
-    Monitor = "monitor",
-    Audit = "audit",
-    Operate = "operate",
-    Backup = "backup",
-});
 words!(Kind, "a kind of names", 4, {
     Keys = "keys",
     Streams = "streams",

@@ -16,7 +16,7 @@ class Grant:
     """The permission for one action. Without a keyspace and names, the action applies to the cluster."""
 
     action: str
-    """`read`, `write`, `manage`, `admin`, `monitor`, `audit`, `operate` or `backup`."""
+    """An action, such as `read`, `write` or `admin`. `docs/reference/permissions.md` has all actions."""
     keyspace: str | None = None
     """The keyspace, or `*` for every keyspace."""
     kind: str | None = None

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use access::{Change, Need, Record, Secret};
 use node::FactOp;
-use types::{ErrorCode, Feature, NodeId, Problem, versions};
+use types::{ErrorCode, NodeId, Problem};
 
 use crate::{
     access::{
@@ -114,13 +114,11 @@ impl NodeHandle {
             if record == *policies.record() {
                 return Ok((record, policies.revision(), false));
             }
-            // Nodes of an earlier release would ignore the record, and admit everybody.
-            let subject = "this change of users, roles or protections";
-            versions::require(subject, Feature::Users.since(), self.cluster_version())?;
             if record.secret.0.is_empty() {
                 record.secret = Secret(entropy()?.to_vec());
             }
-            let put = FactOp::Put { value: record.encode()?, revision: policies.revision() };
+            let value = record.encode_for(self.cluster_version())?;
+            let put = FactOp::Put { value, revision: policies.revision() };
             let event = Event::new(self.caller(), action, text, Outcome::Allowed).creating_the_log();
             if access::has_bug!(AuditRowAfterChange) {
                 let revision = keeper.ask(RECORD_FACT, put).await?.revision;
