@@ -39,8 +39,8 @@ pub use failure::{Failure, refused};
 pub use needs::{all_keys, channel_need, pattern_need};
 pub use number::shortest;
 pub use program::{
-    Context, Execution, Program, ProgramResult, Script, ScriptCall, ScriptCommands, ScriptRights, Scripts,
-    Stopped, Wait, run,
+    Context, Program, ProgramOutcome, ProgramResult, Script, ScriptCall, ScriptCommands, ScriptContext,
+    ScriptRights, Scripts, Stopped, Wait, run,
 };
 pub use reading::{KEYS_MAX, KeyRead, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, reading, rows, unchanged};
 pub use refused::why_refused;

@@ -92,9 +92,11 @@ impl Router {
 
 /// The refusal of a request of the Redis API that its keyspace or the cluster's version does not support.
 pub(super) fn refuse_by_contract(contract: &Contract, request: &Request, version: u32) -> Option<Problem> {
-    let (Op::Redis(_), replication) = (&request.op, contract.replication) else { return None };
+    let (Op::Redis(op), replication) = (&request.op, contract.replication) else { return None };
     if replication == Replication::Raft {
-        return versions::require("the command", Feature::RedisPrograms.since(), version).err();
+        let refusal = versions::require("the command", Feature::RedisPrograms.since(), version).err();
+        let RedisOp::Run { program, .. } = op else { return refusal };
+        return refusal.or_else(|| program.check_commands(version).err());
     }
     Some(Problem::not_applied(
         ErrorCode::InvalidArgument,

@@ -1,6 +1,6 @@
 //! Forwarded requests when the network repeats and delays, leaders change, and nodes restart.
 
-use crate::cluster::{Cluster, get, put};
+use crate::cluster::{Answer, Cluster, get, programs::run, put};
 use keyspace::Outcome;
 use node::{Input, ReplyBody};
 use types::{Applied, ErrorCode, Limits, NodeId};
@@ -210,4 +210,30 @@ fn a_read_whose_answer_is_lost_is_asked_again_soon_and_a_write_is_not() {
     let unknown = cluster.answer(asker, write).expect("its deadline passed").clone().expect_err("lost");
     assert_eq!(unknown.applied, Applied::Unknown);
     assert_eq!(revision_of_next(&mut cluster, asker), 2);
+}
+
+#[test]
+fn a_program_with_an_unknown_command_is_neither_sent_nor_run() {
+    let (mut cluster, leader, asker, _) = cluster();
+    let is_refused = |answer: &Answer| {
+        answer
+            .as_ref()
+            .is_err_and(|problem| problem.code == ErrorCode::UnsupportedVersion && problem.retry_safe())
+    };
+    cluster.sent.clear();
+    assert!(is_refused(&cluster.call(asker, run("INCR n; NEXT n"))) && forwards(&cluster, asker).is_empty());
+
+    // The forward arrives with a command of a later release.
+    cluster.cut.insert((asker, leader));
+    let token = cluster.ask(asker, run("INCR n; TYPE n"), 3_000);
+    let (_, message, forward) = forwards(&cluster, asker).remove(0);
+    let mut request = forward.request.to_vec();
+    let at = request.windows(4).position(|name| name == b"TYPE").expect("the forward has the command");
+    request[at..at + 4].copy_from_slice(b"NEXT");
+    let body = Some(PeerBody::Forward(Forward { request: request.into(), ..forward }));
+    cluster.cut.clear();
+    cluster.inject(asker, leader, PeerMessage { body, ..message });
+    cluster.run_ms(100);
+    assert!(is_refused(cluster.answer(asker, token).expect("the leader has answered")));
+    assert_eq!(cluster.redis(asker, "EXISTS n"), ":0");
 }

@@ -3,6 +3,7 @@
 mod table;
 
 use bytes::Bytes;
+use types::{Feature, Problem, versions};
 
 pub use table::COMMANDS;
 
@@ -86,6 +87,9 @@ pub struct Command {
     pub reads_values: bool,
     /// Whether it runs only in a [`crate::Program`], and not on a [`crate::KeySnapshot`].
     pub needs_program: bool,
+    /// The first cluster version at which a program may contain it. Before, it runs as a conditional transaction, so a
+    /// command that stores a new format must also [need a program](Command::needs_program).
+    pub since: u32,
     /// Whether it can wait for elements.
     pub blocks: bool,
     /// The function or the server command.
@@ -98,18 +102,15 @@ impl Command {
     }
 
     const fn list(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
-        Command { needs_program: true, ..Command::data(name, arity, keys, run).of("list") }
+        Command::data(name, arity, keys, run).of("list").only_in_programs()
     }
 
     const fn stream(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
-        Command { needs_program: true, ..Command::data(name, arity, keys, run).of("stream") }
+        Command::data(name, arity, keys, run).of("stream").only_in_programs()
     }
 
     const fn script(name: &'static str) -> Command {
-        Command {
-            needs_program: true,
-            ..Command::data(name, -3, NONE, script::nested).of("scripting").counted_at(2)
-        }
+        Command::data(name, -3, NONE, script::nested).of("scripting").counted_at(2).only_in_programs()
     }
 
     const fn server_command(
@@ -141,6 +142,7 @@ impl Command {
             blind_up_to: 0,
             reads_values: true,
             needs_program: false,
+            since: versions::FIRST,
             blocks: false,
             kind,
         }
@@ -155,7 +157,15 @@ impl Command {
     }
 
     const fn blocks(self) -> Command {
-        Command { blocks: true, needs_program: true, ..self }
+        Command { blocks: true, ..self.only_in_programs() }
+    }
+
+    const fn only_in_programs(self) -> Command {
+        Command { needs_program: true, ..self.since(Feature::RedisPrograms) }
+    }
+
+    const fn since(self, feature: Feature) -> Command {
+        if feature.since() > self.since { Command { since: feature.since(), ..self } } else { self }
     }
 
     const fn stores(self, destination: usize) -> Command {
@@ -184,6 +194,11 @@ impl Command {
 
     const fn blind_up_to(self, arguments: usize) -> Command {
         Command { blind_up_to: arguments, ..self }
+    }
+
+    /// Refuses the command in a program, if a leader of a cluster at this version may not know it.
+    pub(crate) fn check_version(&self, cluster_version: u32) -> Result<(), Problem> {
+        versions::require(self.name, self.since, cluster_version)
     }
 
     /// Whether it accepts this number of arguments, including its name.

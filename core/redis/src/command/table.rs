@@ -16,7 +16,7 @@ const PAIRS: (i32, i32, i32) = (1, -1, 2);
 /// All arguments before a timeout.
 const BUT_LAST: (i32, i32, i32) = (1, -2, 1);
 
-/// All commands, in the order of their names.
+/// All commands, in the order of their names. A new command ends with `.since(feature)`, for an unreleased version.
 pub const COMMANDS: &[Command] = &[
     Command::server_command("acl", -2, "server", ServerCommand::Acl),
     Command::data("append", 3, ONE, strings::append).writes(),

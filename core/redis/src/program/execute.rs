@@ -8,7 +8,9 @@ use keyspace::program::Change;
 use storage::StoreError;
 use types::{ErrorCode, Problem};
 
-use super::{Context, Execution, Program, ProgramResult, Scripts, command_of, script, wait::WAIT_KEYS_MAX};
+use super::{
+    Context, Program, ProgramOutcome, ProgramResult, ScriptContext, command_of, script, wait::WAIT_KEYS_MAX,
+};
 use crate::{
     Answer, Failure, KEYS_MAX, Reply, View,
     view::{Caller, Fault, Savepoint, too_large},
@@ -21,15 +23,15 @@ const PIPELINE_BYTES: usize = 1024 * 1024;
 /// Largest size of a program's replies. A reply can repeat a value many times.
 const REPLIES_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Runs a program. Without an engine, each script gets an error as its reply.
+/// Runs a program that has passed [`Program::check_commands`]. Without an engine, each script replies with an error.
 ///
 /// # Errors
 /// If the store cannot be read.
 pub fn run(
     program: &Program,
     context: Context<'_>,
-    scripts: Option<&mut (dyn Scripts + '_)>,
-) -> Result<Execution, StoreError> {
+    scripts: Option<ScriptContext<'_>>,
+) -> Result<ProgramOutcome, StoreError> {
     let mut view = View::of(context);
     let (result, changes) = match run_all(&mut view, program, scripts) {
         Ok((result, changes)) => (Ok(result), changes),
@@ -42,13 +44,13 @@ pub fn run(
         }
     };
     let whole_bytes = if changes.is_empty() { 0 } else { view.whole_bytes() };
-    Ok(Execution { result, changes, work: view.work(), whole_bytes })
+    Ok(ProgramOutcome { result, changes, work: view.work(), whole_bytes })
 }
 
 fn run_all(
     view: &mut View<'_>,
     program: &Program,
-    mut scripts: Option<&mut (dyn Scripts + '_)>,
+    mut scripts: Option<ScriptContext<'_>>,
 ) -> Result<(ProgramResult, Vec<Change>), Fault> {
     let watch_failed = program.watched.iter().any(|(key, revision)| view.revision(key) != *revision);
     view.take_fault()?;
@@ -57,8 +59,7 @@ fn run_all(
     let (mut changes, mut first_bytes) = (None, None);
     for (position, arguments) in commands.iter().enumerate() {
         let start = view.begin();
-        let reply =
-            run_one(view, program, scripts.as_deref_mut(), start, arguments).unwrap_or_else(Reply::from);
+        let reply = run_one(view, program, scripts.as_mut(), start, arguments).unwrap_or_else(Reply::from);
         let bytes = reply.bytes();
         reply_bytes += bytes;
         if reply_bytes > REPLIES_BYTES_MAX {
@@ -99,7 +100,7 @@ fn run_all(
 fn run_one(
     view: &mut View<'_>,
     program: &Program,
-    scripts: Option<&mut (dyn Scripts + '_)>,
+    scripts: Option<&mut ScriptContext<'_>>,
     start: Savepoint,
     arguments: &[Bytes],
 ) -> Answer {

@@ -13,11 +13,11 @@ mod wait;
 use bytes::Bytes;
 use keyspace::program::Change;
 use storage::ReadRows;
-use types::{GroupId, LeaseId, Problem};
+use types::{ErrorCode, GroupId, LeaseId, Problem};
 
 pub use execute::run;
 pub use rights::ScriptRights;
-pub use script::{Script, ScriptCall, ScriptCommands, Scripts, Stopped};
+pub use script::{Script, ScriptCall, ScriptCommands, ScriptContext, Scripts, Stopped};
 pub use wait::Wait;
 
 use crate::{Command, Protocol, find, view::too_large};
@@ -82,7 +82,7 @@ pub struct Context<'a> {
 
 /// The outcome of running a program.
 #[derive(Debug)]
-pub struct Execution {
+pub struct ProgramOutcome {
     /// The answer, which is valid once the changes are committed. A refused program has no changes.
     pub result: Result<ProgramResult, Problem>,
     /// The changes. A program that only reads has changes if it met a due key.
@@ -133,7 +133,7 @@ impl Program {
         fields.map(|bytes| bytes + FIELD_BYTES).sum::<usize>() + self.commands.len() * FIELD_BYTES
     }
 
-    /// Checks the program's size. An invalid command gets an error as its reply instead.
+    /// Checks the program's size. A command with invalid arguments gets an error as its reply instead.
     ///
     /// # Errors
     /// If the program is too large to forward.
@@ -144,6 +144,22 @@ impl Program {
                 "the commands have {bytes} bytes, and the limit is {PROGRAM_BYTES_MAX}"
             ))),
         }
+    }
+
+    /// Checks that every node of a cluster at this version knows all commands. Both the sender and the leader check,
+    /// so no program is committed without one of its commands.
+    ///
+    /// # Errors
+    /// `UNSUPPORTED_VERSION` for a command that is too new, or that this release does not know.
+    pub fn check_commands(&self, cluster_version: u32) -> Result<(), Problem> {
+        self.commands.iter().filter_map(|arguments| arguments.first()).try_for_each(|name| match find(name) {
+            Some(command) => command.check_version(cluster_version),
+            None => Err(Problem::not_applied(
+                ErrorCode::UnsupportedVersion,
+                format!("a node's release lacks the command {:.32}", String::from_utf8_lossy(name)),
+                "upgrade all nodes to the same release",
+            )),
+        })
     }
 
     fn is_lone(&self) -> bool {

@@ -61,6 +61,14 @@ pub trait Scripts: Send {
     fn take_work(&mut self) -> u64;
 }
 
+/// The means to run the scripts of a program.
+pub struct ScriptContext<'a> {
+    /// The interpreter.
+    pub engine: &'a mut dyn Scripts,
+    /// The cluster's version. A script that calls a newer command is stopped, and has no effect.
+    pub cluster_version: u32,
+}
+
 /// The table's function for `EVAL` and its variants. A program runs them itself, so only a script calls this function.
 pub(crate) fn nested(_: &mut View<'_>, _: &[Bytes]) -> Answer {
     Err(NOT_IN_SCRIPT)
@@ -70,7 +78,7 @@ pub(crate) fn nested(_: &mut View<'_>, _: &[Bytes]) -> Answer {
 pub(super) fn eval(
     view: &mut View<'_>,
     program: &Program,
-    engine: Option<&mut (dyn Scripts + '_)>,
+    scripts: Option<&mut ScriptContext<'_>>,
     start: Savepoint,
     command: &Command,
     arguments: &[Bytes],
@@ -79,7 +87,7 @@ pub(super) fn eval(
     let count = count.map_err(|_| Failure::known("ERR Number of keys can't be negative"))?;
     let too_many = Failure::known("ERR Number of keys can't be greater than number of args");
     let (keys, rest) = arguments[3..].split_at_checked(count).ok_or(too_many)?;
-    let engine = engine.ok_or(Failure::known(
+    let ScriptContext { engine, cluster_version } = scripts.ok_or(Failure::known(
         "ERR quorate: scripts are turned off on the keyspace's leader; set [redis] scripts = true on every node",
     ))?;
     let (name, is_hash) = (&arguments[1], command.name.starts_with("evalsha"));
@@ -96,7 +104,8 @@ pub(super) fn eval(
     let call = ScriptCall { script, keys, arguments: rest, seed: view.random(), protocol: program.protocol };
     let outcome = engine.run(call, &mut |called, protocol| {
         view.protocol = protocol;
-        let reply = call_command(view, program, start, command.writes, &called).unwrap_or_else(Reply::from);
+        let reply = call_command(view, program, start, command.writes, *cluster_version, &called)
+            .unwrap_or_else(Reply::from);
         view.charge_bytes(reply.bytes()).map(|()| reply).map_err(Stopped)
     });
     let answer = outcome.map_err(|Stopped(failure)| view.fail(Fault::Stopped(failure)));
@@ -109,6 +118,7 @@ fn call_command(
     program: &Program,
     start: Savepoint,
     may_write: bool,
+    cluster_version: u32,
     arguments: &[Bytes],
 ) -> Answer {
     view.charge_items(arguments.len() as u64)?;
@@ -118,6 +128,7 @@ fn call_command(
         Some(why) => Failure::new(format!("{NOT_IN_SCRIPT}: {}: {why}", name.escape_ascii())),
         None => Failure::known("ERR Unknown Redis command called from script"),
     })?;
+    command.check_version(cluster_version).map_err(|problem| view.refuse(problem))?;
     if !command.takes(arguments.len()) {
         return Err(Failure::known("ERR Wrong number of args calling Redis command from script"));
     }

@@ -8,3 +8,4 @@ mod queues;
 mod scripts;
 mod shard;
 mod snapshots;
+mod versions;

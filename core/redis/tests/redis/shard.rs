@@ -8,10 +8,10 @@ use keyspace::{
 };
 use redis::{
     Context, ENTRY_BYTES_MAX, Failure, Program, ProgramResult, Protocol, Reply, Script, ScriptCall,
-    ScriptCommands, Scripts, Stopped,
+    ScriptCommands, ScriptContext, Scripts, Stopped,
 };
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
-use types::{GroupId, LogPosition, Problem};
+use types::{GroupId, LogPosition, Problem, versions};
 
 const GROUP: GroupId = GroupId(1);
 
@@ -86,6 +86,7 @@ pub fn script(text: impl AsRef<[u8]>) -> Program {
 pub struct Shard {
     rows: Pending,
     pub shards: u32,
+    pub cluster_version: u32,
     pub wall_ms: u64,
     pub clock_ms: u64,
     pub pages_all: bool,
@@ -98,7 +99,16 @@ pub struct Shard {
 impl Shard {
     pub fn new() -> Shard {
         let (rows, changes) = Default::default();
-        Shard { rows, shards: 1, wall_ms: 1_000_000, clock_ms: 0, pages_all: false, changes, entry_bytes: 0 }
+        Shard {
+            rows,
+            shards: 1,
+            cluster_version: versions::NEWEST,
+            wall_ms: 1_000_000,
+            clock_ms: 0,
+            pages_all: false,
+            changes,
+            entry_bytes: 0,
+        }
     }
 
     /// Calls a function with the current state. Each lease has 700 ms left.
@@ -135,7 +145,8 @@ impl Shard {
     pub fn run(&mut self, program: &Program) -> Result<ProgramResult, Problem> {
         program.validate()?;
         assert!(Program::decode(program.encode().into()).as_ref() == Ok(program));
-        let execution = self.read(|context| redis::run(program, context, Some(&mut CommandLists))).unwrap();
+        let scripts = ScriptContext { engine: &mut CommandLists, cluster_version: self.cluster_version };
+        let execution = self.read(|context| redis::run(program, context, Some(scripts))).unwrap();
         self.changes = execution.changes;
         if !self.changes.is_empty() {
             let entry =

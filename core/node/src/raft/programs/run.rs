@@ -7,7 +7,7 @@ use keyspace::{
     program::{Change, Origin, ProgramEntry},
 };
 use raft_group::ProposeError;
-use redis::{Program, ProgramResult, Scripts};
+use redis::{Program, ProgramResult, ScriptContext};
 use storage::{ReadRows, StoreError};
 use types::{LogPosition, Problem};
 
@@ -184,7 +184,8 @@ impl RaftGroups {
         }
         let lease_left_ms = |lease| leases.remaining_ms(lease, context.now.mono_ms);
         let mut scripts = self.scripts.of(context.config, group, &mut programs.counts);
-        let scripts = scripts.as_mut().map(|scripts| scripts as &mut dyn Scripts);
+        let scripts =
+            scripts.as_mut().map(|engine| ScriptContext { engine, cluster_version: context.cluster_version });
         let ran = redis::run(program, shard.with(rows, id, &lease_left_ms), scripts)?;
         programs.counts.whole_bytes_written += ran.whole_bytes;
         self.budget.spend(ran.work + CHANGE_US * ran.changes.len() as u64);
