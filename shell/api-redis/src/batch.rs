@@ -2,67 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use access::Need;
 use bytes::Bytes;
-use redis::{Command, Failure, Kind, Reply, Run, Script, ServerCommand};
+use redis::{Failure, ParsedCommand, Reply};
 use types::{ErrorCode, Problem, Receipt, SessionToken};
-
-/// A command of a pipeline or a transaction, with its arguments.
-#[derive(Clone, Debug)]
-pub(super) struct ParsedCommand {
-    pub(super) command: &'static Command,
-    pub(super) arguments: Vec<Bytes>,
-    /// The script that the command names, if this node has found its text.
-    pub(super) script: Option<Script>,
-}
-
-impl ParsedCommand {
-    pub(super) fn new(command: &'static Command, arguments: Vec<Bytes>) -> ParsedCommand {
-        ParsedCommand { command, arguments, script: None }
-    }
-
-    /// Size of the arguments in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        self.arguments.iter().map(Bytes::len).sum()
-    }
-
-    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.command.keys_of(&self.arguments)
-    }
-
-    /// The permissions that the command needs in this keyspace.
-    pub(super) fn needs<'a>(&'a self, keyspace: &'a str) -> Vec<Need<'a>> {
-        self.command.needs(keyspace, &self.arguments)
-    }
-
-    /// Whether the command's changes depend on the current values.
-    pub(super) fn decides(&self) -> bool {
-        self.command.writes && self.command.reads(&self.arguments)
-    }
-
-    pub(super) fn is_publish(&self) -> bool {
-        matches!(self.command.kind, Kind::Server(ServerCommand::Publish))
-    }
-
-    /// The command's function on keys that were read in advance; `None` if it runs only in a program.
-    pub(super) fn on_preloaded(&self) -> Option<Run> {
-        match self.command.kind {
-            Kind::Data(run) => Some(run).filter(|_| !self.command.needs_program),
-            // `EXEC` publishes the message after the commit, and ends all watches.
-            Kind::Server(ServerCommand::Publish | ServerCommand::Unwatch) => Some(|_, _| Ok(Reply::OK)),
-            Kind::Server(_) => None,
-        }
-    }
-
-    pub(super) fn needs_program(&self) -> bool {
-        self.on_preloaded().is_none()
-    }
-
-    /// Whether the command uses no data, such as `PING`, so that it needs no leader.
-    pub(super) fn is_local(&self) -> bool {
-        !self.needs_program() && self.keys().next().is_none()
-    }
-}
 
 /// Collected commands.
 #[derive(Debug, Default)]

@@ -8,13 +8,13 @@ use std::{collections::BTreeSet, slice};
 
 use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
 use node::{Op, Options, ReplyBody, Request};
-use redis::{KeySnapshot, Protocol, Reply, is_head, refused};
+use redis::{KeySnapshot, ParsedCommand, Protocol, Reply, is_head, refused};
 use tokio::time::Instant;
 use types::{Problem, Receipt, SessionToken};
 
 use super::{
     Door,
-    batch::{CommandResults, ParsedCommand, failed},
+    batch::{CommandResults, failed},
     door::{KeyspaceSession, TIME_LIMIT, unexpected},
     preload::{check_bytes, run_on},
     programs::plain_put,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use keyspace::{Outcome, Query, QueryAnswer};
 use node::{Op, ReplyBody};
 use redis::{
-    Answer, Failure, KeySnapshot, Reply,
+    Answer, Failure, KeySnapshot, ParsedCommand, Reply,
     leaderless::{Answers, Moment, Plan, answer, content, part, plan, shown_content},
 };
 use tokio::time::Instant;
@@ -18,7 +18,7 @@ use values::{Part, ReadResult};
 
 use super::{
     Door,
-    batch::{CommandResults, ParsedCommand},
+    batch::CommandResults,
     door::{TIME_LIMIT, unexpected},
     preload::{check_bytes, run_on},
 };

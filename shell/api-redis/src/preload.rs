@@ -4,18 +4,14 @@ use bytes::Bytes;
 use keyspace::{QueryAnswer, TxnOutcome, TxnRefusal};
 use node::{Op, Options, ReplyBody, Request};
 use redis::{
-    KEYS_MAX, KeyRead, KeySnapshot, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, Reply, reading,
+    KEYS_MAX, KeyRead, KeySnapshot, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, ParsedCommand, Reply, reading,
     rows as read_rows,
 };
 use storage::Row;
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt};
 
-use super::{
-    Door,
-    batch::{CommandResults, ParsedCommand},
-    door::unexpected,
-};
+use super::{Door, batch::CommandResults, door::unexpected};
 
 /// Maximum number of keys in one query, since the node handles nothing else meanwhile.
 const QUESTION_KEYS_MAX: usize = 10_000;

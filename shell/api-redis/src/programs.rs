@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use keyspace::{Command, Expect, Outcome};
 use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket};
-use redis::{Content, Program, ProgramResult, Protocol, Reply, refused};
+use redis::{Content, ParsedCommand, Program, ProgramResult, Protocol, Reply, refused};
 use tokio::time::Instant;
 use types::{Problem, Receipt, shard_of};
 
 use super::{
     Door,
-    batch::{CommandResults, ParsedCommand, concerns_one, failed},
+    batch::{CommandResults, concerns_one, failed},
     door::{KeyspaceSession, TIME_LIMIT, unexpected},
     transaction::WatchedKeys,
     turns::Turns,

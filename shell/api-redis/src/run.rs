@@ -1,23 +1,17 @@
-//! Chooses the way in which commands on keys run.
-//!
-//! | keyspace | way |
-//! |---|---|
-//! | Raft, from cluster version 8 on | a [program](super::programs) |
-//! | Raft at an earlier version, and Paxos | an [optimistic transaction](super::optimistic) |
-//! | Raft, for a command of release 0.2.0 that exceeds a program's limits or must grant a lease | the same |
-//! | leaderless | [separate operations](super::leaderless) |
+//! Runs commands on keys in the [way](Execution) that fits them: as a [program](super::programs), an
+//! [optimistic transaction](super::optimistic), or [separate operations](super::leaderless).
 
 use std::time::Duration;
 
-use redis::Protocol;
+use redis::{Execution, Fallback, Grouping, KeyspaceSetup, ParsedCommand, Protocol};
 use tokio::time::{Instant, sleep};
-use types::{ClusterVersion, ErrorCode, Feature, Problem, contract::Replication, versions};
+use types::{ErrorCode, Feature, Problem, versions};
 
 use super::{
     Door,
-    batch::{CommandResults, ParsedCommand, failed},
+    batch::{CommandResults, failed},
     door::KeyspaceSession,
-    optimistic::{TRIES_MAX, needs_programs},
+    optimistic::{TRIES_MAX, needs_program},
     transaction::WatchedKeys,
     turns::{Turns, key_of_turn},
 };
@@ -53,14 +47,12 @@ impl Door {
         asked: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
-        match self
-            .shards_with_programs(seen.keyspace)
-            .filter(|_| !asked.iter().any(|one| self.needs_lease(one)))
-        {
-            Some(shards) => self.run_pipeline(seen, protocol, shards, asked, turns).await,
-            // Boxed, so that the future of a connection stays small.
-            None => Box::pin(self.run_in_parts(seen, protocol, asked, turns)).await,
+        let setup = self.setup(seen.keyspace);
+        if setup.choose(Grouping::Pipeline, asked) == (Execution::Program, asked.len()) {
+            return self.run_pipeline(seen, protocol, setup.contract.shards, asked, turns).await;
         }
+        // Boxed, so that the future of a connection stays small.
+        Box::pin(self.run_in_parts(seen, protocol, asked, turns)).await
     }
 
     /// Chooses the way for each part of a pipeline, and changes to programs as soon as they become possible.
@@ -71,41 +63,32 @@ impl Door {
         asked: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
-        if let Some(contract) = self.leaderless_contract(keyspace) {
-            return self.run_leaderless(keyspace, &contract, asked, session).await;
-        }
-        self.await_version(keyspace, asked.iter().any(ParsedCommand::needs_program)).await;
+        self.await_version(keyspace, needed_version(asked)).await;
         let mut done = CommandResults::default();
-        while let rest @ [first, ..] = &asked[done.replies.len()..] {
-            let seen = KeyspaceSession { keyspace, session: done.seen(session) };
-            let shards = self.shards_with_programs(keyspace);
-            let alike = rest.iter().take_while(|one| one.needs_program() == first.needs_program()).count();
-            let (mut part, mut results) = (&rest[..alike], CommandResults::default());
-            if !first.needs_program() && (shards.is_none() || part.iter().any(|one| self.needs_lease(one))) {
-                results = self.run_optimistically(keyspace, part, seen.session, turns).await;
-                part = &rest[..1];
+        while let rest @ [_, ..] = &asked[done.replies.len()..] {
+            let (seen, setup) =
+                (KeyspaceSession { keyspace, session: done.seen(session) }, self.setup(keyspace));
+            let (execution, count) = setup.choose(Grouping::Pipeline, rest);
+            let (part, shards) = (&rest[..count], setup.contract.shards);
+            let results = match execution {
+                Execution::Leaderless => {
+                    self.run_leaderless(keyspace, &setup.contract, part, seen.session).await
+                }
+                Execution::Program | Execution::Unsupported => {
+                    self.run_pipeline(seen, protocol, shards, part, turns).await
+                }
+                Execution::Conditional => self.run_optimistically(keyspace, part, seen.session, turns).await,
+            };
+            // Without a reply, a key of the first command needs a program.
+            if !results.replies.is_empty() {
+                done.append(results);
+            } else if setup.has_programs() {
+                done.append(self.run_pipeline(seen, protocol, shards, &part[..1], turns).await);
+            } else if let Err(problem) = self.catch_up(keyspace).await {
+                done.append(failed(rest, &problem));
             }
-            if results.replies.is_empty() {
-                results = match shards {
-                    Some(shards) => self.run_pipeline(seen, protocol, shards, part, turns).await,
-                    // The node rejects the command with the reason.
-                    None if first.needs_program() => {
-                        self.run_pipeline(seen, protocol, 1, &rest[..1], turns).await
-                    }
-                    None => self
-                        .catch_up(keyspace)
-                        .await
-                        .map_or_else(|problem| failed(rest, &problem), |()| results),
-                };
-            }
-            done.append(results);
         }
         done
-    }
-
-    /// Whether the command may set an expiry, and this node's expiries are leases. A program grants no lease.
-    fn needs_lease(&self, asked: &ParsedCommand) -> bool {
-        self.expires_by_leases() && asked.command.sets_expiry && asked.decides()
     }
 
     /// Runs all commands at one moment or none, and then sends their messages. `None`: a watched key has changed.
@@ -119,15 +102,13 @@ impl Door {
         if watched.is_empty() && asked.iter().all(ParsedCommand::is_local) {
             return Ok(Some(self.publish_queued(asked, self.run_locally(asked)?)));
         }
-        let KeyspaceSession { keyspace, session } = seen;
-        let needs_program = asked.iter().any(ParsedCommand::needs_program);
-        self.await_version(keyspace, needs_program).await;
-        let needs_lease = asked.iter().any(|one| self.needs_lease(one));
-        if !needs_program && (needs_lease || self.shards_with_programs(keyspace).is_none()) {
+        self.await_version(seen.keyspace, needed_version(asked)).await;
+        if self.setup(seen.keyspace).choose(Grouping::Transaction, asked).0 == Execution::Conditional {
+            let KeyspaceSession { keyspace, session } = seen;
             match Box::pin(self.run_together(keyspace, asked, watched, session, Turns::Wanted, TRIES_MAX))
                 .await
             {
-                Err(problem) if needs_programs(&problem) => self.catch_up(keyspace).await?,
+                Err(problem) if needs_program(&problem) => self.catch_up(keyspace).await?,
                 done => return Ok(done?.map(|done| self.publish_queued(asked, done))),
             }
         }
@@ -147,13 +128,13 @@ impl Door {
         turns: Turns,
         refusal: Problem,
     ) -> Result<Option<CommandResults>, Problem> {
-        let is_beyond_limit =
-            |problem: &Problem| problem.code == ErrorCode::InvalidArgument && problem.retry_safe();
-        if !is_beyond_limit(&refusal) || asked.iter().any(ParsedCommand::needs_program) {
+        if Fallback::of(&refusal) != Some(Fallback::BeyondLimit)
+            || asked.iter().any(ParsedCommand::needs_program)
+        {
             return Err(refusal);
         }
         match self.run_together(keyspace, asked, watched, session, turns, TRIES_MAX).await {
-            Err(problem) if needs_programs(&problem) || is_beyond_limit(&problem) => Err(refusal),
+            Err(problem) if Fallback::of(&problem).is_some() => Err(refusal),
             done => Ok(done?.map(|done| self.publish_queued(asked, done))),
         }
     }
@@ -166,29 +147,29 @@ impl Door {
         done
     }
 
-    /// The number of shards of a keyspace that runs programs. The node awaits or rejects an unknown keyspace.
-    pub(super) fn shards_with_programs(&self, keyspace: &str) -> Option<u32> {
-        let view =
-            self.gateway().view().ok().filter(|view| view.cluster_version().has(Feature::RedisPrograms))?;
-        let contract = view.contract(keyspace).unwrap_or_default();
-        (contract.replication == Replication::Raft).then_some(contract.shards)
+    /// A keyspace as this node knows it. The node awaits or rejects an unknown keyspace.
+    pub(super) fn setup(&self, keyspace: &str) -> KeyspaceSetup {
+        let view = self.gateway().view().ok();
+        KeyspaceSetup {
+            cluster_version: view.map_or(versions::FIRST, |view| view.cluster_version()),
+            contract: view.and_then(|view| view.contract(keyspace)).unwrap_or_default(),
+            expires_by_leases: self.expires_by_leases(),
+        }
     }
 
     /// Waits briefly if this node may not know the cluster's version yet, as in a cluster that has just started.
-    pub(super) async fn await_version(&self, keyspace: &str, needs_program: bool) {
+    pub(super) async fn await_version(&self, keyspace: &str, needed: u32) {
         let Ok(view) = self.gateway().view() else { return };
         wait_until(CATALOG_WAIT, || {
             view.cluster_version() > versions::FIRST || view.contract(keyspace).is_some()
         })
         .await;
-        if needs_program {
-            wait_until(FINALIZATION_WAIT, || view.cluster_version().has(Feature::RedisPrograms)).await;
-        }
+        wait_until(FINALIZATION_WAIT, || view.cluster_version() >= needed).await;
     }
 
     /// Waits for the version of programs, after a replica has shown that other nodes use them.
     async fn catch_up(&self, keyspace: &str) -> Result<(), Problem> {
-        if wait_until(CATALOG_WAIT, || self.shards_with_programs(keyspace).is_some()).await {
+        if wait_until(CATALOG_WAIT, || self.setup(keyspace).has_programs()).await {
             return Ok(());
         }
         Err(Problem::not_applied(
@@ -197,6 +178,12 @@ impl Door {
             "retry, or use another node",
         ))
     }
+}
+
+/// The cluster version below which some of the commands cannot run in any way.
+fn needed_version(asked: &[ParsedCommand]) -> u32 {
+    let newest = asked.iter().filter(|one| one.needs_program()).map(|one| one.command.since).max();
+    newest.map_or(versions::FIRST, |since| since.max(Feature::RedisPrograms.since()))
 }
 
 /// Returns whether the condition became true in time.

@@ -12,16 +12,15 @@ use std::{
 
 use bytes::Bytes;
 use node::{Fact, Op, ReplyBody, ScriptOp, api::redis::SCRIPTS_FLUSHED_FACT};
-use redis::{Answer, Failure, Reply, Script};
+use redis::{Answer, Failure, ParsedCommand, Reply, Script};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, timeout},
 };
-use types::SessionToken;
+use types::{Feature, SessionToken};
 
 use super::{
     Door,
-    batch::ParsedCommand,
     door::{TIME_LIMIT, unexpected},
 };
 
@@ -197,7 +196,7 @@ impl Door {
     }
 
     async fn ask_meta(&self, keyspace: &str, op: ScriptOp) -> Result<Option<Bytes>, Failure> {
-        self.await_version(keyspace, true).await;
+        self.await_version(keyspace, Feature::RedisPrograms.since()).await;
         let reply =
             self.ask(keyspace, Op::Script(op), &SessionToken::default(), Instant::now() + TIME_LIMIT).await;
         match reply.map_err(|problem| Failure::from(&problem))?.body {

@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, mem};
 
 use bytes::Bytes;
 use node::Options;
-use redis::{Answer, Failure, KEYS_MAX, KeyRead, Protocol, Reply};
+use redis::{Answer, Failure, KEYS_MAX, KeyRead, ParsedCommand, Protocol, Reply};
 use tokio::time::Instant;
 use types::{Problem, Receipt, SessionToken, limits::TXN_BYTES_MAX};
 
 use super::{
     Door,
-    batch::{Batch, BatchLimits, ParsedCommand},
+    batch::{Batch, BatchLimits},
     door::{KeyspaceSession, TIME_LIMIT},
 };
 

@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use gateway::Caller;
-use redis::Protocol;
+use redis::{ParsedCommand, Protocol};
 use tokio::{
     sync::{self, oneshot},
     time::timeout,
@@ -27,7 +27,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     Door,
-    batch::{CommandResults, ParsedCommand, failed},
+    batch::{CommandResults, failed},
     door::{KeyspaceSession, TIME_LIMIT, stopped},
 };
 

@@ -7,7 +7,7 @@ use keyspace::{
     prefix_range,
 };
 use node::{Op, ReplyBody};
-use redis::{Answer, Content, Failure, Protocol, Reply, all_keys, find, glob, is_head};
+use redis::{Answer, Content, Failure, ParsedCommand, Protocol, Reply, all_keys, find, glob, is_head};
 use tokio::time::Instant;
 use types::{
     ErrorCode, Problem, SessionToken,
@@ -16,7 +16,6 @@ use types::{
 
 use super::{
     Door,
-    batch::ParsedCommand,
     door::{KeyspaceSession, TIME_LIMIT, unexpected},
 };
 

@@ -1,10 +1,12 @@
 //! The properties of a command: name, positions of the keys, and function.
 
+mod parsed;
 mod table;
 
 use bytes::Bytes;
 use types::{Feature, Problem, versions};
 
+pub use parsed::ParsedCommand;
 pub use table::COMMANDS;
 
 use crate::{Answer, Failure, Reply, View, program::script, request::number, streams};

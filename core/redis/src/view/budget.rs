@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use storage::StoreError;
-use types::{ErrorCode, Problem};
+use types::Problem;
 
 use super::View;
-use crate::{Failure, glob};
+use crate::{Failure, Fallback, glob};
 
 /// Most work of a program, in estimated microseconds. It is below the shortest election timeout.
 const WORK_MAX: u64 = 250_000;
@@ -57,7 +57,7 @@ pub(super) struct Budget {
 /// The error for commands that exceed a limit.
 pub(crate) fn too_large(message: String) -> Problem {
     let next_step = "use fewer or smaller keys and members in one command, transaction or script";
-    Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
+    Fallback::BeyondLimit.refusal(message, next_step)
 }
 
 impl View<'_> {

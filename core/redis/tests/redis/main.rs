@@ -1,6 +1,7 @@
 //! Tests of Redis' commands, on snapshots of keys and as programs on the rows of a shard.
 
 mod collections;
+mod execution;
 mod expiry;
 mod limits;
 mod programs;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use gateway::seldom::Seldom;
 use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket, api::redis::WAIT_MS};
-use redis::{Failure, Program, Reply, Wait};
+use redis::{Failure, ParsedCommand, Program, Reply, Wait};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::{Instant, sleep, sleep_until},
@@ -17,7 +17,7 @@ use tokio::{
 use types::{Applied, ErrorCode, Problem, SessionToken};
 
 use super::{Connection, read_ahead::ReadAhead, replies::PIECE_BYTES};
-use crate::{Door, batch::ParsedCommand, clients::Unblock, door::unexpected};
+use crate::{Door, clients::Unblock, door::unexpected};
 
 /// Pause before a wait is sent again after a temporary error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -90,7 +90,7 @@ impl Connection {
     /// Runs a blocking command for the first time. Returns a waiter unless the command has its reply.
     pub(super) async fn begin_blocking(&mut self, asked: ParsedCommand) -> Option<Box<Waiter>> {
         let (began, door, seen) = (Instant::now(), &self.session.door, self.session.in_keyspace());
-        door.await_version(seen.keyspace, true).await;
+        door.await_version(seen.keyspace, asked.command.since).await;
         if door.is_degraded(seen.keyspace, self.session.last_receipt())
             && let Err(problem) = door.await_pending(seen.keyspace, &asked, seen.session).await
         {

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use gateway::connections::Stopped;
 use redis::{
-    Command, Failure, Kind, ProtocolError, REQUEST_BYTES_MAX, Reply, Requests, ServerCommand, find,
-    why_refused,
+    Command, Failure, Kind, ParsedCommand, ProtocolError, REQUEST_BYTES_MAX, Reply, Requests, ServerCommand,
+    find, why_refused,
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink},
@@ -27,7 +27,7 @@ pub(super) use read_ahead::ReadAheadMemory;
 
 use super::{
     Door,
-    batch::{Batch, BatchLimits, ParsedCommand},
+    batch::{Batch, BatchLimits},
     session::Session,
 };
 use blocking::Waiter;

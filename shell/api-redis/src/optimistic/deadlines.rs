@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use node::RedisAnswer;
-use redis::{KeyRead, Program, is_head};
-use types::{ErrorCode, Problem};
+use redis::{Fallback, KeyRead, Program, is_head};
+use types::Problem;
 
 use crate::{
     Door,
@@ -32,7 +32,7 @@ impl Door {
         let rows = || keys.iter().zip(&read.rows).filter_map(|(key, row)| Some((key, row.as_ref()?)));
         if rows().any(|(key, row)| key.value && is_head(&row.value)) {
             let (message, next_step) = ("a key has pages", "use fewer or smaller keys in one command");
-            return Err(Problem::not_applied(ErrorCode::UnsupportedVersion, message, next_step));
+            return Err(Fallback::NeedsProgram.refusal(message, next_step));
         }
         let unleased: Vec<(&Bytes, u64)> = rows()
             .filter(|(_, row)| row.lease.is_none())

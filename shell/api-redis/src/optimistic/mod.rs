@@ -1,4 +1,4 @@
-//! Commands as optimistic transactions, in the [cases](super::run) that programs do not cover.
+//! Commands as optimistic transactions, in the [cases](redis::Execution) that programs do not cover.
 //!
 //! The node reads the keys that the commands name, runs the commands, and commits their changes if none of these keys
 //! changed meanwhile. Pipelined commands run together, as one transaction.
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use keyspace::{Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, ReplyBody};
-use redis::{Changes, KeyRead, KeySnapshot, refused, unchanged};
+use redis::{Changes, Fallback, KeyRead, KeySnapshot, ParsedCommand, refused, unchanged};
 use tokio::time::{Instant, timeout_at};
 use types::{ErrorCode, LeaseId, Problem, Receipt, SessionToken};
 
@@ -19,7 +19,7 @@ pub(super) use expiry::Expiries;
 
 use super::{
     Door,
-    batch::{CommandResults, ParsedCommand, concerns_one, failed},
+    batch::{CommandResults, concerns_one, failed},
     door::{TIME_LIMIT, unexpected},
     preload::{Read, run_on},
     transaction::WatchedKeys,
@@ -35,7 +35,7 @@ const TRIES_BEFORE_SPLIT: usize = 3;
 
 impl Door {
     /// Runs commands in order: together if possible, otherwise one by one. Stops before a command that
-    /// [needs programs](needs_programs).
+    /// [needs a program](Fallback::NeedsProgram).
     pub(super) async fn run_optimistically(
         &self,
         keyspace: &str,
@@ -53,15 +53,15 @@ impl Door {
         };
         match self.run_alone(keyspace, asked, seen, turns, tries).await {
             Ok(done) => done,
-            Err(problem) if asked.len() == 1 && needs_programs(&problem) => CommandResults::default(),
+            Err(problem) if asked.len() == 1 && needs_program(&problem) => CommandResults::default(),
             Err(problem)
-                if asked.len() > 1 && (concerns_one(&problem) || needs_programs(&problem))
+                if asked.len() > 1 && (concerns_one(&problem) || needs_program(&problem))
                     || is_out_of_tries(&problem) =>
             {
                 let mut all = CommandResults::default();
                 for one in asked.chunks(1) {
                     match self.run_alone(keyspace, one, all.seen(seen), turns, TRIES_MAX).await {
-                        Err(problem) if needs_programs(&problem) => break,
+                        Err(problem) if needs_program(&problem) => break,
                         done => all.append(done.unwrap_or_else(|problem| failed(one, &problem))),
                     }
                 }
@@ -168,7 +168,7 @@ impl Door {
             return Ok(Some((view, None)));
         }
         let asks_times = asked.iter().any(|asked| asked.command.asks_times);
-        let has_programs = self.shards_with_programs(keyspace).is_some();
+        let has_programs = self.setup(keyspace).has_programs();
         let options = Options { session: seen.clone(), refuses_records: !has_programs, ..Options::default() };
         let mut read = self.read(keyspace, keys, options, deadline).await?;
         let mut deadlines = BTreeMap::new();
@@ -250,10 +250,8 @@ fn has_needless_condition(asked: &[ParsedCommand]) -> bool {
             .any(|key| keys(ParsedCommand::decides).all(|other| other != key))
 }
 
-/// Whether commands were refused because only a program can read one of their keys: it has pages, or this node has not
-/// learned of programs yet.
-pub(super) fn needs_programs(problem: &Problem) -> bool {
-    problem.code == ErrorCode::UnsupportedVersion && problem.retry_safe()
+pub(super) fn needs_program(problem: &Problem) -> bool {
+    Fallback::of(problem) == Some(Fallback::NeedsProgram)
 }
 
 /// Error for commands whose keys were changed by other clients in every attempt.

@@ -10,9 +10,9 @@ use keyspace::{
     KeyRange, Query, TxnOp,
     program::{self, KeyRecord},
 };
-use redis::{Context, Wait};
+use redis::{Context, Fallback, Wait};
 use storage::{ReadRows, StoreError};
-use types::{ErrorCode, GroupId, LeaseId, Now, Problem, contract::Collections};
+use types::{GroupId, LeaseId, Now, Problem, contract::Collections};
 
 use crate::{
     api::{
@@ -120,8 +120,7 @@ pub(in crate::raft) fn refuse_records(
         _ => true,
     };
     Ok(is_refused.then(|| {
-        Problem::not_applied(
-            ErrorCode::UnsupportedVersion,
+        Fallback::NeedsProgram.refusal(
             "the keyspace has data of cluster version 8, and this node has not learned of that version yet",
             "retry in a moment, or use another node",
         )

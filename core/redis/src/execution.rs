@@ -1,0 +1,105 @@
+//! Chooses the way in which commands on keys run.
+
+use types::{ClusterVersion, Contract, ErrorCode, Feature, Problem, contract::Replication};
+
+use crate::ParsedCommand;
+
+/// A way to run commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Execution {
+    /// As programs, on the rows of a Raft shard.
+    Program,
+    /// As a conditional transaction: on Paxos, before the commands' cluster version, or to grant a lease.
+    Conditional,
+    /// As separate operations of a leaderless keyspace.
+    Leaderless,
+    /// In no way. The node refuses such a program with the reason.
+    Unsupported,
+}
+
+/// The relation of commands that arrive together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grouping {
+    /// They run in order, possibly in different ways.
+    Pipeline,
+    /// They run at one moment, or not at all.
+    Transaction,
+}
+
+/// A node's knowledge of a keyspace, and its settings.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyspaceSetup {
+    /// The keyspace's contract.
+    pub contract: Contract,
+    /// The cluster's version.
+    pub cluster_version: u32,
+    /// Whether commands give keys a lease instead of a deadline. A program grants no lease.
+    pub expires_by_leases: bool,
+}
+
+impl KeyspaceSetup {
+    /// Whether the keyspace runs programs, so that its keys may have deadlines and pages.
+    pub fn has_programs(&self) -> bool {
+        self.contract.replication == Replication::Raft && self.cluster_version.has(Feature::RedisPrograms)
+    }
+
+    /// The way of the leading commands, and their number: all of a transaction, and at least one of a pipeline.
+    pub fn choose(&self, grouping: Grouping, commands: &[ParsedCommand]) -> (Execution, usize) {
+        let fits_program =
+            |one: &ParsedCommand| self.has_programs() && one.command.since <= self.cluster_version;
+        let needs_lease =
+            |one: &ParsedCommand| self.expires_by_leases && one.command.sets_expiry && one.decides();
+        let prefers_program = |part: &[ParsedCommand]| {
+            self.has_programs() && part.iter().all(|one| fits_program(one) && !needs_lease(one))
+        };
+        if self.contract.replication == Replication::Leaderless {
+            return (Execution::Leaderless, commands.len());
+        }
+        if prefers_program(commands) {
+            return (Execution::Program, commands.len());
+        }
+        let stay_together = |one: &ParsedCommand, next: &ParsedCommand| {
+            grouping == Grouping::Transaction
+                || [one, next].iter().all(|it| !it.needs_program())
+                || [one, next].iter().all(|it| it.needs_program() && fits_program(it))
+        };
+        let part = commands.chunk_by(stay_together).next().unwrap_or(commands);
+        let execution = if !prefers_program(part) && !part.iter().any(ParsedCommand::needs_program) {
+            Execution::Conditional
+        } else if part.iter().all(fits_program) {
+            Execution::Program
+        } else {
+            Execution::Unsupported
+        };
+        (execution, part.len())
+    }
+}
+
+/// The reason to run refused commands in the other way. Between nodes it is an error code, as in release 0.3.0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fallback {
+    /// The commands exceed a limit. A conditional transaction has other limits than a program.
+    BeyondLimit,
+    /// Only a program can read a key: it has pages, or the sender has not learned of programs yet.
+    NeedsProgram,
+}
+
+impl Fallback {
+    /// A refusal with this reason.
+    pub fn refusal(self, message: impl Into<String>, next_step: impl Into<String>) -> Problem {
+        Problem::not_applied(self.code(), message, next_step)
+    }
+
+    /// The reason of a refusal. Commands that may have had an effect never run again.
+    pub fn of(problem: &Problem) -> Option<Fallback> {
+        let mut reasons = [Fallback::BeyondLimit, Fallback::NeedsProgram].into_iter();
+        reasons.find(|reason| reason.code() == problem.code && problem.retry_safe())
+    }
+
+    fn code(self) -> ErrorCode {
+        match self {
+            Fallback::BeyondLimit => ErrorCode::InvalidArgument,
+            Fallback::NeedsProgram => ErrorCode::UnsupportedVersion,
+        }
+    }
+}
