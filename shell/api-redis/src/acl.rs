@@ -15,13 +15,13 @@ use redis::{
 };
 use types::{ErrorCode, Problem};
 
-use super::{Door, door::no_entropy};
+use super::{RedisApi, api::no_entropy};
 
 /// Default and largest strength of `ACL GENPASS`, as in Redis.
 const PASSWORD_BITS_DEFAULT: usize = 256;
 const PASSWORD_BITS_MAX: usize = 4_096;
 
-impl Door {
+impl RedisApi {
     /// `ACL subcommand ...`, with the keyspace of the selected database.
     pub(super) async fn acl(&self, keyspace: &str, arguments: &[Bytes]) -> Answer {
         let subcommand = arguments[1].to_ascii_lowercase();

@@ -65,7 +65,7 @@ pub(super) struct CommandResults {
 
 impl CommandResults {
     /// The session for the next command, given the session before the first command.
-    pub(super) fn seen<'a>(&'a self, before: &'a SessionToken) -> &'a SessionToken {
+    pub(super) fn session<'a>(&'a self, before: &'a SessionToken) -> &'a SessionToken {
         self.receipt.as_ref().map_or(before, |receipt| &receipt.session)
     }
 
@@ -94,7 +94,7 @@ pub(super) fn concerns_one(problem: &Problem) -> bool {
 }
 
 /// The same error for all commands.
-pub(super) fn failed(asked: &[ParsedCommand], problem: &Problem) -> CommandResults {
+pub(super) fn failed(commands: &[ParsedCommand], problem: &Problem) -> CommandResults {
     let reply = Reply::from(Failure::from(problem));
-    CommandResults { replies: vec![reply; asked.len()], receipt: None }
+    CommandResults { replies: vec![reply; commands.len()], receipt: None }
 }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use redis::{Answer, Failure, Protocol, Reply};
 use tokio::sync::oneshot;
 
-use super::Door;
+use super::RedisApi;
 
 /// Longest name of a client or its library, in bytes.
 const NAME_BYTES_MAX: usize = 256;
@@ -165,7 +165,7 @@ impl ClientEntry {
     }
 
     /// `CLIENT subcommand ...`
-    pub(super) fn command(&self, door: &Door, arguments: &[Bytes]) -> Answer {
+    pub(super) fn command(&self, api: &RedisApi, arguments: &[Bytes]) -> Answer {
         match (arguments[1].to_ascii_lowercase().as_slice(), &arguments[2..]) {
             (b"id", []) => Ok(Reply::Int(self.id() as i64)),
             (b"getname", []) => {
@@ -185,9 +185,9 @@ impl ClientEntry {
                 Ok(Reply::OK)
             }
             (b"info", []) => Ok(Reply::text(self.client.line())),
-            (b"list", filter) => self.list(door, filter),
-            (b"unblock", [id]) => self.unblock(door, id, b"timeout"),
-            (b"unblock", [id, way]) => self.unblock(door, id, way),
+            (b"list", filter) => self.list(api, filter),
+            (b"unblock", [id]) => self.unblock(api, id, b"timeout"),
+            (b"unblock", [id, way]) => self.unblock(api, id, way),
             // Clients are never evicted, and keys have no access times, so these settings have no effect.
             (b"no-evict" | b"no-touch", [_]) => Ok(Reply::OK),
             _ => Err(Failure::new(format!(
@@ -198,16 +198,16 @@ impl ClientEntry {
     }
 
     /// Whether this connection's user may see and unblock a connection. Anonymous clients are strangers to each other.
-    fn reaches(&self, door: &Door, other: &Client) -> bool {
+    fn reaches(&self, api: &RedisApi, other: &Client) -> bool {
         other.id == self.id()
-            || door.may(&Need::Root)
-            || !door.is_anonymous() && lock(&other.details).user == door.user_name()
+            || api.may(&Need::Root)
+            || !api.is_anonymous() && lock(&other.details).user == api.user_name()
     }
 
     /// `CLIENT LIST [TYPE type | ID id ...]`
-    fn list(&self, door: &Door, filter: &[Bytes]) -> Answer {
+    fn list(&self, api: &RedisApi, filter: &[Bytes]) -> Answer {
         let mut clients: Vec<_> = lock(&self.all.by_id).values().cloned().collect();
-        clients.retain(|client| self.reaches(door, client));
+        clients.retain(|client| self.reaches(api, client));
         match filter {
             [] => {}
             [option, kind] if option.eq_ignore_ascii_case(b"type") => match kind
@@ -231,7 +231,7 @@ impl ClientEntry {
     }
 
     /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
-    fn unblock(&self, door: &Door, id: &[u8], way: &[u8]) -> Answer {
+    fn unblock(&self, api: &RedisApi, id: &[u8], way: &[u8]) -> Answer {
         let way = match way.to_ascii_lowercase().as_slice() {
             b"timeout" => Unblock::Timeout,
             b"error" => Unblock::Error,
@@ -239,7 +239,7 @@ impl ClientEntry {
         };
         let id = parse_id(id).ok_or(Failure::known("ERR value is not an integer or out of range"))?;
         let client = lock(&self.all.by_id).get(&id).cloned();
-        let client = client.filter(|client| self.reaches(door, client));
+        let client = client.filter(|client| self.reaches(api, client));
         let sender = client.and_then(|client| lock(&client.details).unblock.take());
         Ok(Reply::yes(sender.is_some_and(|sender| sender.send(way).is_ok())))
     }

@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use types::{Problem, Receipt, SessionToken};
 
 use super::{
-    Door,
+    RedisApi,
+    api::{KeyspaceSession, TIME_LIMIT, unexpected},
     batch::{CommandResults, failed},
-    door::{KeyspaceSession, TIME_LIMIT, unexpected},
     preload::{check_bytes, run_on},
     programs::plain_put,
 };
 
-impl Door {
+impl RedisApi {
     /// Whether the commands of a client with this last receipt take the degraded path. A client stays on it while
     /// its writes are pending, since the node then delays requests that would overtake them.
     pub(super) fn is_degraded(&self, keyspace: &str, last: Option<&Receipt>) -> bool {
@@ -34,24 +34,24 @@ impl Door {
     /// Runs commands one by one, since a degraded node has no transactions.
     pub(super) async fn run_degraded(
         &self,
-        KeyspaceSession { keyspace, session }: KeyspaceSession<'_>,
+        KeyspaceSession { keyspace, token: session }: KeyspaceSession<'_>,
         protocol: Protocol,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
     ) -> CommandResults {
         let mut all = CommandResults::default();
-        for one in asked {
-            let seen = all.seen(session);
+        for one in commands {
+            let session = all.session(session);
             let served = match provisional_command(one) {
-                Some(command) => self.write_degraded(keyspace, command, seen).await.map(Some),
+                Some(command) => self.write_degraded(keyspace, command, session).await.map(Some),
                 None if one.command.writes || one.command.asks_times || one.needs_program() => {
-                    self.await_pending(keyspace, one, seen).await.map(|()| None)
+                    self.await_pending(keyspace, one, session).await.map(|()| None)
                 }
-                None => self.read_degraded(keyspace, one, seen).await,
+                None => self.read_degraded(keyspace, one, session).await,
             };
             let done = match served {
                 Ok(Some(done)) => done,
                 Ok(None) => {
-                    self.run(KeyspaceSession { keyspace, session: seen }, protocol, slice::from_ref(one))
+                    self.run(KeyspaceSession { keyspace, token: session }, protocol, slice::from_ref(one))
                         .await
                 }
                 Err(problem) => failed(slice::from_ref(one), &problem),
@@ -61,16 +61,16 @@ impl Door {
         all
     }
 
-    /// Like [`Door::ask`], but accepts a degraded response if the configuration allows it.
+    /// Like [`RedisApi::ask`], but accepts a degraded response if the configuration allows it.
     pub(super) async fn ask_degradable(
         &self,
         keyspace: &str,
         op: Op,
-        seen: &SessionToken,
+        session: &SessionToken,
         deadline: Instant,
     ) -> Result<node::Reply, Problem> {
         let options =
-            Options { session: seen.clone(), may_degrade: self.may_degrade(), ..Options::default() };
+            Options { session: session.clone(), may_degrade: self.may_degrade(), ..Options::default() };
         let request = Request { keyspace: keyspace.to_owned(), op, options };
         self.node()?.request(request, deadline.saturating_duration_since(Instant::now())).await
     }
@@ -80,14 +80,14 @@ impl Door {
     pub(super) async fn await_pending(
         &self,
         keyspace: &str,
-        asked: &ParsedCommand,
-        seen: &SessionToken,
+        parsed: &ParsedCommand,
+        session: &SessionToken,
     ) -> Result<(), Problem> {
         let deadline = Instant::now() + TIME_LIMIT;
-        let keys: BTreeSet<_> = asked.keys().cloned().collect();
+        let keys: BTreeSet<_> = parsed.keys().cloned().collect();
         for key in keys {
             let get = Op::Query(Query::Get { key: key.to_vec() });
-            if self.ask_degradable(keyspace, get, seen, deadline).await?.receipt.pending.is_none() {
+            if self.ask_degradable(keyspace, get, session, deadline).await?.receipt.pending.is_none() {
                 break;
             }
         }
@@ -99,32 +99,33 @@ impl Door {
     async fn read_degraded(
         &self,
         keyspace: &str,
-        asked: &ParsedCommand,
-        seen: &SessionToken,
+        parsed: &ParsedCommand,
+        session: &SessionToken,
     ) -> Result<Option<CommandResults>, Problem> {
-        let keys: BTreeSet<_> = asked.keys().cloned().collect();
+        let keys: BTreeSet<_> = parsed.keys().cloned().collect();
         self.check_count(keys.len(), false)?;
-        let (deadline, mut seen) = (Instant::now() + TIME_LIMIT, seen.clone());
+        let (deadline, mut session) = (Instant::now() + TIME_LIMIT, session.clone());
         let (mut view, mut bytes, mut weakest) =
             (KeySnapshot::new(self.now_ms(), fastrand::u64(..)), 0, None::<Receipt>);
         for key in &keys {
             let get = Op::Query(Query::Get { key: key.to_vec() });
-            let node::Reply { body, receipt } = self.ask_degradable(keyspace, get, &seen, deadline).await?;
+            let node::Reply { body, receipt } =
+                self.ask_degradable(keyspace, get, &session, deadline).await?;
             let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else { return Err(unexpected()) };
             let needs_pages =
-                asked.command.reads_values && row.as_ref().is_some_and(|row| is_head(&row.value));
+                parsed.command.reads_values && row.as_ref().is_some_and(|row| is_head(&row.value));
             if needs_pages || receipt.degraded.is_none() && keys.len() > 1 {
                 return Ok(None);
             }
             bytes += row.as_ref().map_or(0, |row| row.value.len());
             check_bytes(bytes)?;
             view.read(key.clone(), row, None);
-            seen.join(&receipt.session);
+            session.join(&receipt.session);
             weakest = weakest.filter(|earlier| earlier.delivered > receipt.delivered).or(Some(receipt));
         }
         Ok(Some(CommandResults {
-            replies: run_on(&mut view, slice::from_ref(asked))?,
-            receipt: weakest.map(|receipt| Receipt { session: seen, ..receipt }),
+            replies: run_on(&mut view, slice::from_ref(parsed))?,
+            receipt: weakest.map(|receipt| Receipt { session, ..receipt }),
         }))
     }
 
@@ -132,11 +133,11 @@ impl Door {
         &self,
         keyspace: &str,
         command: Command,
-        seen: &SessionToken,
+        session: &SessionToken,
     ) -> Result<CommandResults, Problem> {
         let is_put = matches!(command, Command::Put { .. });
         let node::Reply { body, receipt } =
-            self.ask_degradable(keyspace, Op::Command(command), seen, Instant::now() + TIME_LIMIT).await?;
+            self.ask_degradable(keyspace, Op::Command(command), session, Instant::now() + TIME_LIMIT).await?;
         let reply = match body {
             ReplyBody::Provisional(_) | ReplyBody::Accepted | ReplyBody::Outcome(Outcome::Put { .. })
                 if is_put =>
@@ -155,9 +156,9 @@ impl Door {
 }
 
 /// The command of a write that may become provisional.
-fn provisional_command(asked: &ParsedCommand) -> Option<Command> {
-    match (asked.command.name, &asked.arguments[..]) {
+fn provisional_command(parsed: &ParsedCommand) -> Option<Command> {
+    match (parsed.command.name, &parsed.arguments[..]) {
         ("del" | "unlink", [_, key]) => Some(Command::Delete { key: key.to_vec(), expect: Expect::Anything }),
-        _ => plain_put(asked),
+        _ => plain_put(parsed),
     }
 }

@@ -11,13 +11,13 @@ use redis::{ARGUMENT_BYTES_MAX, Answer, Failure, Reply, VERSION, glob};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 use types::{SessionToken, contract::Replication};
 
-use super::{Door, door::KeyspaceSession};
+use super::{RedisApi, api::KeyspaceSession};
 
 fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-impl Door {
+impl RedisApi {
     /// Milliseconds since the Unix epoch, by the clock that the node uses for expiry.
     pub(super) fn now_ms(&self) -> u64 {
         self.gateway().view().map_or_else(|_| since_epoch().as_millis() as u64, |view| view.wall_ms())
@@ -52,8 +52,8 @@ const LAYOUTS: [(&str, &str); 14] = [
 
 /// `CONFIG GET pattern ...` and `CONFIG SET name value ...`, for the settings that clients use. The server's
 /// configuration is fixed, so a setting can only be set to its current value.
-pub(super) fn config(door: &Door, arguments: &[Bytes]) -> Answer {
-    let databases = door.databases().keys().last().map_or(1, |last| last + 1).to_string();
+pub(super) fn config(api: &RedisApi, arguments: &[Bytes]) -> Answer {
+    let databases = api.databases().keys().last().map_or(1, |last| last + 1).to_string();
     let known = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
@@ -83,10 +83,10 @@ pub(super) fn config(door: &Door, arguments: &[Bytes]) -> Answer {
     if given.is_empty() {
         return Err(Failure::wrong_count("config|get"));
     }
-    let asked = |name: &str| {
+    let is_wanted = |name: &str| {
         given.iter().any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
     };
-    let found = known.into_iter().chain(LAYOUTS).filter(|(name, _)| asked(name));
+    let found = known.into_iter().chain(LAYOUTS).filter(|(name, _)| is_wanted(name));
     Ok(Reply::Map(found.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect()))
 }
 
@@ -119,16 +119,16 @@ fn resident_bytes() -> Option<u64> {
     Some(system.process(own)?.memory())
 }
 
-impl Door {
+impl RedisApi {
     /// `INFO [section ...]`. Keys are counted only if the client requests that section or all sections.
     pub(super) async fn info(&self, session: &SessionToken, arguments: &[Bytes]) -> Answer {
-        let asked: Vec<Vec<u8>> = arguments[1..].iter().map(|section| section.to_ascii_lowercase()).collect();
-        let everything = asked.iter().any(|section| matches!(section.as_slice(), b"all" | b"everything"));
-        let by_default = asked.is_empty() || asked.iter().any(|section| section == b"default");
+        let named: Vec<Vec<u8>> = arguments[1..].iter().map(|section| section.to_ascii_lowercase()).collect();
+        let everything = named.iter().any(|section| matches!(section.as_slice(), b"all" | b"everything"));
+        let by_default = named.is_empty() || named.iter().any(|section| section == b"default");
         let mut text = String::new();
         let (state, clients) = (self.gateway(), self.clients().counts());
         let is_wanted =
-            |name: &str| by_default || everything || asked.contains(&name.to_ascii_lowercase().into_bytes());
+            |name: &str| by_default || everything || named.contains(&name.to_ascii_lowercase().into_bytes());
         let sections = [
             (
                 "Server",
@@ -171,7 +171,7 @@ impl Door {
                 text += "\r\n";
             }
         }
-        if everything || asked.iter().any(|section| section == b"keyspace") {
+        if everything || named.iter().any(|section| section == b"keyspace") {
             text += "# Keyspace\r\n";
             let view = state.view().map_err(|problem| Failure::from(&problem))?;
             // Only keyspaces that exist and have a leader are counted.
@@ -183,7 +183,7 @@ impl Door {
                 if !self.may(&Need::all(Action::Read, keyspace, Kind::Keys)) {
                     continue;
                 }
-                let (keys, expires) = self.tally(KeyspaceSession { keyspace, session }).await?;
+                let (keys, expires) = self.tally(KeyspaceSession { keyspace, token: session }).await?;
                 if keys > 0 {
                     text += &format!("db{number}:keys={keys},expires={expires}\r\n");
                 }

@@ -17,9 +17,9 @@ use types::{
 use values::{Part, ReadResult};
 
 use super::{
-    Door,
+    RedisApi,
+    api::{TIME_LIMIT, unexpected},
     batch::CommandResults,
-    door::{TIME_LIMIT, unexpected},
     preload::{check_bytes, run_on},
 };
 
@@ -33,7 +33,7 @@ struct CommandGroup<'a> {
     changed: BTreeSet<&'a Bytes>,
 }
 
-impl Door {
+impl RedisApi {
     /// The contract of a leaderless keyspace; `None` for other keyspaces.
     pub(super) fn leaderless_contract(&self, keyspace: &str) -> Option<Contract> {
         let contract = self.gateway().view().ok()?.contract(keyspace)?;
@@ -45,12 +45,12 @@ impl Door {
         &self,
         keyspace: &str,
         contract: &Contract,
-        asked: &[ParsedCommand],
-        seen: &SessionToken,
+        commands: &[ParsedCommand],
+        session: &SessionToken,
     ) -> CommandResults {
         let mut done = CommandResults::default();
         let mut together = CommandGroup::default();
-        for one in asked {
+        for one in commands {
             let moment = Moment { now_ms: self.now_ms(), is_new: self.is_new() };
             let planned = plan(contract.values, one.command, &one.arguments, moment);
             let (parts, answers): (Vec<Op>, _) = match planned {
@@ -59,7 +59,7 @@ impl Door {
                     (changes.into_iter().map(Op::Command).collect(), Some(answers))
                 }
                 Err(failure) => {
-                    self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
+                    self.flush_leaderless(keyspace, contract, &mut together, session, &mut done).await;
                     done.replies.push(failure.into());
                     continue;
                 }
@@ -68,11 +68,11 @@ impl Door {
             let reads_changed = answers.is_none()
                 && one.command.keys_of(&one.arguments).any(|key| together.changed.contains(key));
             if reads_changed || together.parts.len() + parts.len() > TXN_OPS_MAX {
-                self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
+                self.flush_leaderless(keyspace, contract, &mut together, session, &mut done).await;
             }
             if parts.is_empty() {
                 // The command names no key, such as `PING`.
-                self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
+                self.flush_leaderless(keyspace, contract, &mut together, session, &mut done).await;
                 done.replies.push(read(contract, one, Vec::new(), moment.now_ms).unwrap_or_else(Reply::from));
                 continue;
             }
@@ -82,7 +82,7 @@ impl Door {
             together.commands.push((one, answers, parts.len()));
             together.parts.extend(parts);
         }
-        self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
+        self.flush_leaderless(keyspace, contract, &mut together, session, &mut done).await;
         done
     }
 
@@ -91,19 +91,19 @@ impl Door {
         keyspace: &str,
         contract: &Contract,
         together: &mut CommandGroup<'_>,
-        seen: &SessionToken,
+        session: &SessionToken,
         done: &mut CommandResults,
     ) {
         let CommandGroup { parts, commands, .. } = std::mem::take(together);
         if commands.is_empty() {
             return;
         }
-        let seen = done.receipt.as_ref().map_or(seen, |receipt| &receipt.session);
-        match self.ask_each(keyspace, parts, seen).await {
+        let session = done.receipt.as_ref().map_or(session, |receipt| &receipt.session);
+        match self.ask_each(keyspace, parts, session).await {
             Ok((answers, receipt)) => {
                 let mut answers = answers.into_iter();
                 let alone = commands.len() == 1;
-                for (asked, how, count) in commands {
+                for (parsed, how, count) in commands {
                     let mut own: Vec<_> = answers.by_ref().take(count).collect();
                     let is_large = |answer: &Result<_, Problem>| {
                         answer.as_ref().is_err_and(|problem| {
@@ -112,13 +112,14 @@ impl Door {
                     };
                     if how.is_none() && !alone && own.iter().any(is_large) {
                         // The commands may be too large together, but not alone.
-                        let again =
-                            self.ask_each(keyspace, reads(contract, asked).collect(), &receipt.session).await;
+                        let again = self
+                            .ask_each(keyspace, reads(contract, parsed).collect(), &receipt.session)
+                            .await;
                         own = again.map_or_else(|problem| vec![Err(problem)], |(own, _)| own);
                     }
                     let reply = match how {
                         Some(how) => changed(how, own),
-                        None => read(contract, asked, own, self.now_ms()),
+                        None => read(contract, parsed, own, self.now_ms()),
                     };
                     done.replies.push(reply.unwrap_or_else(Reply::from));
                 }
@@ -135,7 +136,7 @@ impl Door {
         &self,
         keyspace: &str,
         parts: Vec<Op>,
-        seen: &SessionToken,
+        session: &SessionToken,
     ) -> Result<(Vec<Result<ReplyBody, Problem>>, Receipt), Problem> {
         let (deadline, mut parts) = (Instant::now() + TIME_LIMIT, parts.into_iter());
         let (mut all, mut last, mut read_bytes) = (Vec::new(), None::<Receipt>, 0);
@@ -145,9 +146,9 @@ impl Door {
             if some.is_empty() {
                 return Ok((all, last.ok_or_else(unexpected)?));
             }
-            let seen = last.as_ref().map_or(seen, |receipt| &receipt.session).clone();
+            let session = last.as_ref().map_or(session, |receipt| &receipt.session).clone();
             let count = some.len();
-            match self.ask(keyspace, Op::Each(some), &seen, deadline).await {
+            match self.ask(keyspace, Op::Each(some), &session, deadline).await {
                 Ok(reply) => {
                     let ReplyBody::Each(answers) = reply.body else { return Err(unexpected()) };
                     // Only a single command needs several requests, so no write gets this error.
@@ -175,12 +176,12 @@ fn value_bytes(answer: &ReplyBody) -> usize {
 }
 
 /// The queries for a command's keys.
-fn reads<'a>(contract: &Contract, asked: &'a ParsedCommand) -> impl Iterator<Item = Op> + use<'a> {
-    let part = match asked.command.asks_times {
+fn reads<'a>(contract: &Contract, parsed: &'a ParsedCommand) -> impl Iterator<Item = Op> + use<'a> {
+    let part = match parsed.command.asks_times {
         true => Some(Part::Expiry),
-        false => part(contract.values, asked.command, &asked.arguments),
+        false => part(contract.values, parsed.command, &parsed.arguments),
     };
-    asked.command.keys_of(&asked.arguments).map(move |key| {
+    parsed.command.keys_of(&parsed.arguments).map(move |key| {
         let key = key.to_vec();
         Op::Query(match part.clone() {
             Some(part) => Query::Value { key, part },
@@ -211,19 +212,19 @@ fn changed(how: Answers, answers: Vec<Result<ReplyBody, Problem>>) -> Answer {
 /// Runs a read-only command on its keys.
 fn read(
     contract: &Contract,
-    asked: &ParsedCommand,
+    parsed: &ParsedCommand,
     answers: Vec<Result<ReplyBody, Problem>>,
     now_ms: u64,
 ) -> Answer {
     let mut view = KeySnapshot::new(now_ms, getrandom::u64().unwrap_or_default());
-    for (key, answer) in asked.command.keys_of(&asked.arguments).zip(answers) {
+    for (key, answer) in parsed.command.keys_of(&parsed.arguments).zip(answers) {
         match answer.map_err(|problem| Failure::from(&problem))? {
             ReplyBody::Answer(QueryAnswer::Get { row, .. }) => {
                 let held = row.map(|row| content(contract.values, row.value.into())).transpose()?;
                 view.note(key.clone(), held);
             }
-            ReplyBody::Answer(QueryAnswer::Value { row, .. }) if !asked.command.asks_times => {
-                let held = row.map(|row| shown_content(&asked.arguments, &row.shown)).transpose()?;
+            ReplyBody::Answer(QueryAnswer::Value { row, .. }) if !parsed.command.asks_times => {
+                let held = row.map(|row| shown_content(&parsed.arguments, &row.shown)).transpose()?;
                 view.note(key.clone(), held);
             }
             ReplyBody::Answer(QueryAnswer::Value { row, .. }) => {
@@ -236,6 +237,7 @@ fn read(
             _ => return Err(Failure::from(&unexpected())),
         }
     }
-    let mut replies = run_on(&mut view, slice::from_ref(asked)).map_err(|problem| Failure::from(&problem))?;
+    let mut replies =
+        run_on(&mut view, slice::from_ref(parsed)).map_err(|problem| Failure::from(&problem))?;
     Ok(replies.remove(0))
 }

@@ -4,13 +4,13 @@
 //! One endpoint serves several keyspaces, each as a numbered database.
 
 mod acl;
+mod api;
 mod batch;
 mod channels;
 mod clients;
 mod connection;
 mod cursors;
 mod degraded;
-mod door;
 mod info;
 mod leaderless;
 mod login;
@@ -27,7 +27,7 @@ mod turns;
 mod wait;
 mod walk;
 
+use api::RedisApi;
+pub use api::RedisOptions;
 pub use channels::{Arrivals, Channels};
-use door::Door;
-pub use door::RedisOptions;
 pub use server::serve;

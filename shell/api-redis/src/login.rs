@@ -10,7 +10,7 @@ use gateway::{Caller, ConnectionPermit, access::SentCredential, seldom::Seldom};
 use redis::Failure;
 use types::{ErrorCode, Problem};
 
-use super::Door;
+use super::RedisApi;
 
 /// Error for a command before a successful login.
 pub(super) const NO_LOGIN: Failure = Failure::known("NOAUTH Authentication required.");
@@ -55,25 +55,25 @@ impl Login {
         self.current.is_some()
     }
 
-    /// Logs in a client that has sent no credential, and makes `door` act for it.
-    pub(super) async fn admit(&mut self, door: &mut Door) -> Result<(), Failure> {
-        let caller = door.gateway().log_in(&self.connected, SentCredential::Nothing).await;
+    /// Logs in a client that has sent no credential, and makes `api` act for it.
+    pub(super) async fn admit(&mut self, api: &mut RedisApi) -> Result<(), Failure> {
+        let caller = api.gateway().log_in(&self.connected, SentCredential::Nothing).await;
         let caller = caller.map_err(|problem| refusal(&problem, NO_LOGIN))?;
-        let candidate = door.on_behalf_of(caller.clone());
+        let candidate = api.on_behalf_of(caller.clone());
         if candidate.is_anonymous() {
             candidate.check(&[Need::Known]).await.map_err(|problem| refusal(&problem, NO_LOGIN))?;
         }
-        self.begin(door, caller)
+        self.begin(api, caller)
     }
 
-    /// `AUTH [user] secret`: makes `door` act for the user. After a failure, the earlier login continues.
+    /// `AUTH [user] secret`: makes `api` act for the user. After a failure, the earlier login continues.
     pub(super) async fn authenticate(
         &mut self,
-        door: &mut Door,
+        api: &mut RedisApi,
         user: Option<&[u8]>,
         password: &[u8],
     ) -> Result<(), Failure> {
-        let gateway = door.gateway();
+        let gateway = api.gateway();
         let is_open = !gateway.is_enforced() && !gateway.has_redis_password();
         let wrong = if is_open && user.is_none() { NO_PASSWORD } else { WRONG_PASSWORD };
         let user = user.map(String::from_utf8_lossy);
@@ -83,18 +83,18 @@ impl Login {
         };
         let caller =
             gateway.log_in(&self.connected, shown).await.map_err(|problem| refusal(&problem, wrong))?;
-        self.begin(door, caller)
+        self.begin(api, caller)
     }
 
-    fn begin(&mut self, door: &mut Door, caller: Caller) -> Result<(), Failure> {
+    fn begin(&mut self, api: &mut RedisApi, caller: Caller) -> Result<(), Failure> {
         // A second login of the same user must not count as a second connection.
-        let permit = match self.current.take_if(|_| door.caller().user() == caller.user()) {
+        let permit = match self.current.take_if(|_| api.caller().user() == caller.user()) {
             Some(earlier) => earlier.permit,
-            None => door.gateway().connection_of(&caller).map_err(|problem| Failure::from(&problem))?,
+            None => api.gateway().connection_of(&caller).map_err(|problem| Failure::from(&problem))?,
         };
-        let revoked = Seldom::new(stream::once(door.gateway().revoked(&caller)));
+        let revoked = Seldom::new(stream::once(api.gateway().revoked(&caller)));
         self.current = Some(CurrentLogin { permit, revoked });
-        *door = door.on_behalf_of(caller);
+        *api = api.on_behalf_of(caller);
         Ok(())
     }
 
@@ -109,7 +109,7 @@ impl Login {
     }
 }
 
-impl Door {
+impl RedisApi {
     /// Whether the client has only the grants of `anonymous`.
     pub(super) fn is_anonymous(&self) -> bool {
         self.caller().user().is_none() && self.gateway().is_enforced()

@@ -11,7 +11,7 @@ use storage::Row;
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt};
 
-use super::{Door, batch::CommandResults, door::unexpected};
+use super::{RedisApi, api::unexpected, batch::CommandResults};
 
 /// Maximum number of keys in one query, since the node handles nothing else meanwhile.
 const QUESTION_KEYS_MAX: usize = 10_000;
@@ -32,7 +32,7 @@ pub(super) struct Read {
     pub(super) revisions: Vec<(Bytes, u64)>,
 }
 
-impl Door {
+impl RedisApi {
     pub(super) fn check_count(&self, keys: usize, writes: bool) -> Result<(), Problem> {
         let is_new = self.is_new();
         let (most, next_step) = match (is_new, writes) {
@@ -84,17 +84,20 @@ impl Door {
     }
 
     /// Runs commands that [use no data](ParsedCommand::is_local).
-    pub(super) fn run_locally(&self, asked: &[ParsedCommand]) -> Result<CommandResults, Problem> {
-        Ok(CommandResults { replies: run_on(&mut KeySnapshot::new(self.now_ms(), 0), asked)?, receipt: None })
+    pub(super) fn run_locally(&self, commands: &[ParsedCommand]) -> Result<CommandResults, Problem> {
+        Ok(CommandResults {
+            replies: run_on(&mut KeySnapshot::new(self.now_ms(), 0), commands)?,
+            receipt: None,
+        })
     }
 }
 
 /// Runs commands on the keys that were read, and returns their replies. Nothing is committed yet.
-pub(super) fn run_on(view: &mut KeySnapshot, asked: &[ParsedCommand]) -> Result<Vec<Reply>, Problem> {
-    let (mut replies, mut bytes) = (Vec::with_capacity(asked.len()), 0);
-    for asked in asked {
-        let run = asked.on_preloaded().ok_or_else(unexpected)?;
-        let reply = view.run(run, &asked.arguments).unwrap_or_else(Reply::from);
+pub(super) fn run_on(view: &mut KeySnapshot, commands: &[ParsedCommand]) -> Result<Vec<Reply>, Problem> {
+    let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
+    for parsed in commands {
+        let run = parsed.on_preloaded().ok_or_else(unexpected)?;
+        let reply = view.run(run, &parsed.arguments).unwrap_or_else(Reply::from);
         bytes += reply.bytes();
         if bytes > REPLIES_BYTES_MAX {
             return Err(Problem::not_applied(

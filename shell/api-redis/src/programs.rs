@@ -11,36 +11,36 @@ use tokio::time::Instant;
 use types::{Problem, Receipt, shard_of};
 
 use super::{
-    Door,
+    RedisApi,
+    api::{KeyspaceSession, TIME_LIMIT, unexpected},
     batch::{CommandResults, concerns_one, failed},
-    door::{KeyspaceSession, TIME_LIMIT, unexpected},
     transaction::WatchedKeys,
     turns::Turns,
 };
 
-impl Door {
+impl RedisApi {
     /// Runs commands in order, in as few programs as their shards and the limits of a program allow.
     pub(super) async fn run_pipeline(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         protocol: Protocol,
         shards: u32,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
         let (mut done, mut one_by_one_until) = (CommandResults::default(), 0);
-        while let rest @ [_, ..] = &asked[done.replies.len()..] {
+        while let rest @ [_, ..] = &commands[done.replies.len()..] {
             let part =
                 if done.replies.len() < one_by_one_until { &rest[..1] } else { in_one_shard(rest, shards) };
-            let seen = KeyspaceSession { session: done.seen(seen.session), ..seen };
-            match self.run_part(seen, protocol, part).await {
+            let session = KeyspaceSession { token: done.session(session.token), ..session };
+            match self.run_part(session, protocol, part).await {
                 Ok(results) => done.append(results),
                 Err(problem) if part.len() > 1 && concerns_one(&problem) => {
                     one_by_one_until = done.replies.len() + part.len();
                 }
                 Err(problem) => {
                     let retried =
-                        Box::pin(self.run_refused(seen, part, &WatchedKeys::new(), turns, problem)).await;
+                        Box::pin(self.run_refused(session, part, &WatchedKeys::new(), turns, problem)).await;
                     let retried = retried.and_then(|results| results.ok_or_else(unexpected));
                     done.append(retried.unwrap_or_else(|problem| failed(part, &problem)));
                 }
@@ -52,21 +52,21 @@ impl Door {
     /// Runs at least the first command.
     async fn run_part(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         protocol: Protocol,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
     ) -> Result<CommandResults, Problem> {
-        if asked.iter().all(ParsedCommand::is_local) {
-            return self.run_locally(asked);
+        if commands.iter().all(ParsedCommand::is_local) {
+            return self.run_locally(commands);
         }
-        if let [one] = asked
+        if let [one] = commands
             && let Some(put) = plain_put(one)
         {
-            return self.put(seen, put, one.bytes()).await;
+            return self.put(session, put, one.bytes()).await;
         }
-        match self.send_program(seen, program(asked, protocol), None).await? {
-            (RedisAnswer::Ran(result), receipt) if (1..=asked.len()).contains(&result.replies.len()) => {
-                Ok(self.deliver(asked, result, receipt))
+        match self.send_program(session, program(commands, protocol), None).await? {
+            (RedisAnswer::Ran(result), receipt) if (1..=commands.len()).contains(&result.replies.len()) => {
+                Ok(self.deliver(commands, result, receipt))
             }
             _ => Err(unexpected()),
         }
@@ -75,17 +75,17 @@ impl Door {
     /// Runs the commands of a `MULTI`. `None`: a watched key has changed.
     pub(super) async fn run_transaction(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         protocol: Protocol,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
         watched: &WatchedKeys,
     ) -> Result<Option<CommandResults>, Problem> {
         let watched = watched.iter().map(|(key, revision)| (key.clone(), *revision)).collect();
-        let program = Program { is_atomic: true, watched, ..program(asked, protocol) };
-        match self.send_program(seen, program, None).await? {
+        let program = Program { is_atomic: true, watched, ..program(commands, protocol) };
+        match self.send_program(session, program, None).await? {
             (RedisAnswer::Ran(result), _) if result.watch_failed => Ok(None),
-            (RedisAnswer::Ran(result), receipt) if result.replies.len() == asked.len() => {
-                Ok(Some(self.deliver(asked, result, receipt)))
+            (RedisAnswer::Ran(result), receipt) if result.replies.len() == commands.len() => {
+                Ok(Some(self.deliver(commands, result, receipt)))
             }
             _ => Err(unexpected()),
         }
@@ -93,26 +93,26 @@ impl Door {
 
     pub(super) async fn send_program(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         program: Program,
         ticket: Option<Ticket>,
     ) -> Result<(RedisAnswer, Receipt), Problem> {
         let bytes = if program.may_write() || !program.scripts.is_empty() { program.bytes() } else { 0 };
         let (op, deadline) = (Op::Redis(RedisOp::Run { program, ticket }), Instant::now() + TIME_LIMIT);
-        let reply = self.ask_with_room(seen.keyspace, op, seen.session, deadline, bytes).await?;
+        let reply = self.ask_with_room(session.keyspace, op, session.token, deadline, bytes).await?;
         let ReplyBody::Redis(answer) = reply.body else { return Err(unexpected()) };
         Ok((answer, reply.receipt))
     }
 
     async fn put(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         put: Command,
         bytes: usize,
     ) -> Result<CommandResults, Problem> {
         let deadline = Instant::now() + TIME_LIMIT;
         let reply =
-            self.ask_with_room(seen.keyspace, Op::Command(put), seen.session, deadline, bytes).await?;
+            self.ask_with_room(session.keyspace, Op::Command(put), session.token, deadline, bytes).await?;
         match reply.body {
             ReplyBody::Accepted | ReplyBody::Outcome(Outcome::Put { .. }) => {
                 Ok(CommandResults { replies: vec![Reply::OK], receipt: Some(reply.receipt) })
@@ -123,44 +123,44 @@ impl Door {
     }
 
     /// Sends the messages of a committed program. Only this node can count the recipients of a `PUBLISH`.
-    fn deliver(&self, asked: &[ParsedCommand], result: ProgramResult, receipt: Receipt) -> CommandResults {
+    fn deliver(&self, commands: &[ParsedCommand], result: ProgramResult, receipt: Receipt) -> CommandResults {
         let mut recipients = BTreeMap::new();
         for published @ (channel, message) in &result.published {
             recipients
                 .insert(published, self.channels().publish(channel, message).unwrap_or_else(Reply::from));
         }
-        let reply = |(asked, encoded): (&ParsedCommand, Bytes)| {
+        let reply = |(parsed, encoded): (&ParsedCommand, Bytes)| {
             let published =
-                asked.is_publish().then(|| (asked.arguments[1].clone(), asked.arguments[2].clone()));
+                parsed.is_publish().then(|| (parsed.arguments[1].clone(), parsed.arguments[2].clone()));
             published
                 .and_then(|published| recipients.get(&published).cloned())
                 .unwrap_or(Reply::Encoded(encoded))
         };
         CommandResults {
-            replies: asked.iter().zip(result.replies).map(reply).collect(),
+            replies: commands.iter().zip(result.replies).map(reply).collect(),
             receipt: Some(receipt),
         }
     }
 }
 
 /// The put for `SET key value`. Unlike a program, a put can be acknowledged early or become provisional.
-pub(super) fn plain_put(asked: &ParsedCommand) -> Option<Command> {
-    let ("set", [_, key, value]) = (asked.command.name, &asked.arguments[..]) else { return None };
+pub(super) fn plain_put(parsed: &ParsedCommand) -> Option<Command> {
+    let ("set", [_, key, value]) = (parsed.command.name, &parsed.arguments[..]) else { return None };
     let value = Content::String(value.clone()).into_value().to_vec();
     Some(Command::Put { key: key.to_vec(), value, expect: Expect::Anything, lease: None })
 }
 
-fn program(asked: &[ParsedCommand], protocol: Protocol) -> Program {
-    let mut scripts: Vec<_> = asked.iter().filter_map(|one| one.script.clone()).collect();
+fn program(commands: &[ParsedCommand], protocol: Protocol) -> Program {
+    let mut scripts: Vec<_> = commands.iter().filter_map(|one| one.script.clone()).collect();
     scripts.sort_unstable_by(|one, other| one.sha.cmp(&other.sha));
     scripts.dedup_by(|one, other| one.sha == other.sha);
-    let commands = asked.iter().map(|one| one.arguments.clone()).collect();
+    let commands = commands.iter().map(|one| one.arguments.clone()).collect();
     Program { commands, protocol, scripts, ..Program::default() }
 }
 
 /// The leading commands whose first keys are in the same shard. A command without a key belongs to the first shard.
-fn in_one_shard(asked: &[ParsedCommand], shards: u32) -> &[ParsedCommand] {
+fn in_one_shard(commands: &[ParsedCommand], shards: u32) -> &[ParsedCommand] {
     let shard =
         |one: &ParsedCommand| one.keys().find(|key| !key.is_empty()).map_or(0, |key| shard_of(key, shards));
-    asked.chunk_by(|one, next| shards <= 1 || shard(one) == shard(next)).next().unwrap_or(asked)
+    commands.chunk_by(|one, next| shards <= 1 || shard(one) == shard(next)).next().unwrap_or(commands)
 }

@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 use types::{ErrorCode, Feature, Problem, versions};
 
 use super::{
-    Door,
+    RedisApi,
+    api::KeyspaceSession,
     batch::{CommandResults, failed},
-    door::KeyspaceSession,
     optimistic::{TRIES_MAX, needs_program},
     transaction::WatchedKeys,
     turns::{Turns, key_of_turn},
@@ -22,68 +22,68 @@ const CATALOG_WAIT: Duration = Duration::from_secs(5);
 const FINALIZATION_WAIT: Duration = Duration::from_millis(200);
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
-impl Door {
+impl RedisApi {
     /// Runs the commands of a pipeline in order, and returns a reply for each.
     pub(super) async fn run(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         protocol: Protocol,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
     ) -> CommandResults {
-        if asked.iter().all(ParsedCommand::is_local) {
-            return self.run_locally(asked).unwrap_or_else(|problem| failed(asked, &problem));
+        if commands.iter().all(ParsedCommand::is_local) {
+            return self.run_locally(commands).unwrap_or_else(|problem| failed(commands, &problem));
         }
-        match key_of_turn(asked).filter(|_| self.leaderless_contract(seen.keyspace).is_none()) {
-            Some(key) => self.run_in_turn(seen, protocol, key, asked).await,
-            None => self.run_now(seen, protocol, asked, Turns::Wanted).await,
+        match key_of_turn(commands).filter(|_| self.leaderless_contract(session.keyspace).is_none()) {
+            Some(key) => self.run_in_turn(session, protocol, key, commands).await,
+            None => self.run_now(session, protocol, commands, Turns::Wanted).await,
         }
     }
 
     /// Runs commands without waiting for other commands to join them.
     pub(super) async fn run_now(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         protocol: Protocol,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
-        let setup = self.setup(seen.keyspace);
-        if setup.choose(Grouping::Pipeline, asked) == (Execution::Program, asked.len()) {
-            return self.run_pipeline(seen, protocol, setup.contract.shards, asked, turns).await;
+        let setup = self.setup(session.keyspace);
+        if setup.choose(Grouping::Pipeline, commands) == (Execution::Program, commands.len()) {
+            return self.run_pipeline(session, protocol, setup.contract.shards, commands, turns).await;
         }
         // Boxed, so that the future of a connection stays small.
-        Box::pin(self.run_in_parts(seen, protocol, asked, turns)).await
+        Box::pin(self.run_in_parts(session, protocol, commands, turns)).await
     }
 
     /// Chooses the way for each part of a pipeline, and changes to programs as soon as they become possible.
     async fn run_in_parts(
         &self,
-        KeyspaceSession { keyspace, session }: KeyspaceSession<'_>,
+        KeyspaceSession { keyspace, token: session }: KeyspaceSession<'_>,
         protocol: Protocol,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
-        self.await_version(keyspace, needed_version(asked)).await;
+        self.await_version(keyspace, needed_version(commands)).await;
         let mut done = CommandResults::default();
-        while let rest @ [_, ..] = &asked[done.replies.len()..] {
-            let (seen, setup) =
-                (KeyspaceSession { keyspace, session: done.seen(session) }, self.setup(keyspace));
+        while let rest @ [_, ..] = &commands[done.replies.len()..] {
+            let (session, setup) =
+                (KeyspaceSession { keyspace, token: done.session(session) }, self.setup(keyspace));
             let (execution, count) = setup.choose(Grouping::Pipeline, rest);
             let (part, shards) = (&rest[..count], setup.contract.shards);
             let results = match execution {
                 Execution::Leaderless => {
-                    self.run_leaderless(keyspace, &setup.contract, part, seen.session).await
+                    self.run_leaderless(keyspace, &setup.contract, part, session.token).await
                 }
                 Execution::Program | Execution::Unsupported => {
-                    self.run_pipeline(seen, protocol, shards, part, turns).await
+                    self.run_pipeline(session, protocol, shards, part, turns).await
                 }
-                Execution::Conditional => self.run_optimistically(keyspace, part, seen.session, turns).await,
+                Execution::Conditional => self.run_optimistically(keyspace, part, session.token, turns).await,
             };
             // Without a reply, a key of the first command needs a program.
             if !results.replies.is_empty() {
                 done.append(results);
             } else if setup.has_programs() {
-                done.append(self.run_pipeline(seen, protocol, shards, &part[..1], turns).await);
+                done.append(self.run_pipeline(session, protocol, shards, &part[..1], turns).await);
             } else if let Err(problem) = self.catch_up(keyspace).await {
                 done.append(failed(rest, &problem));
             }
@@ -94,26 +94,28 @@ impl Door {
     /// Runs all commands at one moment or none, and then sends their messages. `None`: a watched key has changed.
     pub(super) async fn run_atomically(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         protocol: Protocol,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
         watched: &WatchedKeys,
     ) -> Result<Option<CommandResults>, Problem> {
-        if watched.is_empty() && asked.iter().all(ParsedCommand::is_local) {
-            return Ok(Some(self.publish_queued(asked, self.run_locally(asked)?)));
+        if watched.is_empty() && commands.iter().all(ParsedCommand::is_local) {
+            return Ok(Some(self.publish_queued(commands, self.run_locally(commands)?)));
         }
-        self.await_version(seen.keyspace, needed_version(asked)).await;
-        if self.setup(seen.keyspace).choose(Grouping::Transaction, asked).0 == Execution::Conditional {
-            let KeyspaceSession { keyspace, session } = seen;
-            match Box::pin(self.run_together(keyspace, asked, watched, session, Turns::Wanted, TRIES_MAX))
+        self.await_version(session.keyspace, needed_version(commands)).await;
+        if self.setup(session.keyspace).choose(Grouping::Transaction, commands).0 == Execution::Conditional {
+            let KeyspaceSession { keyspace, token: session } = session;
+            match Box::pin(self.run_together(keyspace, commands, watched, session, Turns::Wanted, TRIES_MAX))
                 .await
             {
                 Err(problem) if needs_program(&problem) => self.catch_up(keyspace).await?,
-                done => return Ok(done?.map(|done| self.publish_queued(asked, done))),
+                done => return Ok(done?.map(|done| self.publish_queued(commands, done))),
             }
         }
-        match self.run_transaction(seen, protocol, asked, watched).await {
-            Err(problem) => Box::pin(self.run_refused(seen, asked, watched, Turns::Wanted, problem)).await,
+        match self.run_transaction(session, protocol, commands, watched).await {
+            Err(problem) => {
+                Box::pin(self.run_refused(session, commands, watched, Turns::Wanted, problem)).await
+            }
             done => done,
         }
     }
@@ -122,27 +124,31 @@ impl Door {
     /// had no such limits. Returns the refusal if the commands or their keys need a program.
     pub(super) async fn run_refused(
         &self,
-        KeyspaceSession { keyspace, session }: KeyspaceSession<'_>,
-        asked: &[ParsedCommand],
+        KeyspaceSession { keyspace, token: session }: KeyspaceSession<'_>,
+        commands: &[ParsedCommand],
         watched: &WatchedKeys,
         turns: Turns,
         refusal: Problem,
     ) -> Result<Option<CommandResults>, Problem> {
         if Fallback::of(&refusal) != Some(Fallback::BeyondLimit)
-            || asked.iter().any(ParsedCommand::needs_program)
+            || commands.iter().any(ParsedCommand::needs_program)
         {
             return Err(refusal);
         }
-        match self.run_together(keyspace, asked, watched, session, turns, TRIES_MAX).await {
+        match self.run_together(keyspace, commands, watched, session, turns, TRIES_MAX).await {
             Err(problem) if Fallback::of(&problem).is_some() => Err(refusal),
-            done => Ok(done?.map(|done| self.publish_queued(asked, done))),
+            done => Ok(done?.map(|done| self.publish_queued(commands, done))),
         }
     }
 
-    fn publish_queued(&self, asked: &[ParsedCommand], mut done: CommandResults) -> CommandResults {
-        for (asked, reply) in asked.iter().zip(&mut done.replies).filter(|(asked, _)| asked.is_publish()) {
-            *reply =
-                self.channels().publish(&asked.arguments[1], &asked.arguments[2]).unwrap_or_else(Into::into);
+    fn publish_queued(&self, commands: &[ParsedCommand], mut done: CommandResults) -> CommandResults {
+        for (parsed, reply) in
+            commands.iter().zip(&mut done.replies).filter(|(parsed, _)| parsed.is_publish())
+        {
+            *reply = self
+                .channels()
+                .publish(&parsed.arguments[1], &parsed.arguments[2])
+                .unwrap_or_else(Into::into);
         }
         done
     }
@@ -181,8 +187,8 @@ impl Door {
 }
 
 /// The cluster version below which some of the commands cannot run in any way.
-fn needed_version(asked: &[ParsedCommand]) -> u32 {
-    let newest = asked.iter().filter(|one| one.needs_program()).map(|one| one.command.since).max();
+fn needed_version(commands: &[ParsedCommand]) -> u32 {
+    let newest = commands.iter().filter(|one| one.needs_program()).map(|one| one.command.since).max();
     newest.map_or(versions::FIRST, |since| since.max(Feature::RedisPrograms.since()))
 }
 

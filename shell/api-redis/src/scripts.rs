@@ -20,8 +20,8 @@ use tokio::{
 use types::{Feature, SessionToken};
 
 use super::{
-    Door,
-    door::{TIME_LIMIT, unexpected},
+    RedisApi,
+    api::{TIME_LIMIT, unexpected},
 };
 
 /// Number and size of the most recently used scripts that stay in memory. The cache has at most twice as much.
@@ -78,29 +78,29 @@ fn last_flush(facts: &BTreeMap<String, Fact>) -> u64 {
     facts.get(SCRIPTS_FLUSHED_FACT).map_or(0, |fact| fact.revision)
 }
 
-impl Door {
+impl RedisApi {
     /// Finds the script of `EVAL` or one of its relatives, and makes the command name the script by its hash. The
     /// program reports an unknown or invalid script, so that the rest of a transaction still runs, as in Redis.
     pub(super) async fn attach_script(
         &self,
         keyspace: &str,
-        asked: &mut ParsedCommand,
+        parsed: &mut ParsedCommand,
     ) -> Result<(), Failure> {
         if !self.allows_scripts() {
             return Err(TURNED_OFF);
         }
-        let by_hash = match asked.command.name {
+        let by_hash = match parsed.command.name {
             "eval" => "evalsha",
             "eval_ro" => "evalsha_ro",
             _ => {
-                asked.script = self.find_script(keyspace, &asked.arguments[1]).await?;
+                parsed.script = self.find_script(keyspace, &parsed.arguments[1]).await?;
                 return Ok(());
             }
         };
-        let script = Script { sha: lua::sha1(&asked.arguments[1]), text: asked.arguments[1].clone() };
+        let script = Script { sha: lua::sha1(&parsed.arguments[1]), text: parsed.arguments[1].clone() };
         let _ = self.cache_if_valid(&script).await;
-        (asked.arguments[0], asked.arguments[1]) = (by_hash.into(), script.sha.clone());
-        asked.script = Some(script);
+        (parsed.arguments[0], parsed.arguments[1]) = (by_hash.into(), script.sha.clone());
+        parsed.script = Some(script);
         Ok(())
     }
 

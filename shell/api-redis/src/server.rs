@@ -11,7 +11,7 @@ use gateway::{
 use tokio::io::AsyncWriteExt;
 use types::ErrorCode;
 
-use super::{Channels, Door, RedisOptions, connection, door::RedisApi};
+use super::{Channels, RedisApi, RedisOptions, api::SharedState, connection};
 
 /// Error like that of Redis' protected mode. Clients know its code.
 const DENIED: &[u8] =
@@ -20,11 +20,11 @@ const DENIED: &[u8] =
 
 /// Serves the Redis API on this port.
 pub fn serve(port: Port, gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> Server {
-    Server::start(port, |_| Redis(Arc::new(RedisApi::new(gateway, options, channels))))
+    Server::start(port, |_| Redis(Arc::new(SharedState::new(gateway, options, channels))))
 }
 
 #[derive(Clone)]
-struct Redis(Arc<RedisApi>);
+struct Redis(Arc<SharedState>);
 
 impl Protocol for Redis {
     const API: Api = Api::Redis;
@@ -33,14 +33,14 @@ impl Protocol for Redis {
     const WRITE_TIMEOUT_MS: u32 = 0;
 
     async fn speak(self, mut stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
-        let door = Door::new(self.0, client.caller());
-        let served = if Box::pin(has_no_way_in(door.gateway(), door.caller())).await {
+        let api = RedisApi::new(self.0, client.caller());
+        let served = if Box::pin(has_no_way_in(api.gateway(), api.caller())).await {
             match stream.write_all(DENIED).await {
                 Ok(()) => stream.flush().await,
                 failed => failed,
             }
         } else {
-            connection::serve(stream, client.address, door, stopped).await
+            connection::serve(stream, client.address, api, stopped).await
         };
         if let Err(error) = served {
             tracing::debug!(%error, client = %client.address, "a connection to the Redis API ended with an error");

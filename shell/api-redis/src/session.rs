@@ -13,10 +13,10 @@ use tokio::task::coop::consume_budget;
 use types::{Problem, Receipt, SessionToken};
 
 use super::{
-    Door,
+    RedisApi,
+    api::KeyspaceSession,
     channels::{Listener, SubscriptionKind},
     clients::{ClientDetails, ClientEntry, checked_name},
-    door::KeyspaceSession,
     info,
     login::{Login, NO_LOGIN},
     subscriptions::SubscriptionGuard,
@@ -27,7 +27,7 @@ use super::{
 #[derive(Debug)]
 pub(super) struct Session {
     /// The API for the current login.
-    pub(super) door: Door,
+    pub(super) api: RedisApi,
     login: Login,
     pub(super) entry: Arc<ClientEntry>,
     pub(super) protocol: Protocol,
@@ -48,29 +48,29 @@ fn token_of(receipt: &Option<Receipt>) -> &SessionToken {
 
 impl Session {
     /// The session of a client that has not logged in.
-    pub(super) fn new(door: Door, client: SocketAddr) -> Session {
-        let entry = Arc::new(door.clients().add(client));
-        Session::with_entry(door, entry)
+    pub(super) fn new(api: RedisApi, client: SocketAddr) -> Session {
+        let entry = Arc::new(api.clients().add(client));
+        Session::with_entry(api, entry)
     }
 
-    fn with_entry(door: Door, entry: Arc<ClientEntry>) -> Session {
+    fn with_entry(api: RedisApi, entry: Arc<ClientEntry>) -> Session {
         Session {
-            login: Login::new(door.caller().clone()),
+            login: Login::new(api.caller().clone()),
             protocol: Protocol::Two,
-            database: door.databases().keys().next().copied().unwrap_or(0),
+            database: api.databases().keys().next().copied().unwrap_or(0),
             receipt: None,
             transaction: Transaction::default(),
-            listener: Listener::new(door.channels().clone(), entry.id()),
+            listener: Listener::new(api.channels().clone(), entry.id()),
             entry,
             guard: SubscriptionGuard::default(),
             ends: false,
-            door,
+            api,
         }
     }
 
-    /// See [`Door::log_http`].
+    /// See [`RedisApi::log_http`].
     pub(super) fn log_http(&self) {
-        self.door.log_http(self.entry.address());
+        self.api.log_http(self.entry.address());
     }
 
     /// Records the arrival of a command, for `CLIENT LIST`.
@@ -84,18 +84,18 @@ impl Session {
         (details.database, details.protocol) = (self.database, self.protocol);
         details.subscriptions = self.listener.counts();
         if self.login.is_admitted() {
-            self.door.user_name().clone_into(&mut details.user);
+            self.api.user_name().clone_into(&mut details.user);
         }
     }
 
     /// The keyspace of the selected database.
     pub(super) fn keyspace(&self) -> &str {
-        &self.door.databases()[&self.database]
+        &self.api.databases()[&self.database]
     }
 
     /// The selected keyspace, with the client's session token.
     pub(super) fn in_keyspace(&self) -> KeyspaceSession<'_> {
-        KeyspaceSession { keyspace: self.keyspace(), session: token_of(&self.receipt) }
+        KeyspaceSession { keyspace: self.keyspace(), token: token_of(&self.receipt) }
     }
 
     /// Receipt of the last command on keys.
@@ -117,7 +117,7 @@ impl Session {
 
     /// Logs in a client that has sent no credential.
     pub(super) async fn admit(&mut self) -> Result<(), Failure> {
-        Box::pin(self.login.admit(&mut self.door)).await?;
+        Box::pin(self.login.admit(&mut self.api)).await?;
         self.update_entry();
         Ok(())
     }
@@ -125,14 +125,14 @@ impl Session {
     /// Completes when the connection must be closed, with the reason: its credential is revoked, or a subscription is
     /// no longer permitted. `None` means that a subscriber has not read its messages in time.
     pub(super) async fn interrupted(&mut self) -> Option<Problem> {
-        let Session { door, login, listener, guard, .. } = self;
+        let Session { api, login, listener, guard, .. } = self;
         if listener.count() == 0 {
             return Some(login.revoked().await);
         }
         tokio::select! {
             biased;
             problem = login.revoked() => Some(problem),
-            problem = guard.lost(door, listener) => Some(problem),
+            problem = guard.lost(api, listener) => Some(problem),
             () = listener.overflowed() => None,
         }
     }
@@ -152,90 +152,90 @@ impl Session {
     ) -> Answer {
         let mut needs = command.needs(self.keyspace(), arguments);
         // No revoked credential closes an anonymous client's connection when the client loses its rights.
-        if needs.is_empty() && !is_open_to_all(command) && self.door.is_anonymous() {
+        if needs.is_empty() && !is_open_to_all(command) && self.api.is_anonymous() {
             needs.push(Need::Known);
         }
         let permitted = match needs.first() {
-            Some(Need::Channels(..)) => self.door.check(&needs).await,
-            _ => self.door.permit(&needs).await,
+            Some(Need::Channels(..)) => self.api.check(&needs).await,
+            _ => self.api.permit(&needs).await,
         };
         drop(needs);
         permitted.map_err(|problem| Failure::from(&problem))?;
-        let seen = self.in_keyspace();
+        let session = self.in_keyspace();
         match server_command {
-            ServerCommand::Acl => Box::pin(self.door.acl(seen.keyspace, arguments)).await,
+            ServerCommand::Acl => Box::pin(self.api.acl(session.keyspace, arguments)).await,
             ServerCommand::Auth => match &arguments[1..] {
                 [password] => self.auth(None, password).await,
                 [user, password] => self.auth(Some(&user[..]), password).await,
                 _ => Err(Failure::SYNTAX),
             },
-            ServerCommand::Client => self.entry.command(&self.door, arguments),
+            ServerCommand::Client => self.entry.command(&self.api, arguments),
             ServerCommand::Command => describe(arguments),
-            ServerCommand::Config => info::config(&self.door, arguments),
-            ServerCommand::DbSize => Ok(Reply::Int(self.door.count(seen).await? as i64)),
+            ServerCommand::Config => info::config(&self.api, arguments),
+            ServerCommand::DbSize => Ok(Reply::Int(self.api.count(session).await? as i64)),
             ServerCommand::Discard => self.transaction.discard(),
             ServerCommand::Exec => {
-                let keyspace = &self.door.databases()[&self.database];
-                let seen = KeyspaceSession { keyspace, session: token_of(&self.receipt) };
-                let (answer, receipt) = self.transaction.exec(&self.door, seen, self.protocol).await;
+                let keyspace = &self.api.databases()[&self.database];
+                let session = KeyspaceSession { keyspace, token: token_of(&self.receipt) };
+                let (answer, receipt) = self.transaction.exec(&self.api, session, self.protocol).await;
                 self.keep(receipt);
                 answer
             }
-            ServerCommand::FlushAll => self.door.flush(&self.door.existing_keyspaces(), seen.session).await,
-            ServerCommand::FlushDb => self.door.flush(&[seen.keyspace], seen.session).await,
+            ServerCommand::FlushAll => self.api.flush(&self.api.existing_keyspaces(), session.token).await,
+            ServerCommand::FlushDb => self.api.flush(&[session.keyspace], session.token).await,
             ServerCommand::Function => info::function(arguments),
             ServerCommand::Hello => self.hello(&arguments[1..]).await,
-            ServerCommand::Info => self.door.info(seen.session, arguments).await,
-            ServerCommand::Keys => self.door.keys(seen, &arguments[1]).await,
+            ServerCommand::Info => self.api.info(session.token, arguments).await,
+            ServerCommand::Keys => self.api.keys(session, &arguments[1]).await,
             ServerCommand::Multi => self.transaction.open(),
             ServerCommand::PSubscribe => self.subscribe(SubscriptionKind::Pattern, command, arguments),
             ServerCommand::PUnsubscribe => self.listener.remove(SubscriptionKind::Pattern, &arguments[1..]),
-            ServerCommand::PubSub => self.door.channels().show(arguments, |need| self.door.may(need)),
+            ServerCommand::PubSub => self.api.channels().show(arguments, |need| self.api.may(need)),
             ServerCommand::Publish => {
-                self.door.gateway().check_memory().map_err(|problem| Failure::from(&problem))?;
-                self.door.charge(arguments).await.map_err(|problem| Failure::from(&problem))?;
+                self.api.gateway().check_memory().map_err(|problem| Failure::from(&problem))?;
+                self.api.charge(arguments).await.map_err(|problem| Failure::from(&problem))?;
                 // Yields after many commands, so that other tasks get their turns, such as the connections to other
                 // nodes.
                 consume_budget().await;
-                self.door.channels().publish(&arguments[1], &arguments[2])
+                self.api.channels().publish(&arguments[1], &arguments[2])
             }
             ServerCommand::Quit => {
                 self.ends = true;
                 Ok(Reply::OK)
             }
             ServerCommand::Quorate => self.quorate(arguments),
-            ServerCommand::RandomKey => self.door.random_key(seen).await,
+            ServerCommand::RandomKey => self.api.random_key(session).await,
             ServerCommand::Reset => {
-                let door = self.door.on_behalf_of(self.login.connected().clone());
+                let api = self.api.on_behalf_of(self.login.connected().clone());
                 *self.entry.details() = ClientDetails::default();
-                *self = Session::with_entry(door, self.entry.clone());
+                *self = Session::with_entry(api, self.entry.clone());
                 Ok(Reply::Simple("RESET"))
             }
-            ServerCommand::Scan => self.door.scan(seen, arguments).await,
-            ServerCommand::Script => Box::pin(self.door.script(seen.keyspace, arguments)).await,
+            ServerCommand::Scan => self.api.scan(session, arguments).await,
+            ServerCommand::Script => Box::pin(self.api.script(session.keyspace, arguments)).await,
             ServerCommand::Select => self.select(&arguments[1]),
             ServerCommand::Subscribe => self.subscribe(SubscriptionKind::Name, command, arguments),
             ServerCommand::Time => Ok(info::time()),
             ServerCommand::Unsubscribe => self.listener.remove(SubscriptionKind::Name, &arguments[1..]),
             ServerCommand::Unwatch => self.transaction.unwatch(),
-            ServerCommand::Wait => self.door.wait(seen.keyspace, seen.session, arguments).await,
+            ServerCommand::Wait => self.api.wait(session.keyspace, session.token, arguments).await,
             ServerCommand::Watch => {
-                let (keyspace, seen) = (self.keyspace().to_owned(), token_of(&self.receipt));
-                self.transaction.watch(&self.door, &keyspace, &arguments[1..], seen).await
+                let (keyspace, session) = (self.keyspace().to_owned(), token_of(&self.receipt));
+                self.transaction.watch(&self.api, &keyspace, &arguments[1..], session).await
             }
         }
     }
 
     fn subscribe(&mut self, by: SubscriptionKind, command: &Command, arguments: &[Bytes]) -> Answer {
         let answer = self.listener.add(by, &arguments[1..]);
-        let needs = command.needs(&self.door.databases()[&self.database], arguments);
-        self.guard.add(&self.door, &self.listener, needs);
+        let needs = command.needs(&self.api.databases()[&self.database], arguments);
+        self.guard.add(&self.api, &self.listener, needs);
         answer
     }
 
     async fn auth(&mut self, user: Option<&[u8]>, password: &[u8]) -> Answer {
-        Box::pin(self.login.authenticate(&mut self.door, user, password)).await?;
-        self.guard.renew(&self.door, &self.listener);
+        Box::pin(self.login.authenticate(&mut self.api, user, password)).await?;
+        self.guard.renew(&self.api, &self.listener);
         Ok(Reply::OK)
     }
 
@@ -292,7 +292,7 @@ impl Session {
     }
 
     fn select(&mut self, number: &[u8]) -> Answer {
-        let databases = self.door.databases();
+        let databases = self.api.databases();
         let text = std::str::from_utf8(number).ok();
         let number: Option<i64> = text.and_then(|text| text.parse().ok());
         let number = number.ok_or(Failure::known("ERR value is not an integer or out of range"))?;
@@ -303,7 +303,7 @@ impl Session {
             }
             None => {
                 let describe = |(number, keyspace): (&u32, &String)| {
-                    let is_visible = self.door.may(&Need::Visible(keyspace.as_str().into()));
+                    let is_visible = self.api.may(&Need::Visible(keyspace.as_str().into()));
                     if is_visible { format!("{number} ({keyspace})") } else { number.to_string() }
                 };
                 let known: Vec<String> = databases.iter().map(describe).collect();

@@ -7,7 +7,7 @@ use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnord
 use redis::{Reply, channel_need, pattern_need};
 use types::{ErrorCode, Problem};
 
-use super::{Door, channels::Listener};
+use super::{RedisApi, channels::Listener};
 
 /// Number of ended subscriptions that are always tolerated among the watched permissions.
 const ENDED_MAX: usize = 64;
@@ -28,23 +28,23 @@ impl fmt::Debug for SubscriptionGuard {
 
 impl SubscriptionGuard {
     /// Watches the permissions of subscriptions that were just added to the listener.
-    pub(super) fn add(&mut self, door: &Door, listener: &Listener, needs: Vec<Need<'_>>) {
+    pub(super) fn add(&mut self, api: &RedisApi, listener: &Listener, needs: Vec<Need<'_>>) {
         if self.watched + needs.len() > 2 * listener.count() + ENDED_MAX {
-            self.renew(door, listener);
+            self.renew(api, listener);
         } else {
-            self.watch(door, needs);
+            self.watch(api, needs);
         }
     }
 
     /// Watches exactly the listener's subscriptions, for the current login.
-    pub(super) fn renew(&mut self, door: &Door, listener: &Listener) {
+    pub(super) fn renew(&mut self, api: &RedisApi, listener: &Listener) {
         *self = SubscriptionGuard::default();
-        self.watch(door, listener.needs().collect());
+        self.watch(api, listener.needs().collect());
     }
 
-    fn watch(&mut self, door: &Door, needs: Vec<Need<'_>>) {
+    fn watch(&mut self, api: &RedisApi, needs: Vec<Need<'_>>) {
         // A node that still starts has accepted no subscription.
-        if let Ok(node) = door.node()
+        if let Ok(node) = api.node()
             && !needs.is_empty()
         {
             self.watched += needs.len();
@@ -53,21 +53,21 @@ impl SubscriptionGuard {
     }
 
     /// Completes when a current subscription is no longer permitted.
-    pub(super) async fn lost(&mut self, door: &Door, listener: &Listener) -> Problem {
+    pub(super) async fn lost(&mut self, api: &RedisApi, listener: &Listener) -> Problem {
         while listener.count() > 0
             && let Some(problem) = self.losses.next().await
         {
             let is_denial = [ErrorCode::PermissionDenied, ErrorCode::Unauthenticated].contains(&problem.code);
-            if !is_denial || !listener.needs().all(|need| door.may(&need)) {
+            if !is_denial || !listener.needs().all(|need| api.may(&need)) {
                 return problem;
             }
-            self.renew(door, listener);
+            self.renew(api, listener);
         }
         pending().await
     }
 }
 
-impl Door {
+impl RedisApi {
     /// Removes the messages that the user may no longer read. They can arrive before the guard is polled again.
     pub(super) fn keep_readable(&self, messages: &mut Vec<Reply>) {
         if messages.is_empty() || self.may(&pattern_need(b"*")) {

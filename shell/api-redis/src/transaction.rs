@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use types::{Problem, Receipt, SessionToken, limits::TXN_BYTES_MAX};
 
 use super::{
-    Door,
+    RedisApi,
+    api::{KeyspaceSession, TIME_LIMIT},
     batch::{Batch, BatchLimits},
-    door::{KeyspaceSession, TIME_LIMIT},
 };
 
 /// Maximum number and size of queued commands: the limits of one transaction of the keyspace.
@@ -59,22 +59,22 @@ impl Transaction {
     }
 
     /// Queues a command. An error makes the whole transaction fail.
-    pub(super) fn push(&mut self, asked: Result<ParsedCommand, Failure>) -> Reply {
+    pub(super) fn push(&mut self, parsed: Result<ParsedCommand, Failure>) -> Reply {
         let Some(queue) = &mut self.queue else { return Failure::known("ERR EXEC without MULTI").into() };
-        let asked = asked.and_then(|asked| {
+        let parsed = parsed.and_then(|parsed| {
 let limits = BatchLimits { commands: QUEUED_MAX, keys: usize::MAX, bytes: QUEUED_BYTES_MAX };
-let fits = queue.batch.has_room(&asked, &limits);
+let fits = queue.batch.has_room(&parsed, &limits);
             let too_large = || {
                 Failure::new(format!(
                     "ERR quorate: the transaction is too large: at most {QUEUED_MAX} commands, and {QUEUED_BYTES_MAX} bytes of \
                      arguments and scripts"
                 ))
             };
-            if fits { Ok(asked) } else { Err(too_large()) }
+            if fits { Ok(parsed) } else { Err(too_large()) }
         });
-        match asked {
-            Ok(asked) => {
-                queue.batch.push(asked);
+        match parsed {
+            Ok(parsed) => {
+                queue.batch.push(parsed);
                 Reply::Simple("QUEUED")
             }
             Err(failure) => {
@@ -102,10 +102,10 @@ let fits = queue.batch.has_room(&asked, &limits);
     /// `WATCH key ...`: watches keys from now on.
     pub(super) async fn watch(
         &mut self,
-        door: &Door,
+        api: &RedisApi,
         keyspace: &str,
         keys: &[Bytes],
-        seen: &SessionToken,
+        session: &SessionToken,
     ) -> Answer {
         if self.is_open() {
             return Err(Failure::known("ERR WATCH inside MULTI is not allowed"));
@@ -115,7 +115,7 @@ let fits = queue.batch.has_room(&asked, &limits);
                 "ERR quorate: keys of another database are already watched; UNWATCH them first",
             ));
         }
-        if door.leaderless_contract(keyspace).is_some() {
+        if api.leaderless_contract(keyspace).is_some() {
             return Err(Failure::known(WITHOUT_LEADER));
         }
         if self.watched.len() + keys.len() > WATCHED_MAX {
@@ -123,8 +123,8 @@ let fits = queue.batch.has_room(&asked, &limits);
         }
         let wanted: Vec<KeyRead> =
             keys.iter().map(|key| KeyRead { key: key.clone(), value: false }).collect();
-        let options = Options { session: seen.clone(), ..Options::default() };
-        let read = door.read(keyspace, &wanted, options, Instant::now() + TIME_LIMIT).await;
+        let options = Options { session: session.clone(), ..Options::default() };
+        let read = api.read(keyspace, &wanted, options, Instant::now() + TIME_LIMIT).await;
         let read = read.map_err(|problem| Failure::from(&problem))?;
         self.watched_in = keyspace.to_owned();
         for (key, row) in keys.iter().zip(read.rows) {
@@ -137,11 +137,11 @@ let fits = queue.batch.has_room(&asked, &limits);
     /// `EXEC`: runs all queued commands, or none.
     pub(super) async fn exec(
         &mut self,
-        door: &Door,
-        seen: KeyspaceSession<'_>,
+        api: &RedisApi,
+        session: KeyspaceSession<'_>,
         protocol: Protocol,
     ) -> (Answer, Option<Receipt>) {
-        let keyspace = seen.keyspace;
+        let keyspace = session.keyspace;
         let Transaction { queue, watched_in, watched } = mem::take(self);
         let Some(queue) = queue else { return (Err(Failure::known("ERR EXEC without MULTI")), None) };
         if queue.broken {
@@ -152,18 +152,18 @@ let fits = queue.batch.has_room(&asked, &limits);
             let why = "EXECABORT quorate: the watched keys are in another database, and a transaction can use only one database";
             return (Err(Failure::known(why)), None);
         }
-        if door.leaderless_contract(keyspace).is_some() {
+        if api.leaderless_contract(keyspace).is_some() {
             return (Err(Failure::known(WITHOUT_LEADER)), None);
         }
-        if let Err(problem) = check_queued(door, keyspace, queue.batch.commands()).await {
+        if let Err(problem) = check_queued(api, keyspace, queue.batch.commands()).await {
             return (Err(Failure::from(&problem)), None);
         }
         if queue.batch.commands().iter().any(ParsedCommand::is_publish)
-            && let Err(problem) = door.gateway().check_memory()
+            && let Err(problem) = api.gateway().check_memory()
         {
             return (Err(Failure::from(&problem)), None);
         }
-        match door.run_atomically(seen, protocol, queue.batch.commands(), &watched).await {
+        match api.run_atomically(session, protocol, queue.batch.commands(), &watched).await {
             Ok(Some(done)) => (Ok(Reply::Array(done.replies)), done.receipt),
             Ok(None) => (Ok(Reply::NullArray), None),
             Err(problem) => (Err(Failure::from(&problem)), None),
@@ -172,14 +172,14 @@ let fits = queue.batch.has_room(&asked, &limits);
 }
 
 /// Checks the permissions of queued commands again, since they may have changed before `EXEC`.
-async fn check_queued(door: &Door, keyspace: &str, queued: &[ParsedCommand]) -> Result<(), Problem> {
-    let may_use_all_keys = door.may_use_all_keys(keyspace);
-    for asked in queued {
-        if asked.is_publish() {
-            door.check(&asked.needs(keyspace)).await?;
-            door.charge(&asked.arguments).await?;
+async fn check_queued(api: &RedisApi, keyspace: &str, queued: &[ParsedCommand]) -> Result<(), Problem> {
+    let may_use_all_keys = api.may_use_all_keys(keyspace);
+    for parsed in queued {
+        if parsed.is_publish() {
+            api.check(&parsed.needs(keyspace)).await?;
+            api.charge(&parsed.arguments).await?;
         } else if !may_use_all_keys {
-            door.permit(&asked.needs(keyspace)).await?;
+            api.permit(&parsed.needs(keyspace)).await?;
         }
     }
     Ok(())

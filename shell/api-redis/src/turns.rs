@@ -26,9 +26,9 @@ use types::{ErrorCode, Problem, SessionToken};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    Door,
+    RedisApi,
+    api::{KeyspaceSession, TIME_LIMIT, stopped},
     batch::{CommandResults, failed},
-    door::{KeyspaceSession, TIME_LIMIT, stopped},
 };
 
 /// Maximum number and size of the commands in one turn. They all name one key, so they are within the limits of a
@@ -86,8 +86,8 @@ struct QueuedCommands {
     caller: Caller,
     keyspace: String,
     protocol: Protocol,
-    asked: Vec<ParsedCommand>,
-    seen: SessionToken,
+    commands: Vec<ParsedCommand>,
+    session: SessionToken,
     done: oneshot::Sender<CommandResults>,
 }
 
@@ -104,7 +104,7 @@ impl Place {
         let mut all = self.waiting();
         for one in all.drain(..) {
             let (more, more_bytes) =
-                (one.asked.len(), one.asked.iter().map(ParsedCommand::bytes).sum::<usize>());
+                (one.commands.len(), one.commands.iter().map(ParsedCommand::bytes).sum::<usize>());
             let fits = commands + more <= TURN_COMMANDS_MAX && bytes + more_bytes <= TURN_BYTES_MAX;
             let is_own =
                 one.keyspace == keyspace && one.protocol == protocol && one.caller.is_same_login(caller);
@@ -150,11 +150,11 @@ impl Places {
 /// The key in whose turn these commands run: they name no other key, and one of them reads and changes it.
 ///
 /// Commands on lists and streams take no turn, since they never rewrite a collection and would only be delayed.
-pub(super) fn key_of_turn(asked: &[ParsedCommand]) -> Option<&Bytes> {
-    if !asked.iter().any(ParsedCommand::decides) || asked.iter().any(ParsedCommand::needs_program) {
+pub(super) fn key_of_turn(commands: &[ParsedCommand]) -> Option<&Bytes> {
+    if !commands.iter().any(ParsedCommand::decides) || commands.iter().any(ParsedCommand::needs_program) {
         return None;
     }
-    let mut keys = asked.iter().flat_map(ParsedCommand::keys);
+    let mut keys = commands.iter().flat_map(ParsedCommand::keys);
     keys.next().filter(|first| keys.all(|key| key == *first))
 }
 
@@ -167,20 +167,22 @@ pub(super) fn missed_turn() -> Problem {
     )
 }
 
-impl Door {
+impl RedisApi {
     /// Runs commands in the [turn of their key](key_of_turn), together with other waiting commands.
     pub(super) async fn run_in_turn(
         &self,
-        KeyspaceSession { keyspace, session }: KeyspaceSession<'_>,
+        KeyspaceSession { keyspace, token: session }: KeyspaceSession<'_>,
         protocol: Protocol,
         key: &Bytes,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
     ) -> CommandResults {
         let visit = self.places().visit(keyspace, [key].into_iter());
         let place = &visit.places[0].1;
         // A connection that waits is first in line for the lock, so a free lock means that no commands wait.
         if let Ok(_turn) = place.turn.try_lock() {
-            return self.run_now(KeyspaceSession { keyspace, session }, protocol, asked, Turns::Held).await;
+            return self
+                .run_now(KeyspaceSession { keyspace, token: session }, protocol, commands, Turns::Held)
+                .await;
         }
         let (ticket, (done, mut receiver)) =
             (self.places().tickets.fetch_add(1, Ordering::Relaxed), oneshot::channel());
@@ -189,13 +191,13 @@ impl Door {
             caller: self.caller().clone(),
             keyspace: keyspace.to_owned(),
             protocol,
-            asked: asked.to_vec(),
-            seen: session.clone(),
+            commands: commands.to_vec(),
+            session: session.clone(),
             done,
         });
         let turn = tokio::select! {
             biased;
-            done = &mut receiver => return done.unwrap_or_else(|_| failed(asked, &stopped())),
+            done = &mut receiver => return done.unwrap_or_else(|_| failed(commands, &stopped())),
             turn = timeout(TIME_LIMIT, place.turn.lock()) => turn,
         };
         let Ok(_turn) = turn else {
@@ -206,15 +208,15 @@ impl Door {
                 waiting.len() < before
             };
             if is_left {
-                return failed(asked, &missed_turn());
+                return failed(commands, &missed_turn());
             }
             // Commands that another task has taken are running, with their own time limit.
-            return receiver.await.unwrap_or_else(|_| failed(asked, &stopped()));
+            return receiver.await.unwrap_or_else(|_| failed(commands, &stopped()));
         };
         loop {
             match receiver.try_recv() {
                 Ok(done) => return done,
-                Err(oneshot::error::TryRecvError::Closed) => return failed(asked, &stopped()),
+                Err(oneshot::error::TryRecvError::Closed) => return failed(commands, &stopped()),
                 Err(oneshot::error::TryRecvError::Empty) => {}
             }
             Box::pin(self.take_turn(keyspace, protocol, place.next(self.caller(), keyspace, protocol))).await;
@@ -225,13 +227,14 @@ impl Door {
     async fn take_turn(&self, keyspace: &str, protocol: Protocol, all: Vec<QueuedCommands>) {
         let mut session = SessionToken::default();
         for one in &all {
-            session.join(&one.seen);
+            session.join(&one.session);
         }
-        let asked: Vec<ParsedCommand> = all.iter().flat_map(|one| one.asked.iter().cloned()).collect();
-        let seen = KeyspaceSession { keyspace, session: &session };
-        let CommandResults { mut replies, receipt } = self.run_now(seen, protocol, &asked, Turns::Held).await;
+        let commands: Vec<ParsedCommand> = all.iter().flat_map(|one| one.commands.iter().cloned()).collect();
+        let session = KeyspaceSession { keyspace, token: &session };
+        let CommandResults { mut replies, receipt } =
+            self.run_now(session, protocol, &commands, Turns::Held).await;
         for one in all {
-            let own = replies.drain(..one.asked.len().min(replies.len())).collect();
+            let own = replies.drain(..one.commands.len().min(replies.len())).collect();
             // A client that no longer waits needs no reply.
             let _ = one.done.send(CommandResults { replies: own, receipt: receipt.clone() });
         }

@@ -10,41 +10,41 @@ use tokio::time::Instant;
 use types::{Problem, Receipt, SessionToken, contract::Ack};
 
 use super::{
-    Door,
-    door::{TIME_LIMIT, unexpected},
+    RedisApi,
+    api::{TIME_LIMIT, unexpected},
 };
 
 /// Time before the deadline at which a replica without a leader reports its progress.
 const EARLY: Duration = Duration::from_millis(100);
 
-impl Door {
+impl RedisApi {
     /// `WAIT replicas milliseconds`: counts replicas besides the leader, which also has the data. An entry without
     /// effect is appended after the client's writes, so a replica with that entry has everything before it.
-    pub(super) async fn wait(&self, keyspace: &str, seen: &SessionToken, arguments: &[Bytes]) -> Answer {
+    pub(super) async fn wait(&self, keyspace: &str, session: &SessionToken, arguments: &[Bytes]) -> Answer {
         let number = |text: &Bytes| std::str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok());
         let wrong = || Failure::known("ERR value is not an integer or out of range");
         let (wanted, time_ms) = number(&arguments[1]).zip(number(&arguments[2])).ok_or_else(wrong)?;
         let time_ms = u64::try_from(time_ms).map_err(|_| Failure::known("ERR timeout is negative"))?;
         let longest = if time_ms == 0 { TIME_LIMIT } else { TIME_LIMIT.min(Duration::from_millis(time_ms)) };
         if self.leaderless_contract(keyspace).is_some() {
-            return self.wait_leaderless(keyspace, seen, wanted, longest).await;
+            return self.wait_leaderless(keyspace, session, wanted, longest).await;
         }
         let began = Instant::now();
-        let shards = self.shards(keyspace, seen, began + TIME_LIMIT).await;
+        let shards = self.shards(keyspace, session, began + TIME_LIMIT).await;
         if shards.map_err(|problem| Failure::from(&problem))? > 1 {
             return Err(Failure::known(
                 "ERR quorate: WAIT supports only keyspaces with one shard; QUORATE RECEIPT shows the durability of a write",
             ));
         }
-        let majority = self.barrier(keyspace, Ack::Quorum, seen, TIME_LIMIT).await;
+        let majority = self.barrier(keyspace, Ack::Quorum, session, TIME_LIMIT).await;
         let mut replicas = beside_leader(&majority.map_err(|problem| Failure::from(&problem))?);
         let left = longest.saturating_sub(began.elapsed());
         if replicas < wanted && !left.is_zero() {
-            replicas = match self.barrier(keyspace, Ack::All, seen, left).await {
+            replicas = match self.barrier(keyspace, Ack::All, session, left).await {
                 Ok(receipt) => beside_leader(&receipt),
                 // Not all replicas have it, so the current number is returned.
                 Err(_) => {
-                    let now = self.barrier(keyspace, Ack::Quorum, seen, TIME_LIMIT).await;
+                    let now = self.barrier(keyspace, Ack::Quorum, session, TIME_LIMIT).await;
                     now.map_or(replicas, |receipt| beside_leader(&receipt).max(replicas))
                 }
             };
@@ -57,14 +57,14 @@ impl Door {
     async fn wait_leaderless(
         &self,
         keyspace: &str,
-        seen: &SessionToken,
+        session: &SessionToken,
         wanted: i64,
         longest: Duration,
     ) -> Answer {
         let copies = u32::try_from(wanted.max(0)).unwrap_or(u32::MAX).saturating_add(1);
         // The replica responds slightly before the deadline.
         let deadline = Instant::now() + longest + EARLY;
-        let reply = self.ask(keyspace, Op::Copies(copies), seen, deadline).await;
+        let reply = self.ask(keyspace, Op::Copies(copies), session, deadline).await;
         match reply.map_err(|problem| Failure::from(&problem))?.body {
             ReplyBody::Copies(copies) => Ok(Reply::Int(i64::from(copies.saturating_sub(1)))),
             _ => Err(Failure::from(&unexpected())),
@@ -75,10 +75,10 @@ impl Door {
         &self,
         keyspace: &str,
         ack: Ack,
-        seen: &SessionToken,
+        session: &SessionToken,
         time_limit: Duration,
     ) -> Result<Receipt, Problem> {
-        let options = Options { ack: Some(ack), session: seen.clone(), ..Options::default() };
+        let options = Options { ack: Some(ack), session: session.clone(), ..Options::default() };
         let op = Op::Command(Command::Txn(Txn::default()));
         let request = Request { keyspace: keyspace.to_owned(), op, options };
         Ok(self.node()?.request(request, time_limit).await?.receipt)

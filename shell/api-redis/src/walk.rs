@@ -15,8 +15,8 @@ use types::{
 };
 
 use super::{
-    Door,
-    door::{KeyspaceSession, TIME_LIMIT, unexpected},
+    RedisApi,
+    api::{KeyspaceSession, TIME_LIMIT, unexpected},
 };
 
 /// Largest response to `KEYS`, in bytes.
@@ -34,14 +34,14 @@ struct Page {
     revision: Option<u64>,
 }
 
-impl Door {
+impl RedisApi {
     /// `KEYS pattern`: all matching keys, at one revision.
-    pub(super) async fn keys(&self, seen: KeyspaceSession<'_>, pattern: &[u8]) -> Answer {
+    pub(super) async fn keys(&self, session: KeyspaceSession<'_>, pattern: &[u8]) -> Answer {
         let (mut found, mut bytes) = (Vec::new(), 0);
         let mut range = prefix_range(glob::prefix(pattern));
         let mut revision = None;
         loop {
-            let page = self.page(seen, &range, RANGE_ITEMS_MAX, true, revision).await?;
+            let page = self.page(session, &range, RANGE_ITEMS_MAX, true, revision).await?;
             for item in page.items.into_iter().filter(|item| glob::matches(pattern, &item.key)) {
                 bytes += item.key.len();
                 found.push(Reply::Bulk(item.key.into()));
@@ -55,7 +55,7 @@ impl Door {
     }
 
     /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`, in the order of the keys.
-    pub(super) async fn scan(&self, seen: KeyspaceSession<'_>, arguments: &[Bytes]) -> Answer {
+    pub(super) async fn scan(&self, session: KeyspaceSession<'_>, arguments: &[Bytes]) -> Answer {
         let cursor: Option<u64> = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse().ok());
         let cursor = cursor.ok_or(Failure::known("ERR invalid cursor"))?;
         let (mut pattern, mut count, mut kind): (&[u8], _, _) = (b"*", SCAN_COUNT_DEFAULT, None);
@@ -76,51 +76,53 @@ impl Door {
                 _ => return Err(Failure::SYNTAX),
             }
         }
-        if kind.is_some() && self.leaderless_contract(seen.keyspace).is_some() {
+        if kind.is_some() && self.leaderless_contract(session.keyspace).is_some() {
             return Err(Failure::known("ERR quorate: all keys of a leaderless keyspace have the same type"));
         }
         let mut range = prefix_range(glob::prefix(pattern));
         if cursor != 0 {
-            let next = self.cursors().find(self.user_name(), seen.keyspace, cursor);
+            let next = self.cursors().find(self.user_name(), session.keyspace, cursor);
             let next = next.ok_or(Failure::known(
                 "ERR invalid cursor: it is from another node, user or database, or has expired after 4096 newer \
                  cursors; start again with 0",
             ))?;
             range.start = range.start.max(next);
         }
-        let page = self.page(seen, &range, count, kind.is_none(), None).await?;
+        let page = self.page(session, &range, count, kind.is_none(), None).await?;
         let mut items = page.items;
         items.retain(|item| glob::matches(pattern, &item.key));
         let keys = match kind {
-            Some(kind) => self.keys_of_type(seen, items, &kind).await?,
+            Some(kind) => self.keys_of_type(session, items, &kind).await?,
             None => items.into_iter().map(|item| item.key.into()).collect(),
         };
         let found = keys.into_iter().map(Reply::Bulk).collect();
-        let cursor = page.next.map_or(0, |next| self.cursors().begin(self.user_name(), seen.keyspace, next));
+        let cursor =
+            page.next.map_or(0, |next| self.cursors().begin(self.user_name(), session.keyspace, next));
         Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
     }
 
     /// The sorted keys of the items that have a type. Only `TYPE` can tell a collection's head from a copy of it.
     async fn keys_of_type(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         items: Vec<Item>,
         kind: &[u8],
     ) -> Result<Vec<Bytes>, Failure> {
         let command = find(b"type").expect("the command exists");
-        let (mut keys, mut asked) = (Vec::new(), Vec::new());
+        let (mut keys, mut commands) = (Vec::new(), Vec::new());
         for Item { key, row, .. } in items {
             if is_head(&row.value) {
-                asked.push(ParsedCommand::new(command, vec![command.name.into(), key.into()]));
+                commands.push(ParsedCommand::new(command, vec![command.name.into(), key.into()]));
             } else if Content::of(row.value.into()).kind().as_bytes() == kind {
                 keys.push(Bytes::from(key));
             }
         }
         let wanted = [b"+", kind, b"\r\n"].concat();
-        for (asked, reply) in asked.iter().zip(self.run(seen, Protocol::Two, &asked).await.replies) {
+        for (parsed, reply) in commands.iter().zip(self.run(session, Protocol::Two, &commands).await.replies)
+        {
             match reply {
                 Reply::Error(error) => return Err(Failure(error)),
-                Reply::Encoded(reply) if reply == wanted => keys.extend(asked.keys().cloned()),
+                Reply::Encoded(reply) if reply == wanted => keys.extend(parsed.keys().cloned()),
                 _ => {}
             }
         }
@@ -129,12 +131,12 @@ impl Door {
     }
 
     /// Number of keys.
-    pub(super) async fn count(&self, seen: KeyspaceSession<'_>) -> Result<u64, Failure> {
+    pub(super) async fn count(&self, session: KeyspaceSession<'_>) -> Result<u64, Failure> {
         let (mut range, mut total, mut revision) = (KeyRange::default(), 0, None);
         let limit = self.gateway().view().map_or(COUNT_KEYS_MAX, |node| count_limit(node.cluster_version()));
         loop {
             let query = Query::Count { range: range.clone(), limit };
-            match self.question(seen, query, revision).await? {
+            match self.question(session, query, revision).await? {
                 QueryAnswer::Count { count, next, revision: at } => {
                     total += count;
                     let Some(next) = next else { return Ok(total) };
@@ -146,16 +148,16 @@ impl Door {
     }
 
     /// Number of keys, and of those with a time to live.
-    pub(super) async fn tally(&self, seen: KeyspaceSession<'_>) -> Result<(usize, usize), Failure> {
+    pub(super) async fn tally(&self, session: KeyspaceSession<'_>) -> Result<(usize, usize), Failure> {
         let (mut range, mut keys, mut expires) = (KeyRange::default(), 0, 0);
         loop {
-            let page = self.page(seen, &range, RANGE_ITEMS_MAX, true, None).await?;
+            let page = self.page(session, &range, RANGE_ITEMS_MAX, true, None).await?;
             keys += page.items.len();
             expires += page.items.iter().filter(|item| item.row.lease.is_some()).count();
             let Some(next) = page.next else { break };
             range.start = next;
         }
-        let deadlines = self.deadlines(seen.keyspace).await.map_err(|problem| Failure::from(&problem))?;
+        let deadlines = self.deadlines(session.keyspace).await.map_err(|problem| Failure::from(&problem))?;
         Ok((keys, keys.min(expires + deadlines as usize)))
     }
 
@@ -167,8 +169,8 @@ impl Door {
     }
 
     /// `RANDOMKEY`: every key has the same probability.
-    pub(super) async fn random_key(&self, seen: KeyspaceSession<'_>) -> Answer {
-        let keys = self.count(seen).await?;
+    pub(super) async fn random_key(&self, session: KeyspaceSession<'_>) -> Answer {
+        let keys = self.count(session).await?;
         if keys == 0 {
             return Ok(Reply::Null);
         }
@@ -177,7 +179,8 @@ impl Door {
         while before > 0 {
             let limit = before.min(u64::from(COUNT_KEYS_MAX)) as u32;
             let query = Query::Count { range: range.clone(), limit };
-            let QueryAnswer::Count { count, next: Some(next), .. } = self.question(seen, query, None).await?
+            let QueryAnswer::Count { count, next: Some(next), .. } =
+                self.question(session, query, None).await?
             else {
                 // Keys were deleted meanwhile, so the first key is used instead.
                 range = KeyRange::default();
@@ -185,7 +188,7 @@ impl Door {
             };
             (range.start, before) = (next, before.saturating_sub(count));
         }
-        let page = self.page(seen, &range, 1, true, None).await?;
+        let page = self.page(session, &range, 1, true, None).await?;
         Ok(Reply::maybe(page.items.into_iter().next().map(|item| item.key.into())))
     }
 
@@ -202,7 +205,7 @@ impl Door {
             self.check_flush(keyspace).await.map_err(|problem| Failure::from(&problem))?;
         }
         for &keyspace in keyspaces {
-            self.delete_all(KeyspaceSession { keyspace, session }).await?;
+            self.delete_all(KeyspaceSession { keyspace, token: session }).await?;
         }
         Ok(Reply::OK)
     }
@@ -213,12 +216,13 @@ impl Door {
     }
 
     /// Deletes in steps, each of which is atomic.
-    async fn delete_all(&self, seen: KeyspaceSession<'_>) -> Answer {
+    async fn delete_all(&self, session: KeyspaceSession<'_>) -> Answer {
         loop {
             // This read never degrades: an old replica without keys does not prove that the keyspace is empty.
             let query = Query::Range { range: KeyRange::default(), limit: RANGE_ITEMS_MAX, keys_only: true };
-            let listed =
-                self.ask(seen.keyspace, Op::Query(query), seen.session, Instant::now() + TIME_LIMIT).await;
+            let listed = self
+                .ask(session.keyspace, Op::Query(query), session.token, Instant::now() + TIME_LIMIT)
+                .await;
             let ReplyBody::Answer(QueryAnswer::Range { items, .. }) =
                 listed.map_err(|problem| Failure::from(&problem))?.body
             else {
@@ -236,7 +240,7 @@ impl Door {
             let txn = Txn { then: vec![delete], ..Txn::default() };
             let deadline = Instant::now() + TIME_LIMIT;
             let op = Op::Command(Command::Txn(txn));
-            let deleted = self.ask(seen.keyspace, op, seen.session, deadline).await;
+            let deleted = self.ask(session.keyspace, op, session.token, deadline).await;
             match deleted.map_err(|problem| Failure::from(&problem))?.body {
                 ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { .. })) => {}
                 ReplyBody::Outcome(outcome) => {
@@ -250,14 +254,14 @@ impl Door {
 
     async fn page(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         range: &KeyRange,
         limit: u32,
         keys_only: bool,
         revision: Option<u64>,
     ) -> Result<Page, Failure> {
         let query = Query::Range { range: range.clone(), limit, keys_only };
-        match self.question(seen, query, revision).await? {
+        match self.question(session, query, revision).await? {
             QueryAnswer::Range { revision, items, next } => {
                 Ok(Page { items, next, revision: Some(revision).filter(|revision| *revision > 0) })
             }
@@ -267,7 +271,7 @@ impl Door {
 
     async fn question(
         &self,
-        seen: KeyspaceSession<'_>,
+        session: KeyspaceSession<'_>,
         query: Query,
         at: Option<u64>,
     ) -> Result<QueryAnswer, Failure> {
@@ -276,7 +280,7 @@ impl Door {
             None => query,
         };
         let deadline = Instant::now() + TIME_LIMIT;
-        let answered = self.ask_degradable(seen.keyspace, Op::Query(query), seen.session, deadline).await;
+        let answered = self.ask_degradable(session.keyspace, Op::Query(query), session.token, deadline).await;
         let node::Reply { mut body, receipt } = answered.map_err(|problem| Failure::from(&problem))?;
         // A read at a revision needs a majority, so the next page must not name one.
         if receipt.degraded.is_some()

@@ -17,7 +17,7 @@ use tokio::{
 use types::{Applied, ErrorCode, Problem, SessionToken};
 
 use super::{Connection, read_ahead::ReadAhead, replies::PIECE_BYTES};
-use crate::{Door, clients::Unblock, door::unexpected};
+use crate::{RedisApi, api::unexpected, clients::Unblock};
 
 /// Pause before a wait is sent again after a temporary error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -25,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A blocked client's place at the leader.
 #[derive(Debug)]
 pub(super) struct Waiter {
-    door: Door,
+    api: RedisApi,
     keyspace: String,
     wait: Wait,
     ticket: Ticket,
@@ -54,7 +54,7 @@ impl Waiter {
                 Ok(_) => {}
                 Err(problem)
                     if matches!(problem.code, DeadlineExceeded | NoQuorum | NotLeader | Unavailable)
-                        && !self.door.node()?.is_leaderless(&self.keyspace) =>
+                        && !self.api.node()?.is_leaderless(&self.keyspace) =>
                 {
                     sleep(RETRY_PAUSE).await;
                 }
@@ -79,7 +79,7 @@ impl Waiter {
 
     async fn ask(&self, op: RedisOp) -> Result<RedisAnswer, Problem> {
         let deadline = Instant::now() + Duration::from_millis(WAIT_MS);
-        match self.door.ask(&self.keyspace, Op::Redis(op), &SessionToken::default(), deadline).await?.body {
+        match self.api.ask(&self.keyspace, Op::Redis(op), &SessionToken::default(), deadline).await?.body {
             ReplyBody::Redis(answer) => Ok(answer),
             _ => Err(unexpected()),
         }
@@ -88,27 +88,27 @@ impl Waiter {
 
 impl Connection {
     /// Runs a blocking command for the first time. Returns a waiter unless the command has its reply.
-    pub(super) async fn begin_blocking(&mut self, asked: ParsedCommand) -> Option<Box<Waiter>> {
-        let (began, door, seen) = (Instant::now(), &self.session.door, self.session.in_keyspace());
-        door.await_version(seen.keyspace, asked.command.since).await;
-        if door.is_degraded(seen.keyspace, self.session.last_receipt())
-            && let Err(problem) = door.await_pending(seen.keyspace, &asked, seen.session).await
+    pub(super) async fn begin_blocking(&mut self, parsed: ParsedCommand) -> Option<Box<Waiter>> {
+        let (began, api, session) = (Instant::now(), &self.session.api, self.session.in_keyspace());
+        api.await_version(session.keyspace, parsed.command.since).await;
+        if api.is_degraded(session.keyspace, self.session.last_receipt())
+            && let Err(problem) = api.await_pending(session.keyspace, &parsed, session.token).await
         {
             self.reply(Failure::from(&problem).into());
             return None;
         }
-        let (wait, ticket) = self.attempt(asked.arguments, None).await?;
+        let (wait, ticket) = self.attempt(parsed.arguments, None).await?;
         let ends =
             wait.timeout_ms.and_then(|timeout_ms| began.checked_add(Duration::from_millis(timeout_ms)));
-        let (door, keyspace) = (self.session.door.clone(), self.session.keyspace().to_owned());
-        Some(Box::new(Waiter { door, keyspace, wait, ticket, ends }))
+        let (api, keyspace) = (self.session.api.clone(), self.session.keyspace().to_owned());
+        Some(Box::new(Waiter { api, keyspace, wait, ticket, ends }))
     }
 
     /// Runs the command, and adds its reply unless the command must wait.
     async fn attempt(&mut self, arguments: Vec<Bytes>, ticket: Option<Ticket>) -> Option<(Wait, Ticket)> {
         let program =
             Program { commands: vec![arguments], protocol: self.session.protocol, ..Program::default() };
-        let answer = self.session.door.send_program(self.session.in_keyspace(), program, ticket).await;
+        let answer = self.session.api.send_program(self.session.in_keyspace(), program, ticket).await;
         let answer = answer.map(|(answer, receipt)| {
             self.session.keep(Some(receipt));
             answer

@@ -26,7 +26,7 @@ use types::Problem;
 pub(super) use read_ahead::ReadAheadMemory;
 
 use super::{
-    Door,
+    RedisApi,
     batch::{Batch, BatchLimits},
     session::Session,
 };
@@ -51,12 +51,12 @@ const REPLIES_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     client: SocketAddr,
-    door: Door,
+    api: RedisApi,
     stopped: Stopped,
 ) -> io::Result<()> {
-    let mut stream = ReadAhead::new(stream, door.read_ahead().clone());
+    let mut stream = ReadAhead::new(stream, api.read_ahead().clone());
     let mut connection = Connection {
-        session: Session::new(door, client),
+        session: Session::new(api, client),
         requests: Requests::default(),
         together: Batch::default(),
         waiter: None,
@@ -210,7 +210,7 @@ impl Connection {
     fn tell(&mut self, bytes_max: usize) {
         match self.session.listener.take(bytes_max) {
             Some(mut messages) => {
-                self.session.door.keep_readable(&mut messages);
+                self.session.api.keep_readable(&mut messages);
                 messages.into_iter().for_each(|message| self.reply(message));
             }
             None => self.session.ends = true,
@@ -229,14 +229,14 @@ impl Connection {
             self.room = None;
             return;
         }
-        if let Err(problem) = self.session.door.gateway().check_memory() {
+        if let Err(problem) = self.session.api.gateway().check_memory() {
             self.reply(Reply::from(Failure::from(&problem)));
             self.session.ends = true;
             return;
         }
         let held = self.room.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let more = waiting.saturating_sub(held) as u32;
-        match self.session.door.gateway().body_room().clone().try_acquire_many_owned(more) {
+        match self.session.api.gateway().body_room().clone().try_acquire_many_owned(more) {
             Ok(room) => match &mut self.room {
                 Some(held) => held.merge(room),
                 None => self.room = Some(room),
@@ -265,7 +265,7 @@ impl Connection {
         };
         if let Ok(command) = found {
             self.session.note(command);
-            self.session.door.commands().fetch_add(1, Ordering::Relaxed);
+            self.session.api.commands().fetch_add(1, Ordering::Relaxed);
         }
         if self.session.only_listens()
             && let Ok(command) = &found
@@ -299,17 +299,17 @@ impl Connection {
     /// Queues a command of a transaction.
     async fn queue(&mut self, found: Result<&'static Command, Failure>, arguments: Vec<Bytes>) {
         use ServerCommand::{Discard, Exec, Multi, Quit, Reset, Watch};
-        let asked = match found.map(|command| (command, command.kind)) {
+        let parsed = match found.map(|command| (command, command.kind)) {
             Ok((command, Kind::Server(server_command @ (Discard | Exec | Multi | Quit | Reset | Watch)))) => {
                 return self.does(command, server_command, &arguments).await;
             }
             Ok((command, _)) if command.in_program().is_some() => {
-                let mut asked = ParsedCommand::new(command, arguments);
+                let mut parsed = ParsedCommand::new(command, arguments);
                 let is_permitted =
-                    !asked.is_publish() && self.session.door.may_use_all_keys(self.session.keyspace());
-                prepare(&self.session.door, self.session.keyspace(), &mut asked, is_permitted)
+                    !parsed.is_publish() && self.session.api.may_use_all_keys(self.session.keyspace());
+                prepare(&self.session.api, self.session.keyspace(), &mut parsed, is_permitted)
                     .await
-                    .map(|()| asked)
+                    .map(|()| parsed)
             }
             Ok((command, _)) => Err(Failure::new(format!(
                 "ERR quorate: {} cannot be in a transaction: it does not operate on named keys",
@@ -317,7 +317,7 @@ impl Connection {
             ))),
             Err(failure) => Err(failure),
         };
-        let reply = self.session.transaction.push(asked);
+        let reply = self.session.transaction.push(parsed);
         self.reply(reply);
     }
 
@@ -334,29 +334,29 @@ impl Connection {
     }
 
     /// Collects a command until no other follows, or until no more can run together.
-    async fn gather(&mut self, mut asked: ParsedCommand) {
-        let (door, keyspace) = (&self.session.door, self.session.keyspace());
-        let is_permitted = *self.may_use_all_keys.get_or_insert_with(|| door.may_use_all_keys(keyspace));
-        let prepared = prepare(door, keyspace, &mut asked, is_permitted).await;
-        let may_block = asked.command.may_block(&asked.arguments);
-        if prepared.is_err() || may_block || !self.together.has_room(&asked, &TOGETHER) {
+    async fn gather(&mut self, mut parsed: ParsedCommand) {
+        let (api, keyspace) = (&self.session.api, self.session.keyspace());
+        let is_permitted = *self.may_use_all_keys.get_or_insert_with(|| api.may_use_all_keys(keyspace));
+        let prepared = prepare(api, keyspace, &mut parsed, is_permitted).await;
+        let may_block = parsed.command.may_block(&parsed.arguments);
+        if prepared.is_err() || may_block || !self.together.has_room(&parsed, &TOGETHER) {
             self.run_together().await;
         }
         match prepared {
             Err(failure) => self.reply(failure.into()),
-            Ok(()) if may_block => self.waiter = Box::pin(self.begin_blocking(asked)).await,
-            Ok(()) => self.together.push(asked),
+            Ok(()) if may_block => self.waiter = Box::pin(self.begin_blocking(parsed)).await,
+            Ok(()) => self.together.push(parsed),
         }
     }
 
     async fn run_together(&mut self) {
         self.may_use_all_keys = None;
-        let asked @ [_, ..] = self.together.commands() else { return };
-        let (door, seen, protocol) = (&self.session.door, self.session.in_keyspace(), self.session.protocol);
-        let done = if door.is_degraded(seen.keyspace, self.session.last_receipt()) {
-            Box::pin(door.run_degraded(seen, protocol, asked)).await
+        let commands @ [_, ..] = self.together.commands() else { return };
+        let (api, session, protocol) = (&self.session.api, self.session.in_keyspace(), self.session.protocol);
+        let done = if api.is_degraded(session.keyspace, self.session.last_receipt()) {
+            Box::pin(api.run_degraded(session, protocol, commands)).await
         } else {
-            door.run(seen, protocol, asked).await
+            api.run(session, protocol, commands).await
         };
         self.together.clear();
         self.session.keep(done.receipt);
@@ -372,16 +372,16 @@ impl Connection {
 
 /// Checks a command and finds its script before it joins others, so that its error does not affect them.
 async fn prepare(
-    door: &Door,
+    api: &RedisApi,
     keyspace: &str,
-    asked: &mut ParsedCommand,
+    parsed: &mut ParsedCommand,
     is_permitted: bool,
 ) -> Result<(), Failure> {
     if !is_permitted {
-        door.permit(&asked.needs(keyspace)).await.map_err(|problem| Failure::from(&problem))?;
+        api.permit(&parsed.needs(keyspace)).await.map_err(|problem| Failure::from(&problem))?;
     }
-    if asked.command.is_script() {
-        door.attach_script(keyspace, asked).await?;
+    if parsed.command.is_script() {
+        api.attach_script(keyspace, parsed).await?;
     }
     Ok(())
 }

@@ -8,8 +8,8 @@ use redis::{Fallback, KeyRead, Program, is_head};
 use types::Problem;
 
 use crate::{
-    Door,
-    door::{KeyspaceSession, unexpected},
+    RedisApi,
+    api::{KeyspaceSession, unexpected},
     preload::Read,
 };
 
@@ -19,7 +19,7 @@ const PROGRAM_KEYS_MAX: usize = 512;
 const NO_EXPIRY: i64 = -1;
 const MISSING: i64 = -2;
 
-impl Door {
+impl RedisApi {
     /// The remaining milliseconds of the keys that were read and have a deadline. `None` if the rows must be read again:
     /// a key is gone or was due, or `uses_times` is set and the times belong to a later state.
     pub(super) async fn read_deadlines<'k>(
@@ -38,15 +38,15 @@ impl Door {
             .filter(|(_, row)| row.lease.is_none())
             .map(|(key, row)| (&key.key, row.mod_revision))
             .collect();
-        let (seen, mut deadlines) =
-            (KeyspaceSession { keyspace, session: &read.receipt.session }, BTreeMap::new());
+        let (session, mut deadlines) =
+            (KeyspaceSession { keyspace, token: &read.receipt.session }, BTreeMap::new());
         for part in unleased.chunks(PROGRAM_KEYS_MAX) {
             let commands =
                 part.iter().map(|&(key, _)| vec![Bytes::from_static(b"pttl"), key.clone()]).collect();
             let watched =
                 part.iter().filter(|_| uses_times).map(|&(key, revision)| (key.clone(), revision)).collect();
             let program = Program { commands, is_atomic: true, watched, ..Program::default() };
-            let (RedisAnswer::Ran(result), _) = self.send_program(seen, program, None).await? else {
+            let (RedisAnswer::Ran(result), _) = self.send_program(session, program, None).await? else {
                 return Err(unexpected());
             };
             if result.watch_failed {

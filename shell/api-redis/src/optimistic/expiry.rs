@@ -15,8 +15,8 @@ use tokio::{sync::Semaphore, time::Instant};
 use types::{ErrorCode, LeaseId, Problem, SessionToken, limits::LEASE_TTL_MS_MIN, shard_of};
 
 use crate::{
-    Door,
-    door::{TIME_LIMIT, no_entropy, request, unexpected},
+    RedisApi,
+    api::{TIME_LIMIT, no_entropy, request, unexpected},
 };
 
 /// First bits of leases of this API, and of no others. They end with their key.
@@ -51,13 +51,13 @@ impl Expiries {
     }
 }
 
-impl Door {
+impl RedisApi {
     /// Grants the leases that changes need, in their order.
     pub(super) async fn grant_all(
         &self,
         keyspace: &str,
         changes: &Changes,
-        seen: &SessionToken,
+        session: &SessionToken,
         deadline: Instant,
     ) -> Result<Vec<LeaseId>, Problem> {
         let wanted: Vec<(&Bytes, u64)> = changes.wanted_leases().collect();
@@ -66,7 +66,7 @@ impl Door {
         for some in wanted.chunks(GRANTS_AT_ONCE) {
             let grant = |(key, ttl_ms): &(&Bytes, u64)| {
                 let until_ms = changes.now_ms.saturating_add(*ttl_ms);
-                self.grant(keyspace, (*key).clone(), (*ttl_ms, until_ms), seen, deadline)
+                self.grant(keyspace, (*key).clone(), (*ttl_ms, until_ms), session, deadline)
             };
             for grant in join_all(some.iter().map(grant)).await {
                 match grant {
@@ -90,10 +90,10 @@ impl Door {
         keyspace: &str,
         key: Bytes,
         (ttl_ms, until_ms): (u64, u64),
-        seen: &SessionToken,
+        session: &SessionToken,
         deadline: Instant,
     ) -> Result<LeaseId, Problem> {
-        let shards = u64::from(self.shards(keyspace, seen, deadline).await?);
+        let shards = u64::from(self.shards(keyspace, session, deadline).await?);
         let shard = u64::from(shard_of(&key, shards as u32));
         let ttl_ms = ttl_ms.max(LEASE_TTL_MS_MIN);
         let is_new = self.is_new();
@@ -110,7 +110,7 @@ impl Door {
             } else {
                 LeaseCommand::Grant { id: Some(id), ttl_ms, beside: Vec::new() }
             };
-            let reply = self.ask(keyspace, Op::Command(Command::Lease(grant)), seen, deadline).await?;
+            let reply = self.ask(keyspace, Op::Command(Command::Lease(grant)), session, deadline).await?;
             match reply.body {
                 ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) => return Ok(id),
                 ReplyBody::Outcome(outcome) => refusal = refused(&outcome).unwrap_or_else(unexpected),
@@ -127,14 +127,14 @@ impl Door {
     pub(crate) async fn shards(
         &self,
         keyspace: &str,
-        seen: &SessionToken,
+        session: &SessionToken,
         deadline: Instant,
     ) -> Result<u32, Problem> {
         let known = self.expiries().shards().get(keyspace).copied();
         if let Some(shards) = known {
             return Ok(shards);
         }
-        let reply = self.ask(keyspace, Op::Catalog(CatalogOp::Show), seen, deadline).await?;
+        let reply = self.ask(keyspace, Op::Catalog(CatalogOp::Show), session, deadline).await?;
         let ReplyBody::Catalog(CatalogAnswer::Shown(shown)) = reply.body else { return Err(unexpected()) };
         let shards = shown.contract.shards.max(1);
         self.expiries().shards().insert(keyspace.to_owned(), shards);
@@ -148,12 +148,12 @@ impl Door {
         key: &[u8],
         id: LeaseId,
         now_ms: u64,
-        seen: &SessionToken,
+        session: &SessionToken,
         deadline: Instant,
     ) -> Result<Option<u64>, Problem> {
         // The expiry is part of the key, so a user who may only read the key may see it.
         let node = self.node()?.under(vec![Need::key(Action::Read, keyspace, key).into_owned()]);
-        let show = request(keyspace, Op::Query(Query::Lease(LeaseQuery::Show { id })), seen);
+        let show = request(keyspace, Op::Query(Query::Lease(LeaseQuery::Show { id })), session);
         match node.request(show, deadline.saturating_duration_since(Instant::now())).await?.body {
             ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease, remaining_ms, .. })) => {
                 Ok(lease
@@ -170,12 +170,12 @@ impl Door {
             return;
         }
         let Ok(place) = self.expiries().revoking.clone().try_acquire_owned() else { return };
-        let (door, keyspace) = (self.clone(), keyspace.to_owned());
+        let (api, keyspace) = (self.clone(), keyspace.to_owned());
         tokio::spawn(async move {
             for id in leases {
                 let op = Op::Command(Command::Lease(LeaseCommand::Revoke { id }));
                 let revoked =
-                    door.ask(&keyspace, op, &SessionToken::default(), Instant::now() + TIME_LIMIT).await;
+                    api.ask(&keyspace, op, &SessionToken::default(), Instant::now() + TIME_LIMIT).await;
                 if let Err(problem) = revoked {
                     tracing::debug!(%problem, lease = %id, "a lease without keys could not be revoked, and will expire");
                 }

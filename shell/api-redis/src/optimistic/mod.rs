@@ -18,9 +18,9 @@ use types::{ErrorCode, LeaseId, Problem, Receipt, SessionToken};
 pub(super) use expiry::Expiries;
 
 use super::{
-    Door,
+    RedisApi,
+    api::{TIME_LIMIT, unexpected},
     batch::{CommandResults, concerns_one, failed},
-    door::{TIME_LIMIT, unexpected},
     preload::{Read, run_on},
     transaction::WatchedKeys,
     turns::{Turns, missed_turn},
@@ -33,17 +33,17 @@ pub(super) const TRIES_MAX: usize = 64;
 /// Attempts to run commands together that [conflict less often alone](has_needless_condition).
 const TRIES_BEFORE_SPLIT: usize = 3;
 
-impl Door {
+impl RedisApi {
     /// Runs commands in order: together if possible, otherwise one by one. Stops before a command that
     /// [needs a program](Fallback::NeedsProgram).
     pub(super) async fn run_optimistically(
         &self,
         keyspace: &str,
-        asked: &[ParsedCommand],
-        seen: &SessionToken,
+        commands: &[ParsedCommand],
+        session: &SessionToken,
         turns: Turns,
     ) -> CommandResults {
-        let (splits_early, begun) = (has_needless_condition(asked), Instant::now());
+        let (splits_early, begun) = (has_needless_condition(commands), Instant::now());
         let tries = if splits_early { TRIES_BEFORE_SPLIT } else { TRIES_MAX };
         let is_out_of_tries = |problem: &Problem| {
             splits_early
@@ -51,35 +51,35 @@ impl Door {
                 && problem.retry_safe()
                 && begun.elapsed() < TIME_LIMIT
         };
-        match self.run_alone(keyspace, asked, seen, turns, tries).await {
+        match self.run_alone(keyspace, commands, session, turns, tries).await {
             Ok(done) => done,
-            Err(problem) if asked.len() == 1 && needs_program(&problem) => CommandResults::default(),
+            Err(problem) if commands.len() == 1 && needs_program(&problem) => CommandResults::default(),
             Err(problem)
-                if asked.len() > 1 && (concerns_one(&problem) || needs_program(&problem))
+                if commands.len() > 1 && (concerns_one(&problem) || needs_program(&problem))
                     || is_out_of_tries(&problem) =>
             {
                 let mut all = CommandResults::default();
-                for one in asked.chunks(1) {
-                    match self.run_alone(keyspace, one, all.seen(seen), turns, TRIES_MAX).await {
+                for one in commands.chunks(1) {
+                    match self.run_alone(keyspace, one, all.session(session), turns, TRIES_MAX).await {
                         Err(problem) if needs_program(&problem) => break,
                         done => all.append(done.unwrap_or_else(|problem| failed(one, &problem))),
                     }
                 }
                 all
             }
-            Err(problem) => failed(asked, &problem),
+            Err(problem) => failed(commands, &problem),
         }
     }
 
     async fn run_alone(
         &self,
         keyspace: &str,
-        asked: &[ParsedCommand],
-        seen: &SessionToken,
+        commands: &[ParsedCommand],
+        session: &SessionToken,
         turns: Turns,
         tries: usize,
     ) -> Result<CommandResults, Problem> {
-        let done = self.run_together(keyspace, asked, &WatchedKeys::new(), seen, turns, tries).await?;
+        let done = self.run_together(keyspace, commands, &WatchedKeys::new(), session, turns, tries).await?;
         Ok(done.expect("nothing is watched that could have changed"))
     }
 
@@ -87,20 +87,20 @@ impl Door {
     pub(super) async fn run_together(
         &self,
         keyspace: &str,
-        asked: &[ParsedCommand],
+        commands: &[ParsedCommand],
         watched: &WatchedKeys,
-        seen: &SessionToken,
+        session: &SessionToken,
         turns: Turns,
         tries: usize,
     ) -> Result<Option<CommandResults>, Problem> {
         let deadline = Instant::now() + TIME_LIMIT;
         let mut keys: BTreeMap<&Bytes, bool> = watched.keys().map(|key| (key, false)).collect();
-        for asked in asked.iter().filter(|asked| asked.command.reads(&asked.arguments)) {
-            for key in asked.keys() {
-                *keys.entry(key).or_default() |= asked.command.reads_values;
+        for parsed in commands.iter().filter(|parsed| parsed.command.reads(&parsed.arguments)) {
+            for key in parsed.keys() {
+                *keys.entry(key).or_default() |= parsed.command.reads_values;
             }
         }
-        let writes = asked.iter().any(|asked| asked.command.writes);
+        let writes = commands.iter().any(|parsed| parsed.command.writes);
         self.check_count(keys.len(), writes)?;
         let _turns = if writes && turns == Turns::Wanted && !keys.is_empty() {
             let entering = self.places().enter(keyspace, keys.keys().copied());
@@ -111,19 +111,20 @@ impl Door {
         let keys: Vec<KeyRead> =
             keys.into_iter().map(|(key, value)| KeyRead { key: key.clone(), value }).collect();
         for _ in 0..tries {
-            let Some((mut view, read)) = self.view(keyspace, &keys, asked, seen, deadline).await? else {
+            let Some((mut view, read)) = self.view(keyspace, &keys, commands, session, deadline).await?
+            else {
                 continue;
             };
             if watched.iter().any(|(key, revision)| view.revision(key) != *revision) {
                 return Ok(None);
             }
-            let replies = run_on(&mut view, asked)?;
+            let replies = run_on(&mut view, commands)?;
             let changes = view.into_changes();
             if changes.is_empty() {
                 match read {
                     // Keys of several queries may have changed in between.
                     Some(read) if read.parts > 1 => {
-                        if let Some(receipt) = self.confirm(keyspace, &read, seen, deadline).await? {
+                        if let Some(receipt) = self.confirm(keyspace, &read, session, deadline).await? {
                             return Ok(Some(CommandResults { replies, receipt: Some(receipt) }));
                         }
                         continue;
@@ -133,8 +134,8 @@ impl Door {
                     }
                 }
             }
-            let granted = self.grant_all(keyspace, &changes, seen, deadline).await?;
-            let committed = self.commit(keyspace, &changes, &granted, seen, deadline).await;
+            let granted = self.grant_all(keyspace, &changes, session, deadline).await?;
+            let committed = self.commit(keyspace, &changes, &granted, session, deadline).await;
             match committed {
                 Ok(Some(receipt)) => {
                     self.revoke(keyspace, freed(&changes));
@@ -158,8 +159,8 @@ impl Door {
         &self,
         keyspace: &str,
         keys: &[KeyRead],
-        asked: &[ParsedCommand],
-        seen: &SessionToken,
+        commands: &[ParsedCommand],
+        session: &SessionToken,
         deadline: Instant,
     ) -> Result<Option<(KeySnapshot, Option<Read>)>, Problem> {
         let now_ms = self.now_ms();
@@ -167,13 +168,14 @@ impl Door {
         if keys.is_empty() {
             return Ok(Some((view, None)));
         }
-        let asks_times = asked.iter().any(|asked| asked.command.asks_times);
+        let asks_times = commands.iter().any(|parsed| parsed.command.asks_times);
         let has_programs = self.setup(keyspace).has_programs();
-        let options = Options { session: seen.clone(), refuses_records: !has_programs, ..Options::default() };
+        let options =
+            Options { session: session.clone(), refuses_records: !has_programs, ..Options::default() };
         let mut read = self.read(keyspace, keys, options, deadline).await?;
         let mut deadlines = BTreeMap::new();
         if has_programs {
-            let uses_times = asks_times || asked.iter().any(|asked| asked.command.writes);
+            let uses_times = asks_times || commands.iter().any(|parsed| parsed.command.writes);
             let Some(found) = self.read_deadlines(keyspace, keys, &read, uses_times).await? else {
                 return Ok(None);
             };
@@ -182,7 +184,7 @@ impl Door {
         for (KeyRead { key, .. }, row) in keys.iter().zip(std::mem::take(&mut read.rows)) {
             read.revisions.push((key.clone(), row.as_ref().map_or(0, |row| row.mod_revision)));
             let left_ms = match row.as_ref().and_then(|row| row.lease).filter(|_| asks_times) {
-                Some(lease) => match self.time_left(keyspace, key, lease, now_ms, seen, deadline).await? {
+                Some(lease) => match self.time_left(keyspace, key, lease, now_ms, session, deadline).await? {
                     // The key was deleted with its lease, or has another lease now.
                     None => return Ok(None),
                     left_ms => left_ms,
@@ -199,11 +201,11 @@ impl Door {
         &self,
         keyspace: &str,
         read: &Read,
-        seen: &SessionToken,
+        session: &SessionToken,
         deadline: Instant,
     ) -> Result<Option<Receipt>, Problem> {
         let query = unchanged(read.revisions.iter().cloned());
-        let reply = self.ask(keyspace, Op::Query(query), seen, deadline).await?;
+        let reply = self.ask(keyspace, Op::Query(query), session, deadline).await?;
         match reply.body {
             ReplyBody::Answer(QueryAnswer::Txn(TxnOutcome::Done { succeeded, .. })) => {
                 Ok(succeeded.then_some(reply.receipt))
@@ -218,11 +220,11 @@ impl Door {
         keyspace: &str,
         changes: &Changes,
         granted: &[LeaseId],
-        seen: &SessionToken,
+        session: &SessionToken,
         deadline: Instant,
     ) -> Result<Option<Receipt>, Problem> {
         let op = Op::Command(changes.command(granted));
-        let reply = self.ask_with_room(keyspace, op, seen, deadline, changes.bytes()).await?;
+        let reply = self.ask_with_room(keyspace, op, session, deadline, changes.bytes()).await?;
         match reply.body {
             ReplyBody::Accepted | ReplyBody::Outcome(Outcome::Put { .. }) => Ok(Some(reply.receipt)),
             ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded, .. })) => {
@@ -241,12 +243,12 @@ impl Door {
 
 /// Whether one transaction of these commands depends on a key that none of their changes depends on. Run one by one,
 /// they have no conflict on that key.
-fn has_needless_condition(asked: &[ParsedCommand]) -> bool {
+fn has_needless_condition(commands: &[ParsedCommand]) -> bool {
     let keys = |wanted: fn(&ParsedCommand) -> bool| {
-        asked.iter().filter(move |asked| wanted(asked)).flat_map(ParsedCommand::keys)
+        commands.iter().filter(move |parsed| wanted(parsed)).flat_map(ParsedCommand::keys)
     };
-    asked.len() > 1
-        && keys(|asked| !asked.command.writes)
+    commands.len() > 1
+        && keys(|parsed| !parsed.command.writes)
             .any(|key| keys(ParsedCommand::decides).all(|other| other != key))
 }
 

@@ -42,13 +42,13 @@ pub struct RedisOptions {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyspaceSession<'a> {
     pub(super) keyspace: &'a str,
-    pub(super) session: &'a SessionToken,
+    pub(super) token: &'a SessionToken,
 }
 
 /// The Redis API, as one login uses it. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Door {
-    api: Arc<RedisApi>,
+pub(crate) struct RedisApi {
+    shared: Arc<SharedState>,
     caller: Caller,
     /// Kept from the first request on, since each new handle changes counters that all threads share.
     node: OnceLock<NodeHandle>,
@@ -56,7 +56,7 @@ pub(crate) struct Door {
 
 /// State that all connections of one Redis API share.
 #[derive(Debug)]
-pub(crate) struct RedisApi {
+pub(crate) struct SharedState {
     gateway: Gateway,
     databases: BTreeMap<u32, String>,
     may_degrade: bool,
@@ -75,11 +75,11 @@ pub(crate) struct RedisApi {
     channels: Arc<Channels>,
 }
 
-impl RedisApi {
-    pub(super) fn new(gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> RedisApi {
+impl SharedState {
+    pub(super) fn new(gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> SharedState {
         let RedisOptions { databases, may_degrade, allows_scripts, expires_by_leases } = options;
         let cursors = Cursors::new(gateway.node_id());
-        RedisApi {
+        SharedState {
             gateway,
             databases,
             may_degrade,
@@ -99,14 +99,14 @@ impl RedisApi {
     }
 }
 
-impl Door {
-    pub(super) fn new(api: Arc<RedisApi>, caller: Caller) -> Door {
-        Door { api, caller, node: OnceLock::new() }
+impl RedisApi {
+    pub(super) fn new(shared: Arc<SharedState>, caller: Caller) -> RedisApi {
+        RedisApi { shared, caller, node: OnceLock::new() }
     }
 
     /// The same API for another login.
-    pub(super) fn on_behalf_of(&self, caller: Caller) -> Door {
-        Door::new(self.api.clone(), caller)
+    pub(super) fn on_behalf_of(&self, caller: Caller) -> RedisApi {
+        RedisApi::new(self.shared.clone(), caller)
     }
 
     pub(super) fn caller(&self) -> &Caller {
@@ -114,7 +114,7 @@ impl Door {
     }
 
     pub(super) fn gateway(&self) -> &Gateway {
-        &self.api.gateway
+        &self.shared.gateway
     }
 
     /// The node, for requests on behalf of the client.
@@ -122,7 +122,7 @@ impl Door {
         if let Some(node) = self.node.get() {
             return Ok(node);
         }
-        let node = self.api.gateway.node(&self.caller)?;
+        let node = self.shared.gateway.node(&self.caller)?;
         Ok(self.node.get_or_init(|| node))
     }
 
@@ -154,57 +154,57 @@ impl Door {
 
     /// Keyspaces by the numbers of their databases.
     pub(super) fn databases(&self) -> &BTreeMap<u32, String> {
-        &self.api.databases
+        &self.shared.databases
     }
 
     pub(super) fn read_ahead(&self) -> &ReadAheadMemory {
-        &self.api.read_ahead
+        &self.shared.read_ahead
     }
 
     pub(super) fn allows_scripts(&self) -> bool {
-        self.api.allows_scripts
+        self.shared.allows_scripts
     }
 
     pub(super) fn expires_by_leases(&self) -> bool {
-        self.api.expires_by_leases
+        self.shared.expires_by_leases
     }
 
     pub(super) fn script_cache(&self) -> &Mutex<ScriptCache> {
-        &self.api.scripts
+        &self.shared.scripts
     }
 
     pub(super) fn compilations(&self) -> &Semaphore {
-        &self.api.compilations
+        &self.shared.compilations
     }
 
     pub(super) fn places(&self) -> &Places {
-        &self.api.places
+        &self.shared.places
     }
 
     pub(super) fn cursors(&self) -> &Cursors {
-        &self.api.cursors
+        &self.shared.cursors
     }
 
     pub(super) fn expiries(&self) -> &Expiries {
-        &self.api.expiries
+        &self.shared.expiries
     }
 
     pub(super) fn channels(&self) -> &Arc<Channels> {
-        &self.api.channels
+        &self.shared.channels
     }
 
     pub(super) fn clients(&self) -> &Arc<Clients> {
-        &self.api.clients
+        &self.shared.clients
     }
 
     /// The counter of valid commands.
     pub(super) fn commands(&self) -> &AtomicU64 {
-        &self.api.commands
+        &self.shared.commands
     }
 
     /// Logs that a client was disconnected because it sent HTTP.
     pub(super) fn log_http(&self, client: SocketAddr) {
-        if let Some(left_out) = self.api.http_logged.admit(std::time::Instant::now()) {
+        if let Some(left_out) = self.shared.http_logged.admit(std::time::Instant::now()) {
             tracing::warn!(
                 %client, left_out,
                 "a client of the Redis API sent HTTP and was disconnected: a web page may be trying to send commands"
@@ -219,7 +219,7 @@ impl Door {
 
     /// Whether the configuration allows degraded replies.
     pub(super) fn may_degrade(&self) -> bool {
-        self.api.may_degrade
+        self.shared.may_degrade
     }
 
     /// Sends a request to the node with the keyspace's default options, for a client with this session.
@@ -227,29 +227,29 @@ impl Door {
         &self,
         keyspace: &str,
         op: Op,
-        seen: &SessionToken,
+        session: &SessionToken,
         deadline: Instant,
     ) -> Result<Reply, Problem> {
-        self.ask_with_room(keyspace, op, seen, deadline, 0).await
+        self.ask_with_room(keyspace, op, session, deadline, 0).await
     }
 
-    /// Like [`Door::ask`], but first waits until `bytes` fit into the limit for forwarded requests.
+    /// Like [`RedisApi::ask`], but first waits until `bytes` fit into the limit for forwarded requests.
     pub(super) async fn ask_with_room(
         &self,
         keyspace: &str,
         op: Op,
-        seen: &SessionToken,
+        session: &SessionToken,
         deadline: Instant,
         bytes: usize,
     ) -> Result<Reply, Problem> {
         let time_limit = deadline.saturating_duration_since(Instant::now());
-        self.node()?.request_with_room(request(keyspace, op, seen), bytes, time_limit).await
+        self.node()?.request_with_room(request(keyspace, op, session), bytes, time_limit).await
     }
 }
 
 /// A request with the keyspace's default options, for a client with this session.
-pub(super) fn request(keyspace: &str, op: Op, seen: &SessionToken) -> Request {
-    let options = Options { session: seen.clone(), ..Options::default() };
+pub(super) fn request(keyspace: &str, op: Op, session: &SessionToken) -> Request {
+    let options = Options { session: session.clone(), ..Options::default() };
     Request { keyspace: keyspace.to_owned(), op, options }
 }
 
