@@ -7,7 +7,7 @@ usage: upgrade.py BINARY --old BINARY [--seed N]
 `--old` is the binary of an earlier release. Clients write to a keyspace of each kind of replication all the time, and
 every acknowledged write must exist at the end. If the old release has streams, records are appended between restarts.
 Otherwise streams must be refused until the upgrade is finalized. A Redis hash and keys with expiries change after each
-restart.
+restart, and so does a list if the old release has lists.
 
 If the new release has a newer cluster version, the upgrade cannot be finalized while a node runs the old release.
 Afterwards the old release must refuse to start and give the reason. With equal versions there is nothing to finalize.
@@ -248,6 +248,8 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
             restart(servers, node, binary)
             writer.wait_for_writes()
             redis.step(node)
+            if before >= PROGRAMS_VERSION:
+                redis.runs_programs()
             if before >= STREAMS_VERSION:
                 append(servers, node, records)
 

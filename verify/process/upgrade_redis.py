@@ -32,7 +32,7 @@ class RedisKeys:
     """A hash that is larger than a page, and counters with expiries."""
 
     def __init__(self, servers: RedisServers) -> None:
-        self.servers, self.steps = servers, 0
+        self.servers, self.steps, self.jobs = servers, 0, 0
         self.fields = {b"field-%d" % number: b"value" for number in range(500)}
         self.expect(0, len(self.fields), "HSET", "hash", *self.flat_fields())
         self.expect(0, 1, "EXPIRE", "hash", HOUR_S)
@@ -65,6 +65,15 @@ class RedisKeys:
             assert all(HOUR_S / 2 < seconds <= HOUR_S for seconds in left), (reader, left)
         whole = b"\xffqredis\x01h" + b"".join(struct.pack("<I", len(part)) + part for part in self.flat_fields())
         assert (self.stored("hash") == whole) == is_whole
+
+    def runs_programs(self) -> None:
+        """Sends a transaction with a script through every node, so that each release forwards to the other."""
+        for node in range(self.servers.nodes):
+            push = ("EVAL", "return redis.call('RPUSH', KEYS[1], 'job')", 1, "jobs")
+            with contextlib.closing(resp.Connection(self.servers.redis_port(node))) as connection:
+                replies = connection.all(("MULTI",), ("INCR", "pushed"), push, ("EXEC",))
+            self.jobs += 1
+            assert replies[-1] == [self.jobs, self.jobs], (node, replies)
 
     def request_pages(self, node: int) -> Any:
         body = json.dumps({"collections": "paged"})
