@@ -6,3 +6,4 @@ mod clocks;
 mod contracts;
 mod plan;
 mod topology;
+mod versions;
