@@ -50,7 +50,7 @@ def check_profiles():
 
 def names():
     """Returns the names of the bugs in the code."""
-    text = (ROOT / "core/raft/src/planted.rs").read_text()
+    text = (ROOT / "core/types/src/planted/catalogue.rs").read_text()
     return re.findall(r"^    (\w+),$", text.split("catalogue! {")[1].split("\n}")[0], re.MULTILINE)
 
 
@@ -69,7 +69,7 @@ def check_access_bugs(binary: str) -> None:
 def main():
     check_profiles()
     found = list(crates())
-    assert {"access", "raft-group", "node", "storage", "sim"} <= {name for name, _ in found}, found
+    assert {"access", "raft-group", "node", "storage", "sim", "types"} <= {name for name, _ in found}, found
     for name, folder in found:
         assert refuses(folder), f"{name} builds with planted bugs in a release"
         print(f"{name}: a release build with planted bugs is refused")

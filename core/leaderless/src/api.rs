@@ -53,7 +53,7 @@ pub struct Config {
     pub new_actor: u64,
     /// A bug to run with, in builds made to prove that it is caught.
     #[cfg(feature = "planted")]
-    pub planted: Option<crate::Planted>,
+    pub planted: Option<types::Planted>,
 }
 
 /// An event for a replica.

@@ -251,7 +251,7 @@ impl Exchange {
         if digests.len() != nodes.len() {
             return Err(InvalidResponse);
         }
-        types::planted!(self.claim.take_if(|_| state.planted == Some(crate::Planted::ClaimedTooMuch)));
+        types::planted!(self.claim.take_if(|_| state.planted == Some(types::Planted::ClaimedTooMuch)));
         self.claim.get_or_insert(known);
         for (node, theirs) in nodes.iter().zip(digests) {
             self.nodes.remove(node);

@@ -57,8 +57,6 @@ mod message;
 mod outbox;
 mod parts;
 mod placement;
-#[cfg(feature = "planted")]
-mod planted;
 mod record;
 mod remote;
 mod replica;
@@ -76,8 +74,6 @@ pub use convergence::{Convergence, PeerStatus};
 pub use listing::Span;
 pub use long::LongValue;
 pub use placement::{CopyCounts, Placement};
-#[cfg(feature = "planted")]
-pub use planted::Planted;
 pub use record::Change;
 pub use remote::{decode_reply, encode_reply};
 pub use replica::Replica;

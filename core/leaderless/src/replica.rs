@@ -249,7 +249,7 @@ impl Replica {
             }
             Input::Written { records } => self.written(now, records, rows)?,
         }
-        types::planted!(if self.state.planted == Some(crate::Planted::DotReused) {
+        types::planted!(if self.state.planted == Some(types::Planted::DotReused) {
             let records = self.unwritten.len();
             self.early += records;
             self.written(now, records, rows)?;
@@ -465,7 +465,7 @@ impl Replica {
                 if have.is_urgent || self.outbox.was_away(from) {
                     self.owed.insert(from);
                 }
-                types::planted!(if self.state.planted == Some(crate::Planted::AgeByArrival) {
+                types::planted!(if self.state.planted == Some(types::Planted::AgeByArrival) {
                     self.fresh.was_asked(now.mono_ms, have.answers);
                 });
                 self.fresh.heard(from, &have, self.outbox.generation());
@@ -534,7 +534,7 @@ impl Replica {
 
     #[cfg(feature = "planted")]
     fn planted_write(&self, mut write: Write) -> Write {
-        if self.state.planted == Some(crate::Planted::CausesIgnored) {
+        if self.state.planted == Some(types::Planted::CausesIgnored) {
             let own = types::clock::Dot { counter: write.dot.counter - 1, ..write.dot };
             write.after = VersionVector::default();
             write.after.add(own).expect("it is one actor");

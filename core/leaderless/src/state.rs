@@ -63,7 +63,7 @@ pub(crate) struct State {
     /// Whether the replica joined the group later, and has copied its data.
     pub is_filled: bool,
     #[cfg(feature = "planted")]
-    pub planted: Option<crate::Planted>,
+    pub planted: Option<types::Planted>,
 }
 
 /// Takes a key and the fingerprint of its value, and returns whether to continue.
@@ -388,14 +388,14 @@ impl State {
             return Ok(Effect::Ahead(ahead));
         }
         types::planted!(
-            if self.planted == Some(crate::Planted::ContextIgnored) && self.kind == Kind::Siblings {
+            if self.planted == Some(types::Planted::ContextIgnored) && self.kind == Kind::Siblings {
                 value.clear(dot).map_err(too_many)?;
             }
         );
         let rules = self.rules;
         types::planted!(let rules = match self.planted {
-            Some(crate::Planted::ExpiryNotInherited) if value.expires().is_some() => Rules::Plain,
-            Some(crate::Planted::ScoreIncrementAssigns) if self.kind == Kind::SortedSet => Rules::Plain,
+            Some(types::Planted::ExpiryNotInherited) if value.expires().is_some() => Rules::Plain,
+            Some(types::Planted::ScoreIncrementAssigns) if self.kind == Kind::SortedSet => Rules::Plain,
             _ => rules,
         });
         let (answers, delta) = match change {
@@ -409,7 +409,7 @@ impl State {
             Change::End if value.next_end().is_none_or(|(at_ms, _)| at.wall_ms() < at_ms) => {
                 return Ok(Effect::Unchanged);
             }
-            Change::End if types::has_bug!(self.planted == Some(crate::Planted::ExpiredInSilence)) => {
+            Change::End if types::has_bug!(self.planted == Some(types::Planted::ExpiredInSilence)) => {
                 self.keep(rows, key, StoredValue { value: Value::new(self.kind), parts, print, noted })?;
                 return Ok(Effect::Unchanged);
             }
@@ -440,7 +440,7 @@ impl State {
         let mut kept = self.kept(rows, &write.key, write.delta.names())?;
         let before = kept.value.unread();
         kept.value.merge_delta(self.history(), &write.delta).map_err(too_many)?;
-        types::planted!(if self.planted == Some(crate::Planted::LastWriteWins) {
+        types::planted!(if self.planted == Some(types::Planted::LastWriteWins) {
             kept.value = Value::new(self.kind);
             kept.value.merge_delta(&VersionVector::default(), &write.delta).map_err(too_many)?;
         });
@@ -457,7 +457,7 @@ impl State {
         before: &[HiddenAssignment],
         value: &Value,
     ) -> Result<(), ReplicaFailure<R::Error>> {
-        types::planted!(if self.planted == Some(crate::Planted::SupersededInSilence) {
+        types::planted!(if self.planted == Some(types::Planted::SupersededInSilence) {
             return Ok(());
         });
         self.list.merged(rows, key, before, value.unread())
@@ -465,7 +465,7 @@ impl State {
 
     /// The changes that count as seen for every key when another replica's copy is merged.
     fn history(&self) -> &VersionVector {
-        types::planted!(if self.planted == Some(crate::Planted::DeletionForgotten) {
+        types::planted!(if self.planted == Some(types::Planted::DeletionForgotten) {
             static NOTHING: std::sync::LazyLock<VersionVector> =
                 std::sync::LazyLock::new(VersionVector::default);
             return &NOTHING;

@@ -40,7 +40,7 @@ impl NodeClock {
 
     /// The timestamp of an answer.
     pub(crate) fn answer_hlc(&mut self, _config: &NodeConfig) -> Hlc {
-        types::planted!(if _config.has_bug(raft_group::Planted::HlcIsWallClock) {
+        types::planted!(if _config.has_bug(types::Planted::HlcIsWallClock) {
             return Hlc::at_ms(self.wall_ms);
         });
         self.tick()
@@ -49,7 +49,7 @@ impl NodeClock {
     /// Observes a session's timestamp, and returns the timestamp of an answer. `None` if the session is too far ahead,
     /// which only [`NodeClock::observe`] counts.
     pub(crate) fn shared_answer_hlc(&self, now: Now, _config: &NodeConfig, session: Hlc) -> Option<Hlc> {
-        types::planted!(if _config.has_bug(raft_group::Planted::HlcIsWallClock) {
+        types::planted!(if _config.has_bug(types::Planted::HlcIsWallClock) {
             return Some(Hlc::at_ms(now.wall_ms));
         });
         self.lock().observe(session, now.wall_ms).ok()

@@ -1,7 +1,6 @@
 //! Bugs of the node itself, to prove that a checker catches them.
 
-use raft_group::Planted;
-use types::GroupId;
+use types::{GroupId, Planted};
 
 use crate::{api::NodeConfig, directory::Directory, request::RequestIds, router::Router};
 

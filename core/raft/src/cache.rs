@@ -42,7 +42,7 @@ pub(crate) struct LogCache {
     snapshot_members: Members,
     wants_checkpoint: AtomicBool,
     #[cfg(feature = "planted")]
-    planted: Option<crate::Planted>,
+    planted: Option<types::Planted>,
 }
 
 impl LogCache {
@@ -69,7 +69,7 @@ impl LogCache {
 
     /// The same cache with a planted bug.
     #[cfg(feature = "planted")]
-    pub fn with(self, planted: Option<crate::Planted>) -> LogCache {
+    pub fn with(self, planted: Option<types::Planted>) -> LogCache {
         LogCache { planted, ..self }
     }
 
@@ -240,7 +240,7 @@ impl Storage for LogCache {
         let index = self.snapshot.index;
         // The receiver's engine ignores a snapshot whose members lack the receiver.
         let has_receiver = self.snapshot_members.all().any(|member| member.id.0 == to)
-            || types::has_bug!(self.planted == Some(crate::Planted::SnapshotLacksReceiver));
+            || types::has_bug!(self.planted == Some(types::Planted::SnapshotLacksReceiver));
         if index == 0 || index < request_index || index < self.start.index || !has_receiver {
             self.wants_checkpoint.store(true, Ordering::Relaxed);
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));

@@ -6,9 +6,6 @@
 use types::members::is_members_entry;
 use types::{Entry, GroupId, HardState, LogPosition, Members, NodeId, ReplicaId};
 
-#[cfg(feature = "planted")]
-use crate::planted::Planted;
-
 /// One group's configuration on one node.
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
@@ -35,7 +32,7 @@ pub struct GroupConfig {
     pub seed: u64,
     /// The planted bug.
     #[cfg(feature = "planted")]
-    pub planted: Option<Planted>,
+    pub planted: Option<types::Planted>,
 }
 
 /// The log that recovery found on disk.

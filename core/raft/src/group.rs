@@ -93,8 +93,8 @@ pub struct RaftGroup {
     /// Messages whose writes are durable, for the next poll.
     pub(crate) released: Vec<eraftpb::Message>,
     #[cfg(feature = "planted")]
-    pub(crate) planted: Option<crate::Planted>,
-    /// The ID under which a replica with [`crate::Planted::ReplicaIdReused`] responds.
+    pub(crate) planted: Option<types::Planted>,
+    /// The ID under which a replica with [`types::Planted::ReplicaIdReused`] responds.
     #[cfg(feature = "planted")]
     pub(crate) addressed_as: Option<ReplicaId>,
 }
@@ -240,7 +240,7 @@ impl RaftGroup {
     pub fn step(&mut self, now_ms: u64, from: NodeId, message: RaftMessage) -> Result<(), StepError> {
         types::planted!(self.read_lease.came(now_ms));
         let addressee = ReplicaId::from_field(message.to_replica, self.own.node);
-        let is_reused = types::has_bug!(self.planted == Some(crate::Planted::ReplicaIdReused));
+        let is_reused = types::has_bug!(self.planted == Some(types::Planted::ReplicaIdReused));
         types::planted!(if is_reused {
             self.addressed_as = Some(addressee);
         });
@@ -324,7 +324,7 @@ impl RaftGroup {
             return Err(ReadError::NotReady);
         }
         self.reads_asked += 1;
-        types::planted!(if self.planted == Some(crate::Planted::ReadContextReused) {
+        types::planted!(if self.planted == Some(types::Planted::ReadContextReused) {
             self.reads_asked = 1;
         });
         self.read_lease.ask(raft.term, self.reads_asked, now_ms);
@@ -340,7 +340,7 @@ impl RaftGroup {
         let index = self.committed_in_term()?;
         // A follower may have applied a committed change before this leader, and may now be the sole voter.
         let is_changing = self.engine.store().first_pending_change().is_some_and(|change| change <= index);
-        if is_changing && !types::has_bug!(self.planted == Some(crate::Planted::LeaseOutlivesChange)) {
+        if is_changing && !types::has_bug!(self.planted == Some(types::Planted::LeaseOutlivesChange)) {
             return None;
         }
         Some(LeasedRead { index, left_ms: self.read_lease.left_ms(self.term(), now_ms)? })

@@ -38,8 +38,6 @@ mod timeout;
 pub use config::{GroupConfig, RecoverError, RecoveredLog};
 pub use group::{RaftGroup, ReadError};
 pub use output::{GroupOutput, GroupReady};
-#[cfg(feature = "planted")]
-pub use planted::Planted;
 pub use propose::{ProposalPosition, ProposeError};
 pub use read_lease::LeasedRead;
 pub use status::{GroupStatus, Progress};

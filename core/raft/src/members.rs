@@ -60,7 +60,7 @@ impl RaftGroup {
         }
         let invalid = |reason| ProposeError::InvalidMembers { reason };
         next.check().map_err(invalid)?;
-        if !types::has_bug!(self.planted == Some(crate::Planted::JointSkipped)) {
+        if !types::has_bug!(self.planted == Some(types::Planted::JointSkipped)) {
             self.members.check_change(&next).map_err(invalid)?;
         }
         self.append(vec![next.to_entry().into()])
@@ -79,7 +79,7 @@ impl RaftGroup {
         }
         assert_eq!(members.check(), Ok(()), "applied members are valid");
         self.set_members(members.clone());
-        if !types::has_bug!(self.planted == Some(crate::Planted::LeaseOutlivesChange)) {
+        if !types::has_bug!(self.planted == Some(types::Planted::LeaseOutlivesChange)) {
             self.read_lease.end();
         }
         let is_voter = self.is_voter();

@@ -47,7 +47,7 @@ pub(crate) struct ReadLease {
     /// Whether leadership is being transferred, or was in this term.
     handed_over: bool,
     #[cfg(feature = "planted")]
-    planted: Option<crate::Planted>,
+    planted: Option<types::Planted>,
     /// Arrival time of the last message.
     #[cfg(feature = "planted")]
     came_ms: u64,
@@ -73,8 +73,8 @@ impl ReadLease {
 
     /// The same state with a planted bug.
     #[cfg(feature = "planted")]
-    pub fn with(mut self, planted: Option<crate::Planted>) -> ReadLease {
-        if planted == Some(crate::Planted::StartedVotesAtOnce) {
+    pub fn with(mut self, planted: Option<types::Planted>) -> ReadLease {
+        if planted == Some(types::Planted::StartedVotesAtOnce) {
             self.refuse_until_ms = 0;
         }
         self.planted = planted;
@@ -91,7 +91,7 @@ impl ReadLease {
     /// refuses to vote for longer, even on a clock that is faster by one part in [`READ_LEASE_DRIFT`]. A
     /// millisecond is subtracted for rounding.
     pub fn lasts_ms(&self) -> u64 {
-        types::planted!(if self.planted == Some(crate::Planted::LeaseOutlastsRefusal) {
+        types::planted!(if self.planted == Some(types::Planted::LeaseOutlastsRefusal) {
             return 2 * self.vote_refusal_ms;
         });
         let surely_ms = self.vote_refusal_ms.saturating_sub(1);
@@ -111,7 +111,7 @@ impl ReadLease {
 
     /// Whether this node must neither vote nor campaign now.
     pub fn refuses_votes(&self, now_ms: u64) -> bool {
-        types::planted!(if self.planted == Some(crate::Planted::VotesNotRefused) {
+        types::planted!(if self.planted == Some(types::Planted::VotesNotRefused) {
             return false;
         });
         now_ms < self.refuse_until_ms
@@ -129,7 +129,7 @@ impl ReadLease {
         let confirmed = std::mem::replace(&mut self.asked, later);
         if let Some(asked_ms) = confirmed.get(&round) {
             types::planted!(let asked_ms = match self.planted {
-                Some(crate::Planted::LeaseFromConfirmation) => &self.came_ms,
+                Some(types::Planted::LeaseFromConfirmation) => &self.came_ms,
                 _ => asked_ms,
             });
             self.confirmed_ms = self.confirmed_ms.max(Some(*asked_ms));
@@ -156,7 +156,7 @@ impl ReadLease {
     /// Remaining time of this node's lease if it leads in this term; `None` if it has none.
     pub fn left_ms(&self, term: u64, now_ms: u64) -> Option<u64> {
         let handed_over = self.handed_over;
-        types::planted!(let handed_over = handed_over && self.planted != Some(crate::Planted::LeaseOutlivesHandOver));
+        types::planted!(let handed_over = handed_over && self.planted != Some(types::Planted::LeaseOutlivesHandOver));
         let confirmed_ms = self.confirmed_ms.filter(|_| self.term == term && !handed_over)?;
         confirmed_ms.saturating_add(self.lasts_ms()).checked_sub(now_ms).filter(|left_ms| *left_ms > 0)
     }

@@ -78,7 +78,7 @@ impl RaftGroup {
         if !is_idle || !self.is_commit_unwritten() {
             return;
         }
-        types::planted!(if self.planted == Some(crate::Planted::CommitWrittenLate) {
+        types::planted!(if self.planted == Some(types::Planted::CommitWrittenLate) {
             return;
         });
         self.commit_unwritten_ticks = 0;
@@ -151,7 +151,7 @@ impl RaftGroup {
                     messages: later,
                 });
                 types::planted!(
-                    if self.planted == Some(crate::Planted::AckBeforeFsync) && !self.installing() {
+                    if self.planted == Some(types::Planted::AckBeforeFsync) && !self.installing() {
                         self.persisted(number);
                         for message in std::mem::take(&mut self.released) {
                             self.emit(message, out);
@@ -193,7 +193,7 @@ impl RaftGroup {
         let reset = install.or(reset_first);
         let entries = cache.append(&ready.take_entries());
         let changed = reset.is_some() || hard_state != self.written_hard_state;
-        types::planted!(let changed = changed || self.planted == Some(crate::Planted::TermNotPersisted));
+        types::planted!(let changed = changed || self.planted == Some(types::Planted::TermNotPersisted));
         self.written_hard_state = hard_state;
         types::planted!(let hard_state = self.damaged_hard_state(hard_state));
         let hard_state = changed.then_some(hard_state);

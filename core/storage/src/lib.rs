@@ -11,8 +11,6 @@ pub mod mem_files;
 pub mod overlay_files;
 pub mod own_disk;
 pub mod peer_records;
-#[cfg(feature = "planted")]
-pub mod planted;
 pub mod records;
 pub mod reserve;
 pub mod rows;

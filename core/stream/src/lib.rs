@@ -6,7 +6,7 @@ compile_error!("feature `planted` contains deliberate bugs: it needs debug asser
 /// Whether a deliberate bug acts: `false` in builds without bugs.
 macro_rules! has_bug {
     ($bug:ident) => {
-        types::has_bug!(storage::planted::StreamBug::$bug.is_planted())
+        types::has_bug!(types::Planted::$bug.is_planted())
     };
 }
 

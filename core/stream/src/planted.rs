@@ -1,7 +1,7 @@
-//! Those deliberate bugs of [`storage::planted`] whose code is too long to be inline.
+//! Those [deliberate bugs](Planted) of streams whose code is too long to be inline.
 
 use bytes::Bytes;
-use storage::planted::StreamBug;
+use types::Planted;
 
 use crate::{
     FetchedBatches,
@@ -10,7 +10,7 @@ use crate::{
 
 /// The batch that a reader receives. The planted bug shifts its offsets by one.
 pub fn shifted(batch: Bytes, header: &Header, start: u64) -> Bytes {
-    if start == 0 || !StreamBug::OffsetsFromIndexes.is_planted() {
+    if start == 0 || !Planted::OffsetsFromIndexes.is_planted() {
         return batch;
     }
     let mut batch = batch.to_vec();

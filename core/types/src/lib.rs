@@ -2,6 +2,9 @@
 //!
 //! Nothing here performs I/O, reads a clock or allocates without a stated bound.
 
+#[cfg(all(feature = "planted", not(debug_assertions)))]
+compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
+
 pub mod bucket;
 pub mod clock;
 pub mod contract;
@@ -34,6 +37,8 @@ pub use ids::{ClusterId, GroupId, NodeId};
 pub use lease::LeaseId;
 pub use limits::Limits;
 pub use members::{Members, Replica, ReplicaId};
+#[cfg(feature = "planted")]
+pub use planted::catalogue::Planted;
 pub use receipt::{Acks, Degraded, Guarantee, ReadLease, Receipt, Role};
 pub use session::SessionToken;
 pub use shard::{has_tag, shard_of};

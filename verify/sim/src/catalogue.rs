@@ -13,8 +13,8 @@ use std::{
     thread,
 };
 
-use raft_group::Planted;
 use serde::Serialize;
+use types::Planted;
 
 use crate::{
     checks::invariants::{FAMILIES, OmittedInvariants},

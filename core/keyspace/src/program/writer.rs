@@ -96,7 +96,7 @@ impl<'a> Writer<'a> {
             old,
             KeyRecord { collection, deadline: old.deadline.filter(|_| kept.deadline) },
         )?;
-        if kept.collection || types::has_bug!(storage::planted::StreamBug::PutKeepsPages.is_planted()) {
+        if kept.collection || types::has_bug!(types::Planted::PutKeepsPages.is_planted()) {
             return Ok(());
         }
         old.collection.map_or(Ok(()), |collection| self.drop_collection(collection))

@@ -62,7 +62,7 @@ impl Replica {
                 && is_other
                 && peer.holds(actor) == self.state.seen.get(actor)
         };
-        types::has_bug!(self.state.planted == Some(crate::Planted::FloorDroppedEarly))
+        types::has_bug!(self.state.planted == Some(types::Planted::FloorDroppedEarly))
             || self.state.actor == Some(actor)
             || self.outbox.peers.values().all(agrees)
     }

@@ -173,7 +173,7 @@ impl Replica {
         let Entry::Occupied(mut reading) = self.requests.reading.entry(question) else { return Ok(()) };
         types::planted!(let nothing = KnownChanges::default());
         types::planted!(let (known, value) = match self.state.planted {
-            Some(crate::Planted::CopiesNotMerged) => (&nothing, None),
+            Some(types::Planted::CopiesNotMerged) => (&nothing, None),
             _ => (known, value),
         });
         reading.get_mut().merge(known, value)?;

@@ -156,7 +156,7 @@ impl Replica {
         }
         let bytes = exchange::fetch(question, leaves, self.limits.answer_bytes, &self.state, rows)?.encode();
         match self.conditions.chunk_bytes(bytes.len()) {
-            Some(_) if types::has_bug!(self.state.planted == Some(crate::Planted::LongValueDropped)) => {}
+            Some(_) if types::has_bug!(self.state.planted == Some(types::Planted::LongValueDropped)) => {}
             Some(chunk_bytes) => {
                 self.long_responses.insert(now.mono_ms, to, question, bytes, chunk_bytes);
                 self.send_chunk(now, (to, question), 0);

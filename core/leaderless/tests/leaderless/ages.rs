@@ -89,7 +89,7 @@ fn the_planted_age_by_arrival_is_noticed() {
         let run = || {
             let mut world = World::new(Kind::Set, 3, Limits::default(), seed);
             if is_planted {
-                world.plant(leaderless::Planted::AgeByArrival);
+                world.plant(types::Planted::AgeByArrival);
             }
             suffer(world)
         };

@@ -217,7 +217,7 @@ fn the_planted_silence_of_expiry_is_noticed() {
         let run = || {
             let mut run = Run::new(3, seed);
             if is_planted {
-                run.world.plant(leaderless::Planted::ExpiredInSilence);
+                run.world.plant(types::Planted::ExpiredInSilence);
             }
             run.suffer(1_000);
             run.check();

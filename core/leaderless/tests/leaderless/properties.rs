@@ -392,8 +392,8 @@ proptest! {
 #[cfg(feature = "planted")]
 #[test]
 fn planted_bugs_are_noticed() {
-    use leaderless::Planted;
     use std::panic::{AssertUnwindSafe, catch_unwind};
+    use types::Planted;
 
     let fails = |seed: u64, bug: Option<Planted>| {
         let run = || {
@@ -409,16 +409,16 @@ fn planted_bugs_are_noticed() {
     };
     // Values here are maps of counters and sets. Other kinds of values, and the age of copies, have their own test
     // files. The simulator catches the bugs of increments.
-    let elsewhere = [
-        Planted::SupersededInSilence,
-        Planted::ContextIgnored,
-        Planted::ExpiredInSilence,
-        Planted::AgeByArrival,
-        Planted::FloorDroppedEarly,
-        Planted::ExpiryNotInherited,
-        Planted::ScoreIncrementAssigns,
+    let bugs = [
+        Planted::DeletionForgotten,
+        Planted::DotReused,
+        Planted::LastWriteWins,
+        Planted::ClaimedTooMuch,
+        Planted::CausesIgnored,
+        Planted::CopiesNotMerged,
+        Planted::LongValueDropped,
     ];
-    for bug in Planted::ALL.iter().filter(|bug| !elsewhere.contains(bug)) {
+    for bug in &bugs {
         let noticed = (0..100).find_map(|seed| Some((seed, fails(seed, Some(*bug))?)));
         let (seed, why) = noticed.unwrap_or_else(|| panic!("{bug:?} is not noticed"));
         println!("{bug:?}: seed {seed}: {why}");

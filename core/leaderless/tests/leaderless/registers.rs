@@ -200,7 +200,7 @@ fn the_planted_silence_is_noticed() {
         let run = || {
             let mut run = Run::new(3, seed);
             if is_planted {
-                run.world.plant(leaderless::Planted::SupersededInSilence);
+                run.world.plant(types::Planted::SupersededInSilence);
             }
             run.suffer(1_000);
             run.check();

@@ -219,7 +219,7 @@ fn the_planted_disregard_of_contexts_is_noticed() {
         let run = || {
             let mut run = Run::new(3, seed);
             if is_planted {
-                run.world.plant(leaderless::Planted::ContextIgnored);
+                run.world.plant(types::Planted::ContextIgnored);
             }
             run.suffer(1_000);
             run.check();

@@ -34,7 +34,7 @@ pub struct NodeConfig {
     pub scripts: Option<ScriptsFactory>,
     /// A bug to run with, in builds made to prove that the checkers catch it.
     #[cfg(feature = "planted")]
-    pub planted: Option<raft_group::Planted>,
+    pub planted: Option<types::Planted>,
 }
 
 impl NodeConfig {
@@ -61,7 +61,7 @@ impl NodeConfig {
 
     /// Whether the node runs with this bug.
     #[cfg(feature = "planted")]
-    pub(crate) fn has_bug(&self, bug: raft_group::Planted) -> bool {
+    pub(crate) fn has_bug(&self, bug: types::Planted) -> bool {
         self.planted == Some(bug)
     }
 

@@ -242,7 +242,7 @@ impl Catalog {
 
     /// Whether any member last reported an older version than the newest that this node knows.
     fn runs_older(&self, config: &NodeConfig, topology: &Topology) -> bool {
-        types::planted!(if config.has_bug(raft_group::Planted::FinalizedUnasked) {
+        types::planted!(if config.has_bug(types::Planted::FinalizedUnasked) {
             return false;
         });
         let newest = config.newest_version;
@@ -258,7 +258,7 @@ impl Catalog {
         topology: &Topology,
         version: u32,
     ) -> Option<Problem> {
-        types::planted!(if config.has_bug(raft_group::Planted::FinalizedUnasked) {
+        types::planted!(if config.has_bug(types::Planted::FinalizedUnasked) {
             return None;
         });
         let refused = |message: String, next_step: &str| {

@@ -86,7 +86,7 @@ pub(crate) fn deleted_names(
         recorded.iter().map(|found| (found.name.as_str(), found.group)).collect();
     let by_name = types::has_bug!(matches!(
         _config.planted,
-        Some(raft_group::Planted::DeletionMissed | raft_group::Planted::GroupByCount)
+        Some(types::Planted::DeletionMissed | types::Planted::GroupByCount)
     ));
     let stays =
         |name: &str, own: &Keyspace| living.get(name).is_some_and(|group| *group == own.group || by_name);

@@ -51,7 +51,7 @@ impl Isolation {
     pub fn follow(&mut self, context: &EngineContext<'_>, members: &Members, after_ms: Option<u64>) -> bool {
         let now = context.now;
         let passed_ms = now.mono_ms - std::mem::replace(&mut self.followed_ms, now.mono_ms);
-        let counts_peers = !types::has_bug!(context.has_bug(raft_group::Planted::DegradesBesideAMajority));
+        let counts_peers = !types::has_bug!(context.has_bug(types::Planted::DegradesBesideAMajority));
         let is_reached =
             |node: NodeId| node == context.config.node || counts_peers && self.reaches(now, node);
         if after_ms.is_none() || self.no_leader_since_ms.is_none() || members.is_quorum(is_reached) {

@@ -97,7 +97,7 @@ impl PendingLog {
             drawn: BTreeMap::new(),
             reconciled: VecDeque::new(),
         };
-        types::planted!(if context.has_bug(raft_group::Planted::ProvisionalLogInMemory) {
+        types::planted!(if context.has_bug(types::Planted::ProvisionalLogInMemory) {
             return Ok(log);
         });
         let mut loaded = Ok(());

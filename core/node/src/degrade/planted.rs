@@ -5,10 +5,9 @@ use keyspace::{
     entry::{decode_entry, encode_entry},
     provisional::{Base, Difference, ProvisionalCommand, Records, Verdict, Write},
 };
-use raft_group::Planted;
 use storage::{ReadRows, StoreError};
 use types::{
-    Entry, GroupId, Guarantee,
+    Entry, GroupId, Guarantee, Planted,
     contract::{Read, Reconcile},
 };
 use wire::message::ProvisionalSync;

@@ -174,7 +174,7 @@ impl EngineContext<'_> {
 
     /// Whether the node runs with this bug.
     #[cfg(feature = "planted")]
-    pub fn has_bug(&self, bug: raft_group::Planted) -> bool {
+    pub fn has_bug(&self, bug: types::Planted) -> bool {
         self.config.has_bug(bug)
     }
 }

@@ -120,7 +120,7 @@ impl EngineContext<'_> {
         members: &Members,
         command: &Command,
     ) -> Option<Problem> {
-        types::planted!(if self.has_bug(raft_group::Planted::DeletesNeedRoom)
+        types::planted!(if self.has_bug(types::Planted::DeletesNeedRoom)
             && self.room() < SpaceLevel::Everything
         {
             return Some(problems::no_space(&[self.config.node]));

@@ -100,7 +100,7 @@ impl LeaderlessGroups {
             // 48 bits, because a session token holds one such ID per replica.
             new_actor: random.next_u64() >> 16,
             #[cfg(feature = "planted")]
-            planted: replica_bug(context.config.planted),
+            planted: context.config.planted,
         };
         // The next tick says whether the clock is trusted.
         self.replicas.follow(conditions::conditions(context, false));
@@ -280,11 +280,4 @@ impl LeaderlessGroups {
             }
         }
     }
-}
-
-/// The bug of leaderless replicas that has the same name as the node's.
-#[cfg(feature = "planted")]
-fn replica_bug(planted: Option<raft_group::Planted>) -> Option<leaderless::Planted> {
-    let name = format!("{:?}", planted?);
-    leaderless::Planted::ALL.iter().copied().find(|bug| format!("{bug:?}") == name)
 }

@@ -227,7 +227,7 @@ impl LeaderlessGroups {
         ask: &LeaderlessRequest,
     ) -> Result<(), Fatal> {
         let is_new = ask.to_boot == context.boot && self.remote.seen.first_time(from, ask.boot, ask.id);
-        types::planted!(let is_new = is_new || context.has_bug(raft_group::Planted::AskTakenTwice));
+        types::planted!(let is_new = is_new || context.has_bug(types::Planted::AskTakenTwice));
         if !is_new {
             return Ok(());
         }

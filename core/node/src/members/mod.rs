@@ -39,7 +39,7 @@ impl Peers {
         if is_back {
             self.suspicion.on_back(from);
         }
-        types::planted!(if _config.has_bug(raft_group::Planted::SuspicionStays)
+        types::planted!(if _config.has_bug(types::Planted::SuspicionStays)
             && self.suspicion.suspects(now, from)
         {
             return is_back;
@@ -83,7 +83,7 @@ impl Peers {
 
     /// Whether all peers that keep running have released this node.
     pub fn have_released(&self, now: Now, config: &NodeConfig, topology: &Topology) -> bool {
-        types::planted!(if config.has_bug(raft_group::Planted::StopsUnreleased) {
+        types::planted!(if config.has_bug(types::Planted::StopsUnreleased) {
             return true;
         });
         topology

@@ -102,7 +102,7 @@ impl WallClocks {
 
     /// The time that the node uses: its own, or the time of a majority that disagrees with it.
     pub fn corrected(&self, own: Now, _config: &NodeConfig, topology: &Topology) -> Now {
-        types::planted!(if _config.has_bug(raft_group::Planted::WrongClockTrusted) {
+        types::planted!(if _config.has_bug(types::Planted::WrongClockTrusted) {
             return own;
         });
         let others = || self.readings.values().filter(|reading| !reading.agrees(own, own.wall_ms));

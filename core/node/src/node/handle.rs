@@ -90,7 +90,7 @@ impl Node {
 
     fn on_tick(&mut self, now: Now) -> Result<(), Fatal> {
         self.peers.on_tick(now);
-        types::planted!(if self.config.has_bug(raft_group::Planted::SuspicionElects) {
+        types::planted!(if self.config.has_bug(types::Planted::SuspicionElects) {
             for peer in self.peers_heard(now).into_iter().filter(|peer| peer.suspected) {
                 self.on_peer_down(now, peer.node);
             }
@@ -188,7 +188,7 @@ impl Node {
         self.catalog.on_peer_down(peer);
         self.with_engines(now, |engines, context| engines.on_peer_down(context, peer));
         for id in self.router.forwarded_to(peer) {
-            types::planted!(if self.config.has_bug(raft_group::Planted::ProgramResentInSameTerm)
+            types::planted!(if self.config.has_bug(types::Planted::ProgramResentInSameTerm)
                 && self.router.awaits_log(id)
             {
                 self.router.retry(id, 0);
@@ -201,7 +201,7 @@ impl Node {
     }
 
     fn on_space(&mut self, now: Now, free_bytes: u64, log_is_full: bool) {
-        types::planted!(if self.config.has_bug(raft_group::Planted::RoomNeverNoticed)
+        types::planted!(if self.config.has_bug(types::Planted::RoomNeverNoticed)
             && self.disk.room() == crate::SpaceLevel::Nothing
         {
             return;

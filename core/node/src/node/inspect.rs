@@ -85,7 +85,7 @@ impl Node {
 
     /// Keyspaces with a shard that has had no leader for `no_quorum_after_ms`. Waiting clients must be notified.
     pub fn without_leader(&self, now: Now) -> BTreeSet<String> {
-        types::planted!(if self.config.has_bug(raft_group::Planted::NoLeaderUnsaid) {
+        types::planted!(if self.config.has_bug(types::Planted::NoLeaderUnsaid) {
             return BTreeSet::new();
         });
         self.engines.raft.without_leader(now, self.config.timing.no_quorum_after_ms)

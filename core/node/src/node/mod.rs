@@ -82,7 +82,7 @@ impl Node {
     /// # Errors
     /// When the log and the state store do not fit together. Nothing on disk is changed.
     pub fn recover(now: Now, config: NodeConfig, log: RecoveredWal, store: Store) -> Result<Node, Fatal> {
-        types::planted!(storage::planted::plant(config.planted.map(|bug| format!("{bug:?}")).as_deref()));
+        types::planted!(types::Planted::plant(config.planted));
         let boot = ChaCha8Rng::seed_from_u64(config.seed).next_u64();
         let mut node = Node {
             boot,

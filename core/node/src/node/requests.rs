@@ -156,7 +156,7 @@ impl Node {
     /// Refuses the requests whose deadline has come, and those whose group has had no leader for too long.
     pub(super) fn expire(&mut self, now: Now) {
         for id in self.router.due(self.config.late_ms(now)) {
-            types::planted!(if self.config.has_bug(raft_group::Planted::LateUnanswered) {
+            types::planted!(if self.config.has_bug(types::Planted::LateUnanswered) {
                 self.router.remove(id);
                 continue;
             });

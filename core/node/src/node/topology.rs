@@ -200,7 +200,7 @@ impl Node {
                 && engines.leaderless.has_handed_over(context);
             let may_have_drained = is_leaving && report.is_settled() && !topology.is_moving;
             let is_drained = may_have_drained
-                && (types::has_bug!(context.has_bug(raft_group::Planted::RetiredBeforeDrained))
+                && (types::has_bug!(context.has_bug(types::Planted::RetiredBeforeDrained))
                     || (engines.leaderless.is_drained(context) && engines.are_shards_drained(context)?));
             Ok(NodeReport { has_handed_over, is_drained, ..report })
         })

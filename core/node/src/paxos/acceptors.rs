@@ -162,7 +162,7 @@ impl PaxosGroups {
         };
         let has_room = context.room() >= needed && !memtable_full;
         types::planted!(if matches!(question, AcceptorRequest::Accept { .. })
-            && context.has_bug(raft_group::Planted::OldBallotAccepted)
+            && context.has_bug(types::Planted::OldBallotAccepted)
         {
             acceptor = Acceptor::default();
         });
@@ -200,7 +200,7 @@ impl PaxosGroups {
         if acceptor == before {
             return Ok(Some((index, reply)));
         }
-        types::planted!(if changes.is_empty() && context.has_bug(raft_group::Planted::PromiseNotPersisted) {
+        types::planted!(if changes.is_empty() && context.has_bug(types::Planted::PromiseNotPersisted) {
             return Ok(Some((index, reply)));
         });
         if !has_room {
@@ -241,7 +241,7 @@ impl PaxosGroups {
                 Err(refused) => return Ok(Some((index, Reply::Refused { promised: refused.promised }))),
             }
         }
-        types::planted!(if context.has_bug(raft_group::Planted::DeletionForgottenAtOnce) {
+        types::planted!(if context.has_bug(types::Planted::DeletionForgottenAtOnce) {
             return Ok(Some((index, Reply::Accepted)));
         });
         if floor.above(ballot, revision) != floor {
@@ -264,7 +264,7 @@ impl PaxosGroups {
     ) -> Result<Option<(u64, Reply)>, AcceptorError> {
         let ((own, _), (floor, _)) = (acceptor(context.store, group, key)?, floor(context.store, group)?);
         let is_there = context.store.meta(group, &record_key(key))?.is_some();
-        types::planted!(let floor = if context.has_bug(raft_group::Planted::DeletionForgottenAtOnce) {
+        types::planted!(let floor = if context.has_bug(types::Planted::DeletionForgottenAtOnce) {
             floor.above(own.promised, 0)
         } else {
             floor

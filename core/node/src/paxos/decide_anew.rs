@@ -154,8 +154,8 @@ impl PaxosGroups {
             return true;
         }
         if !self.anew.is_running(Purpose::Handover { generation }) {
-            let skips_floors = types::has_bug!(context.has_bug(raft_group::Planted::FloorNotAdopted));
-            let skips_keys = types::has_bug!(context.has_bug(raft_group::Planted::KeysNotDecidedAnew));
+            let skips_floors = types::has_bug!(context.has_bug(types::Planted::FloorNotAdopted));
+            let skips_keys = types::has_bug!(context.has_bug(types::Planted::KeysNotDecidedAnew));
             let with_floors = if skips_floors { Vec::new() } else { groups.clone() };
             let with_keys = if skips_keys { Vec::new() } else { groups };
             self.anew.begin(Purpose::Handover { generation }, with_keys, &with_floors);

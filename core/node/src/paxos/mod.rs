@@ -339,7 +339,7 @@ impl PaxosGroups {
         }
         types::planted!(let reply = {
             let is_floor = reply.accepted.as_ref().is_some_and(|ballot| ballot.counter == 0);
-            let ignored = is_floor && context.has_bug(raft_group::Planted::FloorOfProposerOnly);
+            let ignored = is_floor && context.has_bug(types::Planted::FloorOfProposerOnly);
             PaxosReply { register: reply.register.filter(|_| !ignored), ..reply }
         });
         let (key, round) = (reply.key.clone(), reply.round);
@@ -375,7 +375,7 @@ impl PaxosGroups {
             rounds,
             random,
             #[cfg(feature = "planted")]
-            reads_unfinished: context.has_bug(raft_group::Planted::ReadLeavesRoundOpen),
+            reads_unfinished: context.has_bug(types::Planted::ReadLeavesRoundOpen),
         };
         let mut out = Vec::new();
         let mut accused = None;

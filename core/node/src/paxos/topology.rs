@@ -78,7 +78,7 @@ impl PaxosGroups {
     ) -> Result<bool, AcceptorError> {
         let topology = context.directory.topology();
         if generation < topology.generation()
-            && !types::has_bug!(context.has_bug(raft_group::Planted::GenerationNotChecked))
+            && !types::has_bug!(context.has_bug(types::Planted::GenerationNotChecked))
         {
             return Ok(false);
         }

@@ -356,7 +356,7 @@ impl RaftGroups {
     }
 
     fn forget_leases(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
-        types::planted!(if context.config.planted == Some(raft_group::Planted::LeasesOfOldTerm) {
+        types::planted!(if context.config.planted == Some(types::Planted::LeasesOfOldTerm) {
             return;
         });
         if group.leases.is_empty() {

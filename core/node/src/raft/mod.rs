@@ -198,7 +198,7 @@ impl RaftGroups {
         group.early.open = keyspace::acknowledges_early(context.store, id)?;
         group.keep_copied_blocks(context);
         self.groups.insert(Box::new(group));
-        types::planted!(planted::lose_records(context, id, raft_group::Planted::KeyApartFromEffect)?);
+        types::planted!(planted::lose_records(context, id, types::Planted::KeyApartFromEffect)?);
         Ok(())
     }
 
@@ -267,7 +267,7 @@ impl RaftGroups {
                     return Ok(NextStep::Forward(leader));
                 }
                 group.reads.for_read_index.push(id);
-                types::planted!(if context.has_bug(raft_group::Planted::QuestionJoined) {
+                types::planted!(if context.has_bug(types::Planted::QuestionJoined) {
                     planted::join_read_index(&mut group.reads);
                 });
                 Stage::ReadIndex

@@ -56,7 +56,7 @@ impl RaftGroups {
         let Some(taken) = self.requests.get(pending.id) else { return };
         let has_waited = matches!(taken.stage, Stage::PendingAck(_));
         let counts_present =
-            has_waited || types::has_bug!(context.has_bug(raft_group::Planted::AcksOfLaterMembers));
+            has_waited || types::has_bug!(context.has_bug(types::Planted::AcksOfLaterMembers));
         let committers = group.committers(pending.index, pending.term);
         let members = if counts_present { group.raft.members() } else { committers };
         let quorum = members.quorum_size();

@@ -6,9 +6,8 @@ use keyspace::{
     Command, IdempotencyKey, LeaseCommand, LeaseQuery, LeaseRecord, PutLease, Query, Txn, TxnOp,
     entry::{decode_entry, encode_entry},
 };
-use raft_group::Planted;
 use storage::{ReadRows, WriteRows};
-use types::{Acks, Contract, Entry, GroupId, LeaseId, Now, Role, limits::RESERVED_KEY_PREFIX};
+use types::{Acks, Contract, Entry, GroupId, LeaseId, Now, Planted, Role, limits::RESERVED_KEY_PREFIX};
 use values::Operation;
 
 use super::{

@@ -59,8 +59,8 @@ impl Group {
     /// earlier disk in the members, and then does not count.
     fn is_quorum_with(&self, context: &EngineContext<'_>, sender: NodeId) -> bool {
         let members = self.raft.members();
-        types::planted!(if context.has_bug(raft_group::Planted::FollowerIsMajority)
-            || (context.has_bug(raft_group::Planted::LearnerConfirmsRead) && !members.is_voter(sender))
+        types::planted!(if context.has_bug(types::Planted::FollowerIsMajority)
+            || (context.has_bug(types::Planted::LearnerConfirmsRead) && !members.is_voter(sender))
         {
             return true;
         });

@@ -42,9 +42,7 @@ impl Replicas<'_> {
         match self.directory.read_level(request) {
             Read::Strong => None,
             _ if group.is_new() => None,
-            Read::Eventual
-                if types::has_bug!(self.config.has_bug(raft_group::Planted::EventualNeedsLeader)) =>
-            {
+            Read::Eventual if types::has_bug!(self.config.has_bug(types::Planted::EventualNeedsLeader)) => {
                 None
             }
             Read::Eventual => Some(Guarantee::Eventual),
@@ -137,8 +135,7 @@ impl Replicas<'_> {
         let may_serve = |group: &&Group| id == proof.group && group.differs().is_none() && !group.is_new();
         let Some(group) = self.raft.get(id).filter(may_serve) else { return Ok(None) };
         let applied = self.store.state(id).applied_index;
-        if applied < proof.index && !types::has_bug!(self.config.has_bug(raft_group::Planted::ReadSkipsIndex))
-        {
+        if applied < proof.index && !types::has_bug!(self.config.has_bug(types::Planted::ReadSkipsIndex)) {
             types::mark!("proof_ahead_of_replica");
             return Ok(None);
         }

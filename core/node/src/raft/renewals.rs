@@ -103,7 +103,7 @@ impl Group {
         let is_covered = lease.ends_ms >= Some(needed_ms) && self.clock.is_stamped_in(self.raft.term());
         if is_covered
             || !self.clock.is_logged(context)
-            || types::has_bug!(context.has_bug(raft_group::Planted::RenewalNotLogged))
+            || types::has_bug!(context.has_bug(types::Planted::RenewalNotLogged))
         {
             return false;
         }

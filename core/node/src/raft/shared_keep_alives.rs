@@ -62,7 +62,7 @@ pub(super) fn renew(
     else {
         return Ok(None);
     };
-    types::planted!(let asked_ms = if context.has_bug(raft_group::Planted::SharedLeasesNotRenewed) { 0 } else { asked_ms });
+    types::planted!(let asked_ms = if context.has_bug(types::Planted::SharedLeasesNotRenewed) { 0 } else { asked_ms });
     let mut awaits_log = false;
     for &id in request.options.also_renew.iter().take(LEASES_MAX) {
         let found = keyspace::answer(context.store, group.id, &Query::Lease(LeaseQuery::KeepAlive { id }))?;

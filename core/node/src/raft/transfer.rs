@@ -59,7 +59,7 @@ impl RaftGroups {
 
     /// Transfers the leadership of all groups that this node leads, since it is about to stop.
     pub fn transfer_to_stop(&mut self, context: &EngineContext<'_>) {
-        types::planted!(if context.has_bug(raft_group::Planted::StopsAsLeader) {
+        types::planted!(if context.has_bug(types::Planted::StopsAsLeader) {
             return;
         });
         let leads = |group: &Group| group.raft.role() == Role::Leader && !group.raft.is_transferring();

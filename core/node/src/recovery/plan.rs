@@ -36,7 +36,7 @@ pub struct PlanRequest {
     /// The planted bug.
     #[cfg(feature = "planted")]
     #[serde(skip)]
-    pub planted: Option<raft_group::Planted>,
+    pub planted: Option<types::Planted>,
 }
 
 impl PlanRequest {
@@ -275,7 +275,7 @@ fn lost_members(
 /// Each recovery jumps twice as far as the last one, because a survivor may have missed the snapshots with the earlier
 /// jumps.
 fn jump(inspections: &[Inspection], _request: &PlanRequest) -> u64 {
-    types::planted!(if _request.planted == Some(raft_group::Planted::RecoveryReusesNumbers) {
+    types::planted!(if _request.planted == Some(types::Planted::RecoveryReusesNumbers) {
         return 1;
     });
     let recoveries =
@@ -287,7 +287,7 @@ struct Planner<'a> {
     inspections: &'a [Inspection],
     jump: u64,
     #[cfg(feature = "planted")]
-    planted: Option<raft_group::Planted>,
+    planted: Option<types::Planted>,
 }
 
 impl<'a> Planner<'a> {
@@ -309,7 +309,7 @@ impl<'a> Planner<'a> {
         let rank = |own: &GroupInspection| {
             (own.last_index > 0, !own.differs, own.last_term, own.last_index, Reverse(own.missing_bytes))
         };
-        types::planted!(if self.planted == Some(raft_group::Planted::RecoveryPicksShorterLog) {
+        types::planted!(if self.planted == Some(types::Planted::RecoveryPicksShorterLog) {
             return self.replicas(group).min_by_key(|(_, own)| rank(own)).map(|(found, _)| found);
         });
         self.replicas(group).min_by_key(|(_, own)| Reverse(rank(own))).map(|(found, _)| found)

@@ -41,7 +41,7 @@ impl Router {
         id: u64,
         group: GroupId,
     ) -> Option<Problem> {
-        types::planted!(if config.has_bug(raft_group::Planted::RefusesAtDeadline) {
+        types::planted!(if config.has_bug(types::Planted::RefusesAtDeadline) {
             return None;
         });
         let (silent_ms, waiting) = (raft.no_leader_ms(now, group)?, self.get(id)?);

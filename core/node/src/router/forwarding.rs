@@ -67,7 +67,7 @@ impl Router {
         out: &mut Outbox,
     ) -> Option<Result<Reply, Problem>> {
         types::planted!(assert!(
-            self.get(reply.id).is_some() || !config.has_bug(raft_group::Planted::LateReplyPanics),
+            self.get(reply.id).is_some() || !config.has_bug(types::Planted::LateReplyPanics),
             "an answer to nothing"
         ));
         let waiting = self.get(reply.id)?;

@@ -53,7 +53,7 @@ impl KnownPositions<'_> {
     /// The greatest real position of a group up to `index`, which this node first saw at `since_ms`. It is 0 unless the
     /// group is a Raft shard of this cluster, and `None` while that is unknown.
     pub fn real(&self, group: GroupId, index: u64, since_ms: u64) -> Option<u64> {
-        types::planted!(if self.config.has_bug(raft_group::Planted::ForeignPositionTrusted) {
+        types::planted!(if self.config.has_bug(types::Planted::ForeignPositionTrusted) {
             return Some(index);
         });
         if let Some(group) = self.raft.get(group) {

@@ -55,7 +55,7 @@ impl Replicas<'_> {
             let reconciled = Records::of(self.store, shard).reconciled(last.actor).unwrap_or(0);
             types::planted!(
                 let reconciled =
-                    reconciled + u64::from(self.config.has_bug(raft_group::Planted::LastPendingUncounted))
+                    reconciled + u64::from(self.config.has_bug(types::Planted::LastPendingUncounted))
             );
             pending = pending.saturating_add(last.counter.saturating_sub(reconciled));
         }

@@ -76,7 +76,7 @@ impl UnknownKeyspaces {
     /// Whether a request for a keyspace that is not in the directory has to wait. `followed` is the meta group's
     /// revision, if the directory reflects it.
     pub fn must_wait(&self, now: Now, config: &NodeConfig, followed: Option<u64>, name: &str) -> bool {
-        types::planted!(if config.has_bug(raft_group::Planted::UnknownIsNotFound) {
+        types::planted!(if config.has_bug(types::Planted::UnknownIsNotFound) {
             return false;
         });
         name != META_NAME && !self.is_known_to_lack(config, followed, name, now.mono_ms)

@@ -119,7 +119,7 @@ pub struct Cluster {
     last_token: u64,
     boots: u64,
     #[cfg(feature = "planted")]
-    planted: Option<raft_group::Planted>,
+    planted: Option<types::Planted>,
 }
 
 impl Cluster {
@@ -144,7 +144,7 @@ impl Cluster {
 
     /// A cluster whose nodes all have this bug.
     #[cfg(feature = "planted")]
-    pub fn planted(size: u64, limits: Limits, bug: raft_group::Planted) -> Cluster {
+    pub fn planted(size: u64, limits: Limits, bug: types::Planted) -> Cluster {
         let mut cluster = Cluster::unborn(size, limits);
         cluster.planted = Some(bug);
         cluster.begin();

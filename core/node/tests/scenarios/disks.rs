@@ -24,7 +24,7 @@ struct Machines {
     all: Vec<Machine>,
     boots: u64,
     #[cfg(feature = "planted")]
-    planted: Option<raft_group::Planted>,
+    planted: Option<types::Planted>,
 }
 
 impl Machines {
@@ -221,11 +221,11 @@ fn emptied_and_copied_disks_are_refused() {
 #[test]
 fn planted_bugs_of_rosters_are_noticed() {
     let with = |bug| Machines { planted: Some(bug), ..Machines::new() };
-    assert!(!two_wait_for_the_third(with(raft_group::Planted::EmptyVotesAtOnce)), "the bug was not noticed");
+    assert!(!two_wait_for_the_third(with(types::Planted::EmptyVotesAtOnce)), "the bug was not noticed");
     let begun = |bug| with(bug).begin();
-    assert!(!emptied_is_refused(begun(raft_group::Planted::OtherDiskAccepted)), "the bug was not noticed");
-    assert!(!copy_is_refused(begun(raft_group::Planted::OldCopyAccepted)), "the bug was not noticed");
-    assert!(!alone_is_refused(with(raft_group::Planted::MembersNotCompared)), "the bug was not noticed");
+    assert!(!emptied_is_refused(begun(types::Planted::OtherDiskAccepted)), "the bug was not noticed");
+    assert!(!copy_is_refused(begun(types::Planted::OldCopyAccepted)), "the bug was not noticed");
+    assert!(!alone_is_refused(with(types::Planted::MembersNotCompared)), "the bug was not noticed");
 }
 
 #[test]

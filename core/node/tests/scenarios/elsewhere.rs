@@ -138,6 +138,6 @@ fn a_change_is_made_once_though_its_request_is_repeated() {
 #[cfg(feature = "planted")]
 #[test]
 fn a_request_that_is_taken_twice_is_noticed() {
-    let bug = raft_group::Planted::AskTakenTwice;
+    let bug = types::Planted::AskTakenTwice;
     assert_eq!(counted_of_one(&mut Cluster::planted(3, Limits::default(), bug)), 3);
 }

@@ -128,6 +128,6 @@ fn a_follower_of_five_nodes_does_not_confirm_the_leader() {
 #[cfg(feature = "planted")]
 #[test]
 fn a_leader_that_one_follower_of_five_confirmed_is_noticed() {
-    let cluster = Cluster::planted(5, Limits::default(), raft_group::Planted::FollowerIsMajority);
+    let cluster = Cluster::planted(5, Limits::default(), types::Planted::FollowerIsMajority);
     assert!(two_of_five_read_an_old_value(cluster), "the bug was not noticed");
 }

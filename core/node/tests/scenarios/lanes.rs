@@ -167,7 +167,7 @@ fn the_order_of_the_lanes_changes_no_output() {
 #[cfg(feature = "planted")]
 #[test]
 fn lanes_that_share_numbers_are_noticed() {
-    let cluster = Cluster::planted(3, Limits::default(), raft_group::Planted::LanesShareNumbers);
+    let cluster = Cluster::planted(3, Limits::default(), types::Planted::LanesShareNumbers);
     let (mut cluster, leader) = wide(cluster, true);
     // A follower finds the request for a leader's response by its number.
     let follower = NodeId((leader.0 + 1) % 3);

@@ -154,7 +154,7 @@ fn a_shared_keep_alive_renews_the_other_leases() {
 #[cfg(feature = "planted")]
 #[test]
 fn a_shared_lease_that_was_not_renewed_is_noticed() {
-    let mut cluster = Cluster::planted(3, Limits::default(), raft_group::Planted::SharedLeasesNotRenewed);
+    let mut cluster = Cluster::planted(3, Limits::default(), types::Planted::SharedLeasesNotRenewed);
     assert!(!a_shared_lease_lives_as_promised(&mut cluster), "the bug was not noticed");
 }
 
@@ -183,7 +183,7 @@ fn a_deposed_leader_acknowledges_no_keep_alive() {
 #[cfg(feature = "planted")]
 #[test]
 fn a_keep_alive_that_no_majority_confirmed_is_noticed() {
-    let mut cluster = Cluster::planted(3, Limits::default(), raft_group::Planted::KeepAliveUnconfirmed);
+    let mut cluster = Cluster::planted(3, Limits::default(), types::Planted::KeepAliveUnconfirmed);
     assert!(the_old_leader_acknowledges(&mut cluster), "the bug was not noticed");
 }
 

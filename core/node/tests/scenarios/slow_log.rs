@@ -53,7 +53,7 @@ fn nobody_hands_over_when_all_logs_are_slow() {
 #[cfg(feature = "planted")]
 #[test]
 fn a_hand_over_among_the_slow_is_noticed() {
-    let bug = raft_group::Planted::SpeedsNotCompared;
+    let bug = types::Planted::SpeedsNotCompared;
     assert!(
         hands_over_among_the_slow(&mut Cluster::planted(3, Limits::default(), bug)),
         "the bug was not noticed"

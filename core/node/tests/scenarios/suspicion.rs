@@ -32,7 +32,7 @@ fn a_silent_peer_is_suspected_until_it_sends_again() {
 #[cfg(feature = "planted")]
 #[test]
 fn a_suspicion_that_stays_is_noticed() {
-    let mut cluster = Cluster::planted(3, Limits::default(), raft_group::Planted::SuspicionStays);
+    let mut cluster = Cluster::planted(3, Limits::default(), types::Planted::SuspicionStays);
     cluster.elect();
     cluster.run_ms(2_000);
     cluster.isolate(NodeId(2));
@@ -71,7 +71,7 @@ fn nobody_campaigns_for_a_suspicion() {
 #[cfg(feature = "planted")]
 #[test]
 fn a_campaign_for_a_suspicion_is_noticed() {
-    let bug = raft_group::Planted::SuspicionElects;
+    let bug = types::Planted::SuspicionElects;
     assert!(
         campaigns_in_silence(&mut Cluster::planted(3, Limits::default(), bug)),
         "the bug was not noticed"

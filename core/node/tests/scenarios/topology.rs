@@ -366,7 +366,7 @@ fn acceptors_ignore_a_proposer_that_missed_a_move() {
 
 #[cfg(feature = "planted")]
 mod planted {
-    use raft_group::Planted;
+    use types::Planted;
 
     use super::*;
 

@@ -253,7 +253,7 @@ fn a_paused_peer_delays_a_stop_only_until_it_is_suspected() {
 
 #[cfg(feature = "planted")]
 mod planted {
-    use raft_group::Planted;
+    use types::Planted;
 
     use super::*;
 

@@ -57,7 +57,7 @@ pub struct Setup {
     pub vote_refusal_ms: u64,
     pub seed: u64,
     #[cfg(feature = "planted")]
-    pub planted: Option<raft_group::Planted>,
+    pub planted: Option<types::Planted>,
 }
 
 impl Default for Setup {

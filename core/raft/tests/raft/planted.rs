@@ -4,7 +4,7 @@ use crate::{
     cluster::{Cluster, Envelope, Setup},
     members, scripts,
 };
-use raft_group::Planted;
+use types::Planted;
 use wire::message::RaftKind;
 
 fn planted(planted: Option<Planted>) -> Cluster {

@@ -265,7 +265,7 @@ fn schedules_reach_leases_at_the_bound() {
 #[cfg(feature = "planted")]
 mod planted {
     use super::*;
-    use raft_group::Planted;
+    use types::Planted;
 
     fn catches(planted: Option<Planted>, speeds: [u64; 5]) {
         let setup = Setup { planted, ..Setup::default() };

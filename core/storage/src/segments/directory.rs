@@ -224,7 +224,7 @@ fn has_rows(view: &View, group: GroupId, file: u64) -> Result<bool, StoreError> 
 
 /// A failed sync is final, even if the reason is a full disk.
 fn sync(file: Arc<dyn File>) -> Result<(), DiskError> {
-    if types::has_bug!(crate::planted::StreamBug::SegmentsUnsynced.is_planted()) {
+    if types::has_bug!(types::Planted::SegmentsUnsynced.is_planted()) {
         return Ok(());
     }
     file.sync().map_err(|error| DiskError::Io(format!("a segment cannot be synced: {error}")))

@@ -32,7 +32,7 @@ pub struct WalOptions {
     pub boot_nonce: u64,
     /// Planted bug: the treatment of a log that is damaged in its middle.
     #[cfg(feature = "planted")]
-    pub planted: Option<super::planted::DamageBehaviour>,
+    pub planted: Option<types::Planted>,
 }
 
 /// Statistics for status and metrics.

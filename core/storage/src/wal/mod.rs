@@ -23,8 +23,6 @@ mod spares;
 pub use error::{AppendError, OpenError};
 pub use layout::{FORMAT_VERSION, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 pub use log::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Wal, WalOptions, WalStats};
-#[cfg(feature = "planted")]
-pub use planted::DamageBehaviour;
 pub use recovery::{RecoveredGroup, RecoveredWal, TornTail, read};
 pub use spares::SPARES_MAX;
 

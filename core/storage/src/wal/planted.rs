@@ -1,34 +1,27 @@
 //! Planted bugs: opening a log that is damaged in its middle changes files on the disk, instead of leaving them
 //! unchanged.
 
+use types::Planted;
+
 use super::{error::OpenError, layout, recovery};
 use crate::{Files, Identity};
 
-/// Behaviour of a log with a planted bug where it is damaged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DamageBehaviour {
-    /// It treats the damage as a torn write, as if the rest had never been synced, and continues.
-    CutsOff,
-    /// It reports the damage, but leaves a file on the disk.
-    LeavesNote,
-}
-
 /// Names of the files that the log then uses.
 pub(super) fn open(
-    bug: Option<DamageBehaviour>,
+    bug: Option<Planted>,
     files: &dyn Files,
     names: Vec<String>,
     identity: &Identity,
 ) -> Result<Vec<String>, OpenError> {
     match bug {
-        None => Ok(names),
-        Some(DamageBehaviour::CutsOff) => cut(files, names, identity),
-        Some(DamageBehaviour::LeavesNote) => {
+        Some(Planted::DamageTruncated) => cut(files, names, identity),
+        Some(Planted::RefusalLeavesNote) => {
             if let Err(OpenError::Corrupt { .. }) = recovery::read_log(files, &names, identity) {
                 files.create("damaged")?;
             }
             Ok(names)
         }
+        _ => Ok(names),
     }
 }
 

@@ -5,8 +5,8 @@
 use std::{collections::BTreeMap, fs, io, path::PathBuf, process::ExitCode};
 
 use clap::Parser;
-use raft_group::Planted;
 use sim::catalogue::measure;
+use types::Planted;
 
 /// Marks in the page around the measured table.
 const BEGIN: &str = "<!-- measured: begin -->\n";

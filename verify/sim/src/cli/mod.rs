@@ -110,7 +110,7 @@ struct Arguments {
     /// Run with this deliberate bug.
     #[cfg(feature = "planted")]
     #[arg(long, value_name = "BUG", value_parser = parse::planted)]
-    planted: Option<raft_group::Planted>,
+    planted: Option<types::Planted>,
     /// Succeed only if a seed breaks a safety invariant.
     #[cfg(feature = "planted")]
     #[arg(long, requires = "planted")]

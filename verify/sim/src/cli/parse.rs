@@ -44,9 +44,9 @@ pub fn marks(text: &str) -> Result<Vec<&'static str>, String> {
 }
 
 #[cfg(feature = "planted")]
-pub fn planted(text: &str) -> Result<raft_group::Planted, String> {
-    raft_group::Planted::named(text).ok_or_else(|| {
-        let known: Vec<String> = raft_group::Planted::ALL.iter().map(|bug| bug.name()).collect();
+pub fn planted(text: &str) -> Result<types::Planted, String> {
+    types::Planted::named(text).ok_or_else(|| {
+        let known: Vec<String> = types::Planted::ALL.iter().map(|bug| bug.name()).collect();
         format!("there is no such bug; there are {}", known.join(", "))
     })
 }

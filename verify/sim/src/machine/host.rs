@@ -194,13 +194,7 @@ impl Host {
             entry_reserve_bytes: ENTRY_RESERVE_BYTES,
             boot_nonce: config.seed,
             #[cfg(feature = "planted")]
-            planted: match config.planted {
-                Some(raft_group::Planted::DamageTruncated) => Some(storage::wal::DamageBehaviour::CutsOff),
-                Some(raft_group::Planted::RefusalLeavesNote) => {
-                    Some(storage::wal::DamageBehaviour::LeavesNote)
-                }
-                _ => None,
-            },
+            planted: config.planted,
         };
         let (wal, recovered) = Wal::open(files.clone(), &identity, options).map_err(|error| match error {
             OpenError::Corrupt { file, offset, .. } => StopReason::Corrupt { file, offset },

@@ -110,7 +110,7 @@ impl World {
         let alone = vec![node];
         let checked = check_members(&own.members, &alone);
         #[cfg(feature = "planted")]
-        if self.options.planted == Some(raft_group::Planted::MembersNotCompared) {
+        if self.options.planted == Some(types::Planted::MembersNotCompared) {
             return Some(alone);
         }
         if checked.is_ok() {

@@ -89,7 +89,7 @@ pub struct Options {
     pub skip_faults: FaultNumbers,
     /// The bug that every node has.
     #[cfg(feature = "planted")]
-    pub planted: Option<raft_group::Planted>,
+    pub planted: Option<types::Planted>,
 }
 
 impl StopPoint {
@@ -110,7 +110,7 @@ impl Options {
 
     #[cfg(feature = "planted")]
     fn ignores_checksums(&self) -> bool {
-        self.planted == Some(raft_group::Planted::ChecksumIgnored)
+        self.planted == Some(types::Planted::ChecksumIgnored)
     }
 
     #[cfg(not(feature = "planted"))]

@@ -1,10 +1,10 @@
 //! Bugs that are each caught by one named invariant, with all others left out.
 
-use raft_group::Planted;
 use sim::{
     catalogue::{SEEDS_MAX, find},
     invariants::OmittedInvariants,
 };
+use types::Planted;
 
 use super::passes_without;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raft_group::Planted;
+use types::Planted;
 
 /// Returns the first cell of each row in the page's tables after a heading.
 fn listed(page: &str, heading: &str) -> Vec<String> {

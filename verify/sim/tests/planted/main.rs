@@ -12,7 +12,6 @@ mod topology;
 
 use std::{path::Path, sync::Arc};
 
-use raft_group::Planted;
 use sim::{
     Constraints, Options, Promise, Verdict,
     catalogue::{self, SEEDS_MAX, Search, ablate, find},
@@ -20,6 +19,7 @@ use sim::{
     lab, run_seed, run_seeds,
     runner::RunnerOptions,
 };
+use types::Planted;
 
 /// Searches for a bug as the catalogue says. Returns the seed and the broken invariant.
 fn catch(bug: Planted) -> (u64, &'static str) {

@@ -1,10 +1,10 @@
 //! Bugs that the probing client finds.
 
-use raft_group::Planted;
 use sim::{
     catalogue::{SEEDS_MAX, find},
     invariants::OmittedInvariants,
 };
+use types::Planted;
 
 use super::{is_caught, passes_without};
 

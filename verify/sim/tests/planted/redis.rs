@@ -1,6 +1,6 @@
 //! Bugs of Redis programs. Each is caught by the invariant that its test names.
 
-use raft_group::Planted;
+use types::Planted;
 
 use super::by_one_invariant::are_caught;
 

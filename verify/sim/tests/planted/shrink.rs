@@ -2,8 +2,8 @@
 //!
 //! `cargo test --profile sim -p sim --features planted --test planted shrink::`
 
-use raft_group::Planted;
 use sim::{Options, Verdict, run_seed, run_seeds, runner::RunnerOptions, shrink};
+use types::Planted;
 
 fn failing() -> (u64, Options, sim::Failure) {
     let options = Options { planted: Some(Planted::AckBeforeFsync), ..Options::default() };

@@ -2,8 +2,8 @@
 
 use std::{path::Path, sync::Arc};
 
-use raft_group::Planted;
 use sim::{Constraints, Options, Verdict, run_seed};
+use types::Planted;
 
 use super::{by_one_invariant::are_caught, comes_to_harm, is_caught};
 

@@ -172,7 +172,7 @@ impl World {
 
     /// Plants this bug in all replicas.
     #[cfg(feature = "planted")]
-    pub fn plant(&mut self, bug: leaderless::Planted) {
+    pub fn plant(&mut self, bug: types::Planted) {
         for at in 0..self.machines.len() {
             self.machines[at].config.planted = Some(bug);
             self.wipe(at);

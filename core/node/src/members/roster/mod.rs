@@ -74,7 +74,7 @@ pub struct Roster {
     /// The invitation in this node's join token.
     claim: Option<InvitationClaim>,
     #[cfg(feature = "planted")]
-    planted: Option<raft_group::Planted>,
+    planted: Option<types::Planted>,
 }
 
 impl Roster {
@@ -113,8 +113,8 @@ impl Roster {
 
     /// The same roster with a planted bug.
     #[cfg(feature = "planted")]
-    pub fn with(mut self, planted: Option<raft_group::Planted>) -> Roster {
-        if planted == Some(raft_group::Planted::FirstNodeFoundsAgain)
+    pub fn with(mut self, planted: Option<types::Planted>) -> Roster {
+        if planted == Some(types::Planted::FirstNodeFoundsAgain)
             && self.replica() == ReplicaId::UNADMITTED
             && self.node == NodeId(0)
         {
@@ -128,12 +128,12 @@ impl Roster {
     fn check(&self, starts: &StartHistory, known: &KnownStart) -> Result<(), Contradiction> {
         match starts.check(known) {
             Err(Contradiction::OtherDisk)
-                if types::has_bug!(self.planted == Some(raft_group::Planted::OtherDiskAccepted)) =>
+                if types::has_bug!(self.planted == Some(types::Planted::OtherDiskAccepted)) =>
             {
                 Ok(())
             }
             Err(Contradiction::OldCopy)
-                if types::has_bug!(self.planted == Some(raft_group::Planted::OldCopyAccepted)) =>
+                if types::has_bug!(self.planted == Some(types::Planted::OldCopyAccepted)) =>
             {
                 Ok(())
             }
@@ -143,7 +143,7 @@ impl Roster {
 
     /// Whether a peer has the same founders. A peer that has too many members does not list them.
     fn has_our_members(&self, said: &Introduction) -> bool {
-        types::planted!(if self.planted == Some(raft_group::Planted::MembersNotCompared) {
+        types::planted!(if self.planted == Some(types::Planted::MembersNotCompared) {
             return true;
         });
         said.members.is_empty() || said.members == self.founders()
@@ -239,8 +239,7 @@ impl Roster {
         self.check_own_founding(peer, said)?;
         self.check_peer_place(peer, said)?;
         // The records of a lagging node are about the disk that had this number before.
-        let excuses_lag =
-            !types::has_bug!(self.planted == Some(raft_group::Planted::LaggingPeerRefusesNewDisk));
+        let excuses_lag = !types::has_bug!(self.planted == Some(types::Planted::LaggingPeerRefusesNewDisk));
         let is_admitted = self.records.admission.is_some() && excuses_lag;
         let is_successor = said.replica > self.records.replicas.get(&peer).copied() && excuses_lag;
         // Disks may still change while both nodes are new.
@@ -321,8 +320,7 @@ impl Roster {
         if !self.records.refused_by.is_empty() || self.records.is_removed {
             Participation::Refused
         } else if self.replica() == ReplicaId::UNADMITTED
-            || (self.is_new()
-                && !types::has_bug!(self.planted == Some(raft_group::Planted::EmptyVotesAtOnce)))
+            || (self.is_new() && !types::has_bug!(self.planted == Some(types::Planted::EmptyVotesAtOnce)))
         {
             Participation::Waiting
         } else {

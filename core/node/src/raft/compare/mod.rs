@@ -384,7 +384,7 @@ impl RaftGroups {
         if differ && !before.is_some_and(|(_, _, hashes)| disagree(&hashes)) {
             self.tell_of_difference(context, group);
         }
-        types::planted!(if context.has_bug(raft_group::Planted::DifferenceIgnored) {
+        types::planted!(if context.has_bug(types::Planted::DifferenceIgnored) {
             return Ok(());
         });
         match (right, own) {

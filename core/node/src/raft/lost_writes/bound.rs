@@ -96,7 +96,7 @@ impl RaftGroups {
                 (true, _) if topology.revision < group.raft.members().topology_revision => continue,
                 (true, _)
                     if has_lost
-                        && !types::has_bug!(context.has_bug(raft_group::Planted::BoundEndsWithRemoval)) =>
+                        && !types::has_bug!(context.has_bug(types::Planted::BoundEndsWithRemoval)) =>
                 {
                     // This node's replica of the list may lag, so the check is repeated.
                     let due_ms = context.now.mono_ms + GRACE_MS;

@@ -31,7 +31,7 @@ impl RaftGroups {
         append: &RaftMessage,
     ) -> bool {
         let Some(group) = self.groups.get(id) else { return false };
-        types::planted!(if context.has_bug(raft_group::Planted::LostForgottenAtAppend) {
+        types::planted!(if context.has_bug(types::Planted::LostForgottenAtAppend) {
             return false;
         });
         let doomed = self.unlisted(context, group, group.raft.overwritten_by(append));

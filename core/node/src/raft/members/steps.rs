@@ -22,7 +22,7 @@ impl Group {
         {
             return;
         }
-        types::planted!(if context.has_bug(raft_group::Planted::JointNeverLeft)
+        types::planted!(if context.has_bug(types::Planted::JointNeverLeft)
             && self.raft.members().is_joint()
             && self.raft.term_at(self.raft.members().index) != Some(self.raft.term())
         {
@@ -39,7 +39,7 @@ impl Group {
             return;
         }
         types::planted!(
-            let next = if context.has_bug(raft_group::Planted::JointSkipped) { goal::left(&next) } else { next }
+            let next = if context.has_bug(types::Planted::JointSkipped) { goal::left(&next) } else { next }
         );
         // A rejected change is computed again on the next tick.
         if self.raft.propose_members(next).is_ok() {

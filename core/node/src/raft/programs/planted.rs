@@ -1,9 +1,8 @@
 //! Bugs of programs, to prove that a checker catches them.
 
 use keyspace::program::is_program_entry;
-use raft_group::Planted;
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
-use types::{GroupId, Role};
+use types::{GroupId, Planted, Role};
 
 use crate::{
     engine::EngineContext,

@@ -91,7 +91,7 @@ impl Replicas<'_> {
             redis::run(program, shard.with(self.store, id, &lease_left_ms), None)
         };
         let mut ran = run_at(group.clock.at(now.mono_ms))?;
-        types::planted!(if self.config.has_bug(raft_group::Planted::ReaderExpiresKey) {
+        types::planted!(if self.config.has_bug(types::Planted::ReaderExpiresKey) {
             ran.changes.clear();
         });
         // A weak read needs no leader. No entry can delete the key then, so the read sees the time before its expiry.

@@ -171,7 +171,7 @@ impl RaftGroups {
     ) -> Result<RunResult, StoreError> {
         let (programs, leases, group) = (&mut group.programs, &group.leases, group.id);
         let rows: &dyn ReadRows = &programs.pending.over(context.store);
-        types::planted!(programs.has_run = context.has_bug(raft_group::Planted::PendingSurvivesTerm));
+        types::planted!(programs.has_run = context.has_bug(types::Planted::PendingSurvivesTerm));
         types::planted!(let base = super::planted::NothingApplied(rows));
         types::planted!(let stale = programs.earlier_pending.as_mut().map(|pending| pending.over(&base)));
         types::planted!(let rows = stale.as_ref().map_or(rows, |stale| stale));

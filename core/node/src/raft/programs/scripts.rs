@@ -44,7 +44,7 @@ impl ScriptEngines {
             engine: engine.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut(),
             counts,
             #[cfg(feature = "planted")]
-            hides_stops: config.has_bug(raft_group::Planted::StoppedScriptCommits),
+            hides_stops: config.has_bug(types::Planted::StoppedScriptCommits),
         })
     }
 }

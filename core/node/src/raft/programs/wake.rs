@@ -45,7 +45,7 @@ impl Group {
 
     pub(super) fn take_leave(&mut self, context: &mut EngineContext<'_>, id: u64, ticket: Ticket) {
         self.programs.waiters.remove(ticket);
-        types::planted!(if context.has_bug(raft_group::Planted::WakeNotPassedOn) {
+        types::planted!(if context.has_bug(types::Planted::WakeNotPassedOn) {
             self.programs.waiters.forget_changes();
         });
         self.answer_waiter(context, id, RedisAnswer::NotWoken);
@@ -67,7 +67,7 @@ impl RaftGroups {
     ) -> Result<(), Fatal> {
         types::planted!(let had_changes = group.programs.waiters.has_changes());
         group.programs.waiters.expire(context.now.mono_ms);
-        types::planted!(if context.has_bug(raft_group::Planted::WakeNotPassedOn) && !had_changes {
+        types::planted!(if context.has_bug(types::Planted::WakeNotPassedOn) && !had_changes {
             group.programs.waiters.forget_changes();
         });
         if group.programs.waiters.has_changes() {

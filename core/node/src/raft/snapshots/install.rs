@@ -291,7 +291,7 @@ impl RaftGroups {
         types::planted!(crate::raft::planted::lose_records(
             context,
             id,
-            raft_group::Planted::SnapshotWithoutKeys
+            types::Planted::SnapshotWithoutKeys
         )?);
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
         let installing = group.installing.take().expect("an installation was begun");

@@ -121,8 +121,7 @@ impl MissingBlocks {
         }
         let (directory, own, mut continues) = (context.directory, context.config.node, true);
         let peers = || other_replicas(directory.topology(), own);
-        let is_patient =
-            is_learner && !types::has_bug!(context.has_bug(raft_group::Planted::LastBlockDeleted));
+        let is_patient = is_learner && !types::has_bug!(context.has_bug(types::Planted::LastBlockDeleted));
         self.requested.retain(|block, requested| {
             if requested.again_ms > now_ms {
                 return true;
@@ -180,7 +179,7 @@ impl Group {
         // A voter's repair is no part of a move.
         !is_learner(context)
             || self.missing_bytes() == 0
-            || types::has_bug!(context.has_bug(raft_group::Planted::LastBlockDeleted))
+            || types::has_bug!(context.has_bug(types::Planted::LastBlockDeleted))
     }
 
     /// Keeps the blocks that a learner copied before its restart, for its next snapshot. No row describes them yet, so

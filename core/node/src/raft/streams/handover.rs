@@ -75,7 +75,7 @@ impl RaftGroups {
         context: &mut EngineContext<'_>,
         id: GroupId,
     ) -> Result<bool, StoreError> {
-        if types::has_bug!(context.has_bug(raft_group::Planted::LastBlockDeleted))
+        if types::has_bug!(context.has_bug(types::Planted::LastBlockDeleted))
             || self.groups[id].streams.handover.as_ref().is_some_and(Handover::is_complete)
         {
             return Ok(true);

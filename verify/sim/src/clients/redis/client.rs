@@ -83,7 +83,7 @@ pub(super) struct Client {
     pub healed_us: u64,
     pub value_bytes: u64,
     #[cfg(feature = "planted")]
-    pub planted: Option<raft_group::Planted>,
+    pub planted: Option<types::Planted>,
 }
 
 impl Client {

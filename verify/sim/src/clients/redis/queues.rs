@@ -135,7 +135,7 @@ impl Waiter {
                 }
                 #[cfg(feature = "planted")]
                 Some(Ok(ReplyBody::Redis(RedisAnswer::NotWoken)))
-                    if client.planted == Some(raft_group::Planted::TicketRenewed) =>
+                    if client.planted == Some(types::Planted::TicketRenewed) =>
                 {
                     return Some((command, None));
                 }
@@ -153,7 +153,7 @@ impl Waiter {
         }
         // The client has vanished. The leader is not always notified, since the client's node may have died too.
         #[cfg(feature = "planted")]
-        if client.planted == Some(raft_group::Planted::PopForClosedConnection) {
+        if client.planted == Some(types::Planted::PopForClosedConnection) {
             client.send(Op::Redis(RedisOp::Run { program: command, ticket: Some(ticket) }));
         }
         if client.chance(300) {

@@ -3,6 +3,9 @@
 //! Builds with the feature `planted` of a crate have that crate's bugs. In all other builds both macros compile to
 //! nothing, so a bug takes one line beside the code that it breaks: `planted!(let acks = planted::acks(acks));`
 
+#[cfg(feature = "planted")]
+pub(crate) mod catalogue;
+
 /// Statement of a deliberate bug.
 #[macro_export]
 macro_rules! planted {

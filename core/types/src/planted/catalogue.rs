@@ -1,0 +1,375 @@
+//! Deliberate bugs, to prove that a checker catches each. `verify/planted/README.md` lists the source of each bug
+//! and the checker that caught it.
+//!
+//! A node runs with at most one of them. Each bug is a call of `types::planted!` or `types::has_bug!` that skips a
+//! safeguard. Only builds with debug assertions can have the feature `planted`, so release builds have none of them.
+
+use std::cell::Cell;
+
+macro_rules! catalogue {
+    ($($(#[$about:meta])* $name:ident,)*) => {
+        /// A planted bug.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Planted {
+            $($(#[$about])* $name,)*
+        }
+
+        impl Planted {
+            /// All planted bugs.
+            pub const ALL: &[Planted] = &[$(Planted::$name),*];
+        }
+    };
+}
+
+catalogue! {
+    /// A replica that differs from the majority continues to serve reads.
+    DifferenceIgnored,
+    /// Votes and acknowledgements are sent before their write is durable.
+    AckBeforeFsync,
+    /// The hard state is written without the vote.
+    VoteNotPersisted,
+    /// A node numbers the groups of keyspaces in the order in which it starts them.
+    GroupByCount,
+    /// Transactions run their first branch whatever the result of their compares.
+    TxnIgnoresCompares,
+    /// The cluster's version is raised without checking that every member supports it.
+    FinalizedUnasked,
+    /// Only the first addition of a transaction is applied, on all replicas alike.
+    TxnAppliedInPart,
+    /// A new leader does not know the idempotency keys that were used under earlier leaders.
+    KeysForgottenByNextLeader,
+    /// Every second leader ignores quotas.
+    QuotaForgotten,
+    /// Writes that require all replicas are acknowledged by a majority.
+    AllMeansQuorum,
+    /// Causal reads are served by any replica, whatever the session has seen.
+    SessionIgnored,
+    /// A replica's freshness counts from the arrival of its leader's last message, not from its sending.
+    FreshByHearsay,
+    /// A node that learns that a keyspace was deleted and created again continues with the old group.
+    DeletionMissed,
+    /// The receipt of an eventual read claims that the data is current.
+    StalenessHidden,
+    /// A leader acknowledges a write early before the write is on its own disk.
+    EarlyBeforeFsync,
+    /// Entries that an append overwrites are missing in the list of lost writes.
+    LostForgottenAtAppend,
+    /// The receipt of an early acknowledgement claims that a majority has the write.
+    EarlyClaimsQuorum,
+    /// The timestamp of a receipt is the wall clock's reading.
+    HlcIsWallClock,
+    /// A watch that falls behind the changes in memory continues at the first of them.
+    WatchSkipsHistory,
+    /// A watch that falls behind a compaction continues above it, without an error.
+    WatchSkipsCompacted,
+    /// A watch from a revision that a replica has not applied yet begins at the replica's current revision.
+    WatchFromOwnRevision,
+    /// A new leader treats the time of every lease as expired.
+    LeasesNotExtended,
+    /// A node that leads again uses the lease times of its earlier term.
+    LeasesOfOldTerm,
+    /// A leader acknowledges keep-alives without confirming its leadership.
+    KeepAliveUnconfirmed,
+    /// A leader reports the leases that share a keep-alive as renewed, and does not renew them.
+    SharedLeasesNotRenewed,
+    /// A new leader gives every lease its whole time to live, whatever its recorded end.
+    LeasesRestarted,
+    /// A leader acknowledges keep-alives beyond a lease's recorded end without logging them.
+    RenewalNotLogged,
+    /// A node votes immediately after its start, though it may have confirmed a leader just before.
+    StartedVotesAtOnce,
+    /// A node forgets on a change of term that it has heard from a leader, so it votes and campaigns as the engine
+    /// alone would.
+    VotesNotRefused,
+    /// A leader counts its lease from the arrival of the confirmation.
+    LeaseFromConfirmation,
+    /// A leader's lease lasts twice as long as other nodes refuse to vote, which is as long as an election may
+    /// take.
+    LeaseOutlastsRefusal,
+    /// A leader uses its lease after it asked another node to campaign.
+    LeaseOutlivesHandOver,
+    /// A node without a known leader lets requests wait until their deadline.
+    RefusesAtDeadline,
+    /// Eventual reads are sent to the leader.
+    EventualNeedsLeader,
+    /// Fences are not checked when entries are applied.
+    StaleFenceAccepted,
+    /// The first of several operations on a value is lost: the second is applied to the original value.
+    FirstOperationOverwritten,
+    /// Operations on values run without a check of their idempotency keys.
+    OperationsNotDeduplicated,
+    /// The hard state is written with the term of the log's last entry, which may be lower.
+    TermNotPersisted,
+    /// A leader treats an entry of an earlier term as committed once a majority has it.
+    PriorTermCommitted,
+    /// All read rounds have the same number, so a late response to an old round confirms a new one.
+    ReadContextReused,
+    /// A leader serves strong reads without confirming its leadership.
+    ReadUnconfirmed,
+    /// A follower's request confirms the leader, although two nodes are no majority.
+    FollowerIsMajority,
+    /// A strong read that shares another read's proof is answered below the proven index.
+    ReadSkipsIndex,
+    /// Lanes give the same numbers to different requests.
+    LanesShareNumbers,
+    /// A strong read at a follower joins a request to the leader that was sent before the read arrived.
+    QuestionJoined,
+    /// Recovery treats the entry after the checkpoint as applied, although it is not.
+    EntryLostInCrash,
+    /// A deposed leader ends the leases that have expired by its own measurement.
+    RevokedByOldLeader,
+    /// A put that should keep its key's lease removes it.
+    KeptLeaseLost,
+    /// The time of leases is measured with the wall clock.
+    LeasesByWallClock,
+    /// A log that is damaged in its middle is cut off there, as if the rest had never been synced. A bug in the
+    /// log.
+    DamageTruncated,
+    /// A node that rejects its damaged log creates a file on the disk, which must stay unchanged. A bug in the log.
+    RefusalLeavesNote,
+    /// The last record of an idempotency key is not stored atomically with its effect, so a crash can lose it.
+    KeyApartFromEffect,
+    /// A node panics at a response to a request that it has already dropped.
+    LateReplyPanics,
+    /// Election timeouts depend on the number of groups started in this process, not on the seed alone.
+    SeedOfTheProcess,
+    /// A request whose deadline has passed is dropped without a response.
+    LateUnanswered,
+    /// A read at a revision is served from the newest state.
+    PastIsNewest,
+    /// A leader compacts history after half of its retention time.
+    CompactsYoung,
+    /// A node is not notified that its disk has free space again.
+    RoomNeverNoticed,
+    /// A leader whose disk is nearly full rejects deletes too.
+    DeletesNeedRoom,
+    /// Writes are stored without the positions in other groups that their writers had seen.
+    FrontierForgotten,
+    /// Frames are accepted whatever their checksum. A bug in the peer protocol.
+    ChecksumIgnored,
+    /// A snapshot is installed without its idempotency records.
+    SnapshotWithoutKeys,
+    /// An acceptor of a Paxos keyspace responds with a promise that it does not store.
+    PromiseNotPersisted,
+    /// An acceptor accepts any ballot, even one below its promise.
+    OldBallotAccepted,
+    /// A read returns the newest register that it found, even if no majority has it. A bug in the crate `paxos`.
+    ReadLeavesRoundOpen,
+    /// An acceptor forgets a deleted key, and accepts messages from before the deletion.
+    DeletionForgottenAtOnce,
+    /// A proposer continues a removed key's revisions from its own floor, which a new disk lacks.
+    FloorOfProposerOnly,
+    /// A peer that was suspected once stays suspected, whatever it sends.
+    SuspicionStays,
+    /// A follower campaigns because it suspects its leader, as if the connection were lost.
+    SuspicionElects,
+    /// A peer is accepted on any disk.
+    OtherDiskAccepted,
+    /// A peer is accepted on an old copy of its disk.
+    OldCopyAccepted,
+    /// A peer is accepted with any configured members.
+    MembersNotCompared,
+    /// A node without data votes before all members have reported that they are new.
+    EmptyVotesAtOnce,
+    /// A leader with a slow log transfers its leadership without checking the speed of the others' logs.
+    SpeedsNotCompared,
+    /// A node runs a request to its replica as often as it arrives, even one from before its last start.
+    AskTakenTwice,
+    /// Data that a leaderless replica has deleted returns with a replica that has not seen the deletion. This bug
+    /// and all that follow are in the crate `leaderless`.
+    DeletionForgotten,
+    /// Changes are acknowledged and sent before they are on disk, so their dots are reused after a crash.
+    DotReused,
+    /// An incoming change replaces the current value instead of being merged with it.
+    LastWriteWins,
+    /// After a comparison of values, a replica claims everything that the other one had seen at its end, not at its
+    /// beginning.
+    ClaimedTooMuch,
+    /// Changes are applied when they arrive, without those that they depend on.
+    CausesIgnored,
+    /// Assignments that a merge hides are missing in the list of superseded writes.
+    SupersededInSilence,
+    /// A read of several replicas counts them, but returns only the local value.
+    CopiesNotMerged,
+    /// A write replaces all siblings that its replica has.
+    ContextIgnored,
+    /// A replica removes an expired key from its rows without a change that informs the others.
+    ExpiredInSilence,
+    /// An anti-entropy response that is too long for a message is dropped. A bug in leaderless replicas.
+    LongValueDropped,
+    /// A node uses its own wall clock although a majority disagrees with it.
+    WrongClockTrusted,
+    /// Every position in a session token counts as real.
+    ForeignPositionTrusted,
+    /// The freshness of another replica's data counts from its arrival, not from the request.
+    AgeByArrival,
+    /// Any replica drops the total that a deletion removed, although a concurrent increment can still arrive.
+    FloorDroppedEarly,
+    /// An increment does not record the expiry under which it is made.
+    ExpiryNotInherited,
+    /// An increment of a score assigns the sum.
+    ScoreIncrementAssigns,
+    /// A node rejects requests for keyspaces that it does not know yet as if they did not exist. A bug in the node,
+    /// like the next two.
+    UnknownIsNotFound,
+    /// A node without a leader does not report that to clients that wait for events.
+    NoLeaderUnsaid,
+    /// A leader that is about to stop does not transfer its leadership.
+    StopsAsLeader,
+    /// A node stops while a peer still waits for the response to a forwarded write.
+    StopsUnreleased,
+    /// The commit index is written to disk only with entries. So a node that restarts alone lacks the last writes
+    /// and keyspaces.
+    CommitWrittenLate,
+    /// A node that rejoins drops its pending provisional writes. This bug and all that follow are in the node's
+    /// module `degrade`.
+    ProvisionalLogDropped,
+    /// A strong read includes the node's pending provisional writes.
+    StrongShowsProvisional,
+    /// A provisional write runs each time that a leader proposes it.
+    ReconciledTwice,
+    /// A degraded node accepts a put that requires an absent key, with which clients take locks.
+    LockOnBothSides,
+    /// A provisional write replaces a committed write if its side's logical clock is further.
+    LaterClockWins,
+    /// Values that reconciliation replaced are missing in the list of differences.
+    OverwrittenInSilence,
+    /// A node starts without the provisional writes that it had accepted.
+    ProvisionalLogInMemory,
+    /// Provisional writes are reconciled writer by writer, also before their causes.
+    OrderLost,
+    /// A provisional delete is applied under every rule.
+    DeletionAlwaysWins,
+    /// A provisional write is applied although the write that it follows was refused.
+    SuccessorOfRefusedApplied,
+    /// A replica without a leader degrades although it reaches a replica that has one.
+    DegradesBesideAMajority,
+    /// A node with more than a few provisional writes cannot rejoin.
+    TooMuchToReturn,
+    /// A receipt does not count the last pending write of each writer.
+    LastPendingUncounted,
+    /// A provisional write is applied although the record of its idempotency key may be forgotten.
+    ForgottenKeyApplied,
+    /// A node does not subtract its pending spends from its reservation.
+    ReservationSpentTwice,
+    /// A checkpoint frees the log without syncing its segments.
+    SegmentsUnsynced,
+    /// A repeated batch is refused as out of order, so its producer sends it again in a new epoch.
+    DuplicateIsAGap,
+    /// Readers of committed records also get the batch at the last stable offset.
+    LastStableOffsetIncluded,
+    /// A delayed commit or abort ends its producer's next transaction.
+    LateEndEndsNext,
+    /// A batch that arrives after its abort opens a transaction in its partition.
+    LateBatchBegins,
+    /// Compaction removes an abort marker before the records that it aborts.
+    MarkersFirst,
+    /// A trim shifts the offsets of the remaining records.
+    OffsetsFromIndexes,
+    /// A staged offset is committed even if its transaction aborts.
+    StagedOffsetWins,
+    /// A new leader drops the active segment, and keeps the offsets that groups committed in it.
+    OffsetOutlivesData,
+    /// A new leader reports committed offset 0 until it has appended to the partition.
+    OffsetUnloaded,
+    /// Retention counts from the producers' timestamps.
+    AgeByProducer,
+    /// A replica reports a damaged block as the end of its partition.
+    DamageEndsSegment,
+    /// A poll commits its records whatever the contract says.
+    CommittedAtDelivery,
+    /// A leader exchanges the voters in one entry, without a joint step.
+    JointSkipped,
+    /// A learner's acknowledgements count towards the commit.
+    LearnerCommits,
+    /// A replica accepts messages that were meant for the node's earlier disk.
+    ReplicaIdReused,
+    /// A read that a learner forwards counts as confirmed by a majority.
+    LearnerConfirmsRead,
+    /// A read lease continues after the members have changed.
+    LeaseOutlivesChange,
+    /// A receipt counts the voters at the time of the response, not those that committed the entry.
+    AcksOfLaterMembers,
+    /// No leader ends a joint change that an earlier leader began.
+    JointNeverLeft,
+    /// A leader sends a snapshot whose members lack its receiver.
+    SnapshotLacksReceiver,
+    /// An acceptor reports its keys as handed over without deciding them anew.
+    KeysNotDecidedAnew,
+    /// A new acceptor does not adopt the floor of the old acceptors.
+    FloorNotAdopted,
+    /// An acceptor answers requests of an earlier generation.
+    GenerationNotChecked,
+    /// A leaving node reports that it has drained while it still has data of its own.
+    RetiredBeforeDrained,
+    /// A node leaves although it may have the last good copy of a block.
+    LastBlockDeleted,
+    /// The bound of lost writes ends when the lost node is removed.
+    BoundEndsWithRemoval,
+    /// A node refuses a new disk whose binding it does not know yet.
+    LaggingPeerRefusesNewDisk,
+    /// The first node of a grown cluster founds a cluster again on an empty disk.
+    FirstNodeFoundsAgain,
+    /// A recovery continues with the survivor's revisions and indexes.
+    RecoveryReusesNumbers,
+    /// A recovery selects the survivor with the shortest log.
+    RecoveryPicksShorterLog,
+    /// A Redis program does not see the unapplied entries of other commands.
+    PendingSkipsPuts,
+    /// A node that leads again runs programs on the unapplied rows of its earlier term.
+    PendingSurvivesTerm,
+    /// A program that changed nothing is answered before the entries that it saw are committed.
+    UnchangedAnsweredEarly,
+    /// A forwarded program is sent again before its term has ended.
+    ProgramResentInSameTerm,
+    /// A woken waiter pops although its client has left. A bug in the driver of blocking commands.
+    PopForClosedConnection,
+    /// No further waiter is woken when a woken waiter leaves or is passed over.
+    WakeNotPassedOn,
+    /// A waiter gets a new ticket when it renews its request. A bug in the driver of blocking commands.
+    TicketRenewed,
+    /// The shard's clock is the leader's wall clock.
+    ClockFromWall,
+    /// The clock of deadlines starts again with each leader.
+    ClockRestarts,
+    /// A replica hides a due key from a read, although no entry has deleted the key.
+    ReaderExpiresKey,
+    /// A put over a collection leaves its pages behind.
+    PutKeepsPages,
+    /// A script that is stopped keeps its earlier writes.
+    StoppedScriptCommits,
+}
+
+thread_local! {
+    static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) };
+}
+
+impl Planted {
+    /// Sets this thread's bug, for the state machines and the compactor, which have no configuration. A simulated
+    /// cluster runs on one thread.
+    pub fn plant(bug: Option<Planted>) {
+        PLANTED.set(bug);
+    }
+
+    /// Whether this thread runs with the bug.
+    pub fn is_planted(self) -> bool {
+        PLANTED.get() == Some(self)
+    }
+
+    /// The bug with this name in the catalogue.
+    pub fn named(name: &str) -> Option<Planted> {
+        Planted::ALL.iter().copied().find(|bug| bug.name() == name)
+    }
+
+    /// Its name in the catalogue and on command lines, such as `vote-not-persisted`.
+    pub fn name(self) -> String {
+        let mut name = String::new();
+        for letter in format!("{self:?}").chars() {
+            if letter.is_uppercase() && !name.is_empty() {
+                name.push('-');
+            }
+            name.extend(letter.to_lowercase());
+        }
+        name
+    }
+}
