@@ -17,7 +17,6 @@ pub mod limits;
 pub mod marks;
 pub mod members;
 pub mod placement;
-pub mod plan;
 pub mod planted;
 pub mod receipt;
 pub mod rows;

@@ -15,7 +15,7 @@ use quorate_api::keyspaces::{
 use tokio::time::Instant;
 use types::{
     Contract, ErrorCode, Receipt,
-    contract::{Changes, Collections, Explanation},
+    contract::{Changes, Collections},
 };
 
 use super::{HttpProblem, RequestState, body, conditions, idempotency, options, params, path, receipt};
@@ -94,7 +94,7 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let (answer, receipt) =
         read(&state, path::keyspace_alone(&uri)?, CatalogOp::Show, &uri, &headers).await?;
     let CatalogAnswer::Shown(found) = answer else { return Err(unexpected().into()) };
-    let explanation = explained(found.contract.explain(receipt.acks.of));
+    let explanation = explained(planner::explain(&found.contract, receipt.acks.of));
     let body =
         KeyspaceDetails { keyspace: described(found), explanation, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
@@ -268,7 +268,7 @@ pub(crate) fn settings(contract: Contract) -> api::Contract {
     }
 }
 
-fn explained(explanation: Explanation) -> api::Explanation {
+fn explained(explanation: planner::Explanation) -> api::Explanation {
     api::Explanation {
         replicas: explanation.replicas,
         majority: explanation.majority,

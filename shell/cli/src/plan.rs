@@ -3,14 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::{Table, presets};
+use planner::{Answer, FaultError, Faults, NodePlan, Outcome, Plan, Resize, ResizePlan};
 use quorate::api::status::Status;
 use serde_json::json;
 use survey::plan::{Cluster, Plans};
-use types::{
-    Contract, ErrorCode, NodeId,
-    contract::Replication,
-    plan::{Answer, FaultError, Faults, NodePlan, Outcome, Plan, Resize, ResizePlan},
-};
+use types::{Contract, ErrorCode, NodeId, contract::Replication};
 
 use crate::{
     args,

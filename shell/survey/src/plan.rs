@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use planner::{Case, FaultError, Faults, Plan};
 use quorate_api::status::{self as api, Status};
 use types::{
     Contract, NodeId, Timing,
     contract::{OnPartition, Replication},
-    plan::{Case, FaultError, Faults, Plan},
 };
 
 use crate::{newest_meta, suspects};

@@ -2,11 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use planner::{Case, Faults};
 use quorate_api::{cluster::Tolerance, status::Status};
-use types::{
-    Contract, NodeId,
-    plan::{Case, Faults},
-};
+use types::{Contract, NodeId};
 
 use crate::{hears, plan::Cluster, words};
 

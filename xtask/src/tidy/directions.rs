@@ -9,9 +9,10 @@ use super::SourceFile;
 /// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
 /// is its only way to the node. Each API also has only its own protocol. The node and its host know no users. No API
 /// depends on the console, so a changed page rebuilds little. No part of a server can reach the lab's faults.
-const ALLOWED: [(&str, &[&str]); 16] = [
+const ALLOWED: [(&str, &[&str]); 17] = [
     ("quorate-console", &[]),
-    ("survey", &[]),
+    ("planner", &[]),
+    ("survey", &["planner"]),
     ("access", &[]),
     ("node", &["redis"]),
     ("etcd", &["access"]),
@@ -20,7 +21,7 @@ const ALLOWED: [(&str, &[&str]); 16] = [
     ("host", &["node"]),
     ("gateway", &["access", "etcd", "redis", "node", "host"]),
     ("backups", &["access", "node", "gateway"]),
-    ("api-http", &["access", "node", "gateway", "backups", "survey"]),
+    ("api-http", &["access", "node", "gateway", "backups", "planner", "survey"]),
     ("api-etcd", &["access", "node", "gateway", "etcd"]),
     ("api-redis", &["access", "node", "gateway", "redis", "lua"]),
     ("api-kafka", &["access", "node", "gateway"]),

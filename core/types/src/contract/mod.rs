@@ -1,16 +1,13 @@
 //! Contracts: the guarantees of a keyspace. Here are the settings, their valid combinations ([`Contract::check`]),
-//! the settings that this version does not support ([`Contract::unsupported`]), and an explanation in plain words
-//! ([`Contract::explain`]).
+//! and the settings that this version does not support ([`Contract::unsupported`]).
 
 mod alter;
 mod check;
-mod explain;
 mod parse;
 mod support;
 
 pub use alter::Changes;
 pub use check::Refusal;
-pub use explain::Explanation;
 pub use support::UnsupportedSetting;
 
 use std::fmt;
@@ -240,7 +237,7 @@ impl Default for Contract {
 }
 
 /// Default of `degrade_after_ms`, in milliseconds.
-const DEGRADE_AFTER_MS_DEFAULT: u64 = 10_000;
+pub const DEGRADE_AFTER_MS_DEFAULT: u64 = 10_000;
 
 impl Contract {
     /// The contract with the defaults filled in that depend on the cluster's size or on `on_partition`. Two contracts

@@ -1,8 +1,8 @@
 //! Runs `testdata/contracts/*.txt`: a command, `----`, and its result, up to an empty line. `UPDATE=1` rewrites the
 //! results; review the diff as a change of behaviour.
 //!
-//! Commands: `parse CONTRACT`, `check NODES CONTRACT`, `supported NODES CONTRACT`, `explain NODES CONTRACT`,
-//! `name NAME`, `alter NODES CHANGES of CONTRACT`. A contract is JSON.
+//! Commands: `parse CONTRACT`, `check NODES CONTRACT`, `supported NODES CONTRACT`, `name NAME`,
+//! `alter NODES CHANGES of CONTRACT`. A contract is JSON.
 
 use types::{
     Contract,
@@ -37,21 +37,6 @@ fn step(line: &str) -> String {
         "parse" => serde_json::to_string(&contract).unwrap(),
         "check" => contract.check(nodes).map_or_else(|refusal| refusal.to_string(), |()| "holds".into()),
         "supported" => contract.unsupported(nodes).map_or_else(|| "kept".into(), |what| what.to_string()),
-        "explain" => {
-            let said = contract.explain(nodes);
-            let lines = [
-                format!(
-                    "budget {}, with one slow {}",
-                    said.failures_survived, said.failures_survived_with_one_slow
-                ),
-                format!("one failure: {}", said.one_failure),
-                format!("two failures: {}", said.two_failures),
-                format!("partition: {}", said.partition),
-                format!("slow node: {}", said.slow_node),
-            ];
-            let notes = said.notes.iter().map(|note| format!("note: {note}"));
-            lines.into_iter().chain(notes).collect::<Vec<_>>().join("\n")
-        }
         other => panic!("no command {other}"),
     }
 }
@@ -137,18 +122,6 @@ fn contracts_survive_json_and_toml() {
         assert_eq!(serde_json::from_str::<Contract>(&json).unwrap(), contract, "{json}");
         let text = toml::to_string(&contract).unwrap();
         assert_eq!(toml::from_str::<Contract>(&text).unwrap(), contract, "{text}");
-    }
-}
-
-/// `f = floor((n - 1) / 2)`, and one less while one replica is slow.
-#[test]
-fn budgets_are_those_of_majorities() {
-    for (replicas, survived) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2), (6, 2), (7, 3)] {
-        let said = Contract::default().explain(replicas);
-        assert_eq!((said.replicas, said.failures_survived), (replicas, survived));
-        assert_eq!(said.failures_survived_with_one_slow, survived.saturating_sub(1));
-        assert!(said.replicas - said.failures_survived >= said.majority);
-        assert!(said.replicas - said.failures_survived - 1 < said.majority);
     }
 }
 

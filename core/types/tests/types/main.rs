@@ -4,6 +4,5 @@ mod clock_properties;
 mod clock_script;
 mod clocks;
 mod contracts;
-mod plan;
 mod topology;
 mod versions;

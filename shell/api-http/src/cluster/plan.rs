@@ -5,16 +5,14 @@ use axum::{
     body::Body,
     http::{HeaderMap, StatusCode, Uri},
 };
+use planner::{Answer, FaultError, Faults, Loss, NodePlan, Plan};
 use quorate_api::{
     plan::{KeyspacePrediction, NodePrediction, PlanRequest, PredictedAnswer, PredictedLoss, Prediction},
     strict::Object,
 };
 use survey::plan::Cluster;
 use tokio::{task::spawn_blocking, time::Instant};
-use types::{
-    ErrorCode, NodeId, Problem,
-    plan::{Answer, FaultError, Faults, Loss, NodePlan, Plan},
-};
+use types::{ErrorCode, NodeId, Problem};
 
 use crate::{HttpProblem, RequestState, body, params};
 

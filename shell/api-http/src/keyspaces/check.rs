@@ -85,7 +85,7 @@ async fn check(
         .or_else(|| contradiction(&wanted, existing, nodes))
         .or_else(|| unsupported(&wanted, nodes, version));
     Ok(Json(ContractChecked {
-        explanation: refusal.is_none().then(|| explained(resolved.explain(nodes))),
+        explanation: refusal.is_none().then(|| explained(planner::explain(&resolved, nodes))),
         refusal,
         changes: before.resolved(nodes).differences(&resolved),
         contract: settings(resolved),

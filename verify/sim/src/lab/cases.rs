@@ -1,6 +1,7 @@
 //! Random faults from a seed, for experiments with the planner.
 
-use types::{NodeId, plan::Faults};
+use planner::Faults;
+use types::NodeId;
 
 use super::confirm::Setup;
 use crate::world::dice::Dice;

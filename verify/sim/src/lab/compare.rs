@@ -1,10 +1,8 @@
 //! Compares a node's response with the prediction.
 
 use node::Reply;
-use types::{
-    Applied, Guarantee,
-    plan::{Operation, Outcome, Staleness},
-};
+use planner::{Operation, Outcome, Staleness};
+use types::{Applied, Guarantee};
 
 use super::Response;
 

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Command, IdempotencyKey, LeaseCommand, LeaseQuery, Query, QueryAnswer, Txn, TxnOp};
 use node::{Acquire, CatalogOp, LockLease, Op, Options as Terms, ReplyBody, WatchEvent};
+use planner::{Faults, Operation, Outcome, Plan};
 use types::{
     LeaseId, NodeId, SessionToken,
     contract::{Ack, Read},
-    plan::{Faults, Operation, Outcome, Plan},
 };
 
 use super::{

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Command, Expect, Keys, Query, QueryAnswer};
 use node::{CatalogOp, Input, Op, Options as Terms, Reply, ReplyBody, Request, WatchEvent, WatchRequest};
+use planner::{Case, Faults};
 use types::{
     Contract, GroupId, Limits, NodeId, Problem, Role, SessionToken, Timing,
     contract::{Ack, Read},
-    plan::{Case, Faults},
 };
 
 pub use cases::{FaultMix, any, draw};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use node::{CatalogOp, Op, Options as Terms, lost_writes::LostItem};
+use planner::{Faults, Operation, Outcome, Plan};
 use sim::{
     Options,
     lab::{FaultMix, Lab, MatchCounts, acknowledged, any, confirm, draw, get, put, read},
@@ -10,7 +11,6 @@ use sim::{
 use types::{
     Applied, Contract, NodeId, SessionToken,
     contract::{Ack, OnPartition, Read, Replication},
-    plan::{Faults, Operation, Outcome, Plan},
 };
 
 fn confirm_all(what: FaultMix, seeds: u64) -> MatchCounts {

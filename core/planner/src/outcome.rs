@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, fmt};
 
 use serde::Serialize;
+use types::{Applied, Contract, ErrorCode, NodeId, Timing, contract::Ack};
 
-use super::{Case, Operation};
-use crate::{Applied, Contract, ErrorCode, NodeId, Timing, contract::Ack};
+use crate::{Case, Operation};
 
 /// Outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -3,7 +3,7 @@
 //!
 //! Guarantee G-PLAN: predictions match what happens. [`Plan`] is a function of the nodes, a keyspace's contract and
 //! the faults; the simulator sets the same faults up around real nodes, requests every operation at every node, and
-//! compares the results (`verify/sim/tests/worlds/plan.rs`). `Contract::explain` uses the same numbers.
+//! compares the results (`verify/sim/tests/worlds/plan.rs`). [`explain()`] uses the same numbers.
 //!
 //! A plan assumes that all replicas had caught up when the faults began, and that nothing else fails. It describes
 //! operations requested after the faults began; `wait_ms` and `within_ms` say how much longer they take at first.
@@ -12,6 +12,7 @@
 //! The replicas are the voters. [`Resize`] predicts whether the cluster accepts a change of them.
 
 mod degrade;
+mod explain;
 mod faults;
 mod losses;
 mod operation;
@@ -19,24 +20,22 @@ mod outcome;
 mod reach;
 mod resize;
 mod unled;
-pub(crate) mod words;
+mod words;
 
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use types::{Contract, NodeId, Timing, contract::Ack};
 
 pub use degrade::{Degradation, Fallback};
+pub use explain::{Explanation, explain};
 pub use faults::{FaultError, Faults, SLOW_MS_MAX};
 pub use losses::Loss;
-pub(crate) use losses::of as loss;
 pub use operation::Operation;
 pub use outcome::{Outcome, Staleness};
-use reach::Leaders;
-pub(crate) use reach::Reachability;
 pub use reach::UNEVEN_NODES_MAX;
+use reach::{Leaders, Reachability};
 pub use resize::{Resize, ResizePlan};
-
-use crate::{Contract, NodeId, Timing, contract::Ack};
 
 /// Inputs of a plan.
 #[derive(Clone, Debug)]
@@ -125,7 +124,7 @@ pub struct Budget {
 }
 
 impl Case<'_> {
-    pub(crate) fn reach(&self) -> Reachability<'_> {
+    fn reach(&self) -> Reachability<'_> {
         Reachability {
             replicas: self.replicas,
             faults: self.faults,
@@ -161,7 +160,7 @@ impl Case<'_> {
             leaders: leaders.who,
             election_within_ms,
             nodes: nodes.collect(),
-            losses: Ack::ALL.iter().filter(|ack| self.has(**ack)).map(|ack| loss(self, *ack)).collect(),
+            losses: Ack::ALL.iter().filter(|ack| self.has(**ack)).map(|ack| losses::of(self, *ack)).collect(),
             budget: if self.is_led() { self.budget() } else { self.unled_budget() },
             says: Vec::new(),
         };
@@ -196,7 +195,7 @@ impl Case<'_> {
     }
 
     /// Number of further failures that the keyspace tolerates.
-    pub(crate) fn budget(&self) -> Budget {
+    fn budget(&self) -> Budget {
         let reach = self.reach();
         let (faults, majority) = (self.faults, reach.majority() as u32);
         let none = BTreeSet::new();
@@ -216,15 +215,4 @@ impl Case<'_> {
             disks: (majority - 1).checked_sub(faults.destroyed.len() as u32),
         }
     }
-}
-
-/// Runs `look` for a replica set of this many nodes, numbered from 0, under faults.
-pub(crate) fn of_size<T>(
-    count: u32,
-    contract: Contract,
-    faults: &Faults,
-    look: impl FnOnce(&Case<'_>) -> T,
-) -> T {
-    let replicas: BTreeSet<NodeId> = (0..u64::from(count)).map(NodeId).collect();
-    look(&Case { replicas: &replicas, contract, leader: None, timing: Timing::default(), faults })
 }

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use planner::{Answer, Case, Faults, Operation, Outcome, Plan};
 use proptest::prelude::*;
 use types::{
     Contract, NodeId, Timing,
     contract::{Ack, Read},
-    plan::{Answer, Case, Faults, Operation, Outcome, Plan},
 };
 
 #[test]

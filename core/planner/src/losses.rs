@@ -1,9 +1,9 @@
 //! Acknowledged writes that the faults can lose.
 
 use serde::Serialize;
+use types::{NodeId, contract::Ack};
 
-use super::Case;
-use crate::{NodeId, contract::Ack};
+use crate::Case;
 
 /// Possible loss of writes with one kind of acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -1,7 +1,8 @@
 //! A plan as English sentences.
 
-use super::{Budget, Case, Plan};
-use crate::NodeId;
+use types::NodeId;
+
+use crate::{Budget, Case, Plan};
 
 /// A list in words: `0`, `0 and 2`, `0, 1 and 2`.
 pub(crate) fn list<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> String {

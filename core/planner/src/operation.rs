@@ -3,8 +3,7 @@
 use std::fmt;
 
 use serde::Serializer;
-
-use crate::{
+use types::{
     Contract,
     contract::{Ack, Read},
 };

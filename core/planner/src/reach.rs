@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::faults::{Faults, pair};
-use crate::{NodeId, Timing};
+use types::{NodeId, Timing};
+
+use crate::faults::{Faults, pair};
 
 /// Most nodes for which a partition without clear sides is planned, since all combinations of failures are tried
 /// then.

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use serde::Serialize;
+use types::{NodeId, contract::Reconcile};
 
-use super::{Case, Operation, words::named};
-use crate::{NodeId, contract::Reconcile};
+use crate::{Case, Operation, words::named};
 
 /// The degradation of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Budget, Case, Faults, Operation, Outcome, Plan, Staleness, words};
-use crate::{
+use types::{
     Applied, ErrorCode, NodeId,
     contract::{Ack, Replication},
 };
+
+use crate::{Budget, Case, Faults, Operation, Outcome, Plan, Staleness, words};
 
 /// Most round trips of a change whose key was last changed at another node, or concurrently.
 const ROUNDS_MAX: u64 = 3;

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-
-use crate::NodeId;
+use types::NodeId;
 
 /// Largest delay of a slow node, in milliseconds. A slower node should count as lost.
 pub const SLOW_MS_MAX: u64 = 60_000;

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-
-use super::{FaultError, Faults, faults::pair, words::list};
-use crate::{
+use types::{
     DiskId, ErrorCode, NodeId, Problem, Topology,
     members::is_majority,
     topology::{ChangeFacts, Departure, NodeAddresses, NodeReport, TopologyChange},
 };
+
+use crate::{FaultError, Faults, faults::pair, words::list};
 
 /// A change of the nodes. Each added node replaces the removed node at its position. The other additions follow, and
 /// then the other removals.

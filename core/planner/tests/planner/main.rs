@@ -1,0 +1,4 @@
+//! Tests of the planner, through its public interface.
+
+mod explain;
+mod plan;
