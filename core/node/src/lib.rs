@@ -38,6 +38,7 @@
 //! | `request_path` | the steps of a request that the node and its lanes have in common |
 //! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version and its nodes |
+//! | [`steering`] | the automatic steps of a change of the nodes, for the topology and for each Raft group |
 //! | `engines` | all engines of a node, and the choice among them |
 //! | `raft`, [`paxos`], [`leaderless`] | an engine for each kind of replication; its head describes a write's path |
 //! | [`degrade`] | the fallback of a Raft shard without a majority: old reads and provisional writes |
@@ -75,6 +76,7 @@ mod request;
 mod request_path;
 mod router;
 pub mod status;
+pub mod steering;
 pub mod watch;
 
 pub use api::{

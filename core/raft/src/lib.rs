@@ -40,7 +40,7 @@ pub use group::{RaftGroup, ReadError};
 pub use output::{GroupOutput, GroupReady};
 pub use propose::{ProposalPosition, ProposeError};
 pub use read_lease::LeasedRead;
-pub use status::{GroupStatus, Progress};
+pub use status::{GroupStatus, Progress, ReplicationState};
 
 pub use check::{CONTEXT_BYTES_MAX, INDEX_MAX, StepError, TERM_MAX};
 pub use group::READS_WAITING_MAX;

@@ -49,10 +49,31 @@ pub struct Progress {
     pub matched: u64,
     /// Next index to send.
     pub next: u64,
-    /// `probe` (determining where its log ends), `replicate` or `snapshot`.
-    pub state: &'static str,
+    /// How the leader sends to it.
+    pub state: ReplicationState,
     /// Whether a message from it arrived since the leader's last quorum check.
     pub recent_active: bool,
+}
+
+/// How a leader sends to a member. A status shows the name in lower case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicationState {
+    /// The leader determines where the member's log ends.
+    Probe,
+    /// The leader sends new entries at once.
+    Replicate,
+    /// The member needs a snapshot first.
+    Snapshot,
+}
+
+impl fmt::Display for ReplicationState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            ReplicationState::Probe => "probe",
+            ReplicationState::Replicate => "replicate",
+            ReplicationState::Snapshot => "snapshot",
+        })
+    }
 }
 
 impl RaftGroup {
@@ -155,9 +176,9 @@ impl RaftGroup {
         }
         let progress = raft.prs().get(member.id.0)?;
         let state = match progress.state {
-            ProgressState::Probe => "probe",
-            ProgressState::Replicate => "replicate",
-            ProgressState::Snapshot => "snapshot",
+            ProgressState::Probe => ReplicationState::Probe,
+            ProgressState::Replicate => ReplicationState::Replicate,
+            ProgressState::Snapshot => ReplicationState::Snapshot,
         };
         Some(Progress {
             node: member.node,

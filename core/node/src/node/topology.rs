@@ -17,6 +17,7 @@ use crate::{
     directory::META_NAME,
     members::reports::Reports,
     request::{Origin, Submission},
+    steering::next_step,
 };
 
 /// Interval at which a node computes its report, in milliseconds.
@@ -166,7 +167,7 @@ impl Node {
             return Ok(());
         }
         let reports = self.steering.reports.of(self.reachable(now).into_iter());
-        if let Some(next) = self.directory.topology().next_step(&reports, self.directory.all_holders())
+        if let Some(next) = next_step(self.directory.topology(), &reports, self.directory.all_holders())
             && (next.is_moving || !self.has_lost_acceptors())
             && self.engines.raft.propose_own(GroupId::META, &topology::write(&next))
         {

@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use raft_group::RaftGroup;
+use raft_group::{RaftGroup, ReplicationState};
 use serde::Serialize;
 use types::{GroupId, NodeId, Role};
 
@@ -99,7 +99,7 @@ fn successor(group: GroupId, raft: &RaftGroup, fast: &BTreeMap<NodeId, u64>) -> 
     }
     let status = raft.status();
     let ready = status.progress.iter().filter(|replica| {
-        let up_to_date = replica.state == "replicate" && replica.matched >= status.commit;
+        let up_to_date = replica.state == ReplicationState::Replicate && replica.matched >= status.commit;
         replica.recent_active
             && up_to_date
             && fast.contains_key(&replica.node)

@@ -2,4 +2,5 @@
 
 mod leaderless_log;
 mod own_log;
+mod steering;
 mod suspicion;

@@ -358,12 +358,13 @@ impl Topology {
 
     /// Whether a promotion keeps the limit of voters. In a cluster that was founded above that limit, a successor may
     /// restore the number of founders.
-    pub(super) fn has_place(&self, promotion: Promotion) -> bool {
+    pub fn has_place(&self, promotion: Promotion) -> bool {
         let restored = if promotion.replaces.is_some() { self.stages[0].replicas.len() } else { 0 };
         self.takes_place(promotion) || self.goal_voters().len() < VOTERS_MAX.max(restored)
     }
 
-    pub(super) fn promote(&mut self, node: NodeId) {
+    /// Makes a node active, and lets the node leave whose place it takes. The caller checks [`Topology::has_place`].
+    pub fn promote(&mut self, node: NodeId) {
         let Some(record) = self.nodes.get_mut(&node) else { return };
         record.state = NodeState::Active;
         let promotion = std::mem::take(&mut record.promotion);

@@ -8,7 +8,7 @@
 
 mod change;
 mod holders;
-mod steering;
+mod report;
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     change::{ChangeFacts, Departure, TopologyChange},
     holders::Holders,
-    steering::NodeReport,
+    report::NodeReport,
 };
 use crate::{DiskId, GroupId, Members, NodeId, Replica, ReplicaId};
 
@@ -241,6 +241,15 @@ impl Topology {
     /// Number of these nodes, which a contract's `replicas = all` stands for.
     pub fn size(&self) -> u32 {
         self.last_stage().len() as u32
+    }
+
+    /// Begins a stage if the active nodes have changed, and no data moves.
+    pub fn begin_stage(&mut self) {
+        let replicas = self.goal_voters();
+        if !self.is_moving && self.last_stage() != replicas {
+            self.stages.push(Stage { from_revision: None, replicas, is_recovery: false });
+            self.is_moving = true;
+        }
     }
 
     /// Position of the stage in which a group was created.

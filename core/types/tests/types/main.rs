@@ -4,5 +4,4 @@ mod clock_properties;
 mod clock_script;
 mod clocks;
 mod contracts;
-mod topology;
 mod versions;

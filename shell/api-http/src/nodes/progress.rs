@@ -1,5 +1,6 @@
 //! Whether changes of nodes are under way, and an estimate of their completed part.
 
+use node::steering::next_step;
 use types::{
     NodeId, Replica, Topology,
     topology::{ChangeFacts, NodeReport, NodeState},
@@ -20,7 +21,7 @@ pub(super) struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     pub(super) fn new(topology: &'a Topology, facts: &'a ChangeFacts) -> Progress<'a> {
-        Progress { topology, facts, next: topology.next_step(&facts.reports, std::iter::empty()) }
+        Progress { topology, facts, next: next_step(topology, &facts.reports, std::iter::empty()) }
     }
 
     /// The completed part of the slowest change; `None` if no bound node changes.

@@ -1,10 +1,9 @@
 //! The members of a Raft group as this replica has applied them, and the voters that a receipt counts.
 //!
-//! [`goal`] computes the next change towards the topology, `steps` lets the leader take it, and `catch_up` says whether
-//! this replica may serve.
+//! [`crate::steering`] computes the next change towards the topology, `steps` lets the leader take it, and `catch_up`
+//! says whether this replica may serve.
 
 mod catch_up;
-mod goal;
 mod steps;
 
 use storage::ReadRows;

@@ -1,13 +1,14 @@
-//! The leader's steps towards the topology's [goal](super::goal): at most one step on each tick.
+//! The leader's steps towards the topology's [goal](crate::steering::groups): at most one step on each tick.
 
-use raft_group::Progress;
+use raft_group::{Progress, ReplicationState};
 use types::{Members, NodeId, Replica, Role, topology::NodeState};
 
-use super::{
-    catch_up::{is_heard, lag_ms_max},
-    goal::{self, LeaderView},
+use super::catch_up::{is_heard, lag_ms_max};
+use crate::{
+    engine::EngineContext,
+    raft::group::Group,
+    steering::groups::{self, LeaderView},
 };
-use crate::{engine::EngineContext, raft::group::Group};
 
 impl Group {
     /// Takes the next step, if this node leads and the previous step is applied.
@@ -30,7 +31,7 @@ impl Group {
         });
         let progress = self.raft.status().progress;
         let view = self.leader_view(context, &progress);
-        let Some(next) = goal::next_members(self.raft.members(), topology, &view) else {
+        let Some(next) = groups::next_members(self.raft.members(), topology, &view) else {
             return self.hasten_comparison(context);
         };
         if !next.voters.contains(&context.config.own())
@@ -39,7 +40,7 @@ impl Group {
             return;
         }
         types::planted!(
-            let next = if context.has_bug(types::Planted::JointSkipped) { goal::left(&next) } else { next }
+            let next = if context.has_bug(types::Planted::JointSkipped) { groups::left(&next) } else { next }
         );
         // A rejected change is computed again on the next tick.
         if self.raft.propose_members(next).is_ok() {
@@ -77,7 +78,7 @@ impl Group {
 
     /// Whether new entries reach a replica at once. In an idle group, a replica that has all entries stays in `probe`.
     fn is_replicating(&self, progress: &Progress) -> bool {
-        progress.state == "replicate" || progress.matched == self.raft.last_index()
+        progress.state == ReplicationState::Replicate || progress.matched == self.raft.last_index()
     }
 
     fn has_caught_up(&self, context: &EngineContext<'_>, progress: &Progress) -> bool {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use raft_group::Progress;
+use raft_group::{Progress, ReplicationState};
 use types::NodeId;
 
 /// Snapshots that a learner installs before writes are paced for it.
@@ -53,7 +53,7 @@ impl LaggingLearners {
         self.0.retain(|node, learner| {
             let found = progress.iter().find(|replica| replica.node == *node && replica.is_learner);
             found.is_some_and(|replica| {
-                replica.state != "replicate"
+                replica.state != ReplicationState::Replicate
                     || replica.matched < *learner.goal_index.get_or_insert(last_index)
             })
         });

@@ -8,7 +8,7 @@ use types::{Members, Replica, Topology, topology::NodeState};
 
 /// What a leader knows about the replicas of its group.
 #[derive(Debug, Default)]
-pub(super) struct LeaderView {
+pub(crate) struct LeaderView {
     /// Members that have answered within an election timeout, including the leader.
     pub answering: Vec<Replica>,
     /// Learners that have caught up, and whose state hash has matched.
@@ -21,7 +21,7 @@ pub(super) struct LeaderView {
 
 /// The members after the next change; `None` if no change is due, or possible now. The result has the index of the
 /// members that it replaces.
-pub(super) fn next_members(members: &Members, topology: &Topology, view: &LeaderView) -> Option<Members> {
+pub(crate) fn next_members(members: &Members, topology: &Topology, view: &LeaderView) -> Option<Members> {
     // The end of a joint change is already decided, so it needs no topology.
     if members.is_joint() {
         return Some(left(members));
@@ -34,7 +34,7 @@ pub(super) fn next_members(members: &Members, topology: &Topology, view: &Leader
 }
 
 /// The members after a joint change. The demoted voters are learners, so that they can still drain.
-pub(super) fn left(joint: &Members) -> Members {
+pub(crate) fn left(joint: &Members) -> Members {
     let mut learners: Vec<Replica> = joint.all().filter(|replica| !joint.voters.contains(replica)).collect();
     learners.sort_unstable();
     Members { outgoing: Vec::new(), learners, ..joint.clone() }
@@ -78,8 +78,7 @@ fn next_voters(members: &Members, topology: &Topology, view: &LeaderView) -> Vec
         return voters;
     }
     let ready: Vec<Replica> = goal.into_iter().filter(|replica| view.ready.contains(replica)).collect();
-    // Two voters survive no failure, and have twice as many nodes that can fail.
-    if (voters.len(), ready.len()) != (1, 1) {
+    if !super::awaits_third_voter(voters.len(), voters.len() + ready.len()) {
         voters.extend(ready);
         voters.sort_unstable();
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use node::steering::next_step;
 use proptest::{collection::vec, prelude::*};
 use types::{
     DiskId, ErrorCode, GroupId, NodeId, Problem, Replica, Topology,
@@ -68,7 +69,7 @@ impl Cluster {
     }
 
     fn next(&self, reports: &BTreeMap<NodeId, NodeReport>) -> Option<Topology> {
-        self.topology.next_step(reports, [self.topology.holders(GroupId::of_keyspace(1), None)].iter())
+        next_step(&self.topology, reports, [self.topology.holders(GroupId::of_keyspace(1), None)].iter())
     }
 
     /// Takes an automatic step. Returns whether a step was due.
