@@ -90,7 +90,7 @@ impl Node {
 
     /// Gives each active group its turn. A turn may activate a later group.
     fn poll_raft(&mut self, now: Now) -> Result<(), Fatal> {
-        if self.engines.raft.meta().has_commands_waiting() {
+        if self.engines.raft.meta().commands_waiting() > 0 {
             // A client's request may have waited for the first election. It must not precede the cluster's version.
             self.catalog.record_first_version(&self.config, self.disk.store(), &mut self.engines.raft);
         }

@@ -27,26 +27,21 @@ impl RaftGroups {
         entries: &[Entry],
     ) -> Result<(), Fatal> {
         let role = group.raft.role();
-        let mut applied_term = context.store.state(group.id).applied_term;
+        let mut applied_term = context.store.state(group.id()).applied_term;
         for entry in entries {
             if std::mem::replace(&mut applied_term, entry.term) < entry.term {
                 self.follow_term(context, group, entry.term);
             }
             let position = LogPosition { index: entry.index, term: entry.term };
             types::planted!(let entry = &super::planted::damage(context.config.planted, group, entry));
-            types::planted!(let entry = &crate::degrade::planted::entry(context, group.id, entry)?);
-            let effect = keyspace::apply(context.store, group.id, position, &entry.data)
-                .map_err(|error| fatal(group.id, entry.index, error))?;
+            types::planted!(let entry = &crate::degrade::planted::entry(context, group.id(), entry)?);
+            let effect = keyspace::apply(context.store, group.id(), position, &entry.data)
+                .map_err(|error| fatal(group.id(), entry.index, error))?;
             self.applied_bytes += entry.data.len() as u64;
             let leads = role == Role::Leader && entry.term == group.raft.term();
             group.clock.applied(entry, leads, context.now.mono_ms);
             if keyspace::clock::is_clock_entry(&entry.data) {
-                group
-                    .leases
-                    .take_logged()
-                    .into_iter()
-                    .rev()
-                    .for_each(|reads| group.reads.confirmed.push_front(reads));
+                group.leases.take_logged().into_iter().rev().for_each(|reads| group.reads.resume(reads));
             }
             if is_members_entry(&entry.data) {
                 group.apply_members(context, entry)?;
@@ -55,13 +50,12 @@ impl RaftGroups {
                 self.tell_hash(context, group)?;
             }
             if let Some(seen) = keyspace::entry::seen(&entry.data) {
-                group.frontier.join(&seen);
-                group.shorten_frontier(context.directory);
+                group.frontier.join(&seen, context.directory);
             }
-            if group.id == GroupId::META && !entry.data.is_empty() {
+            if group.id() == GroupId::META && !entry.data.is_empty() {
                 self.lost.dirty = true;
             }
-            if group.id == GroupId::META
+            if group.id() == GroupId::META
                 && matches!(
                     effect,
                     Some(Effect::Done { outcome: Outcome::Put { .. } | Outcome::Deleted { .. }, .. })
@@ -73,7 +67,7 @@ impl RaftGroups {
                 let now = context.now;
                 types::planted!(let now = super::planted::clock(context, now));
                 let free = group.leases.applied(now.mono_ms, outcome);
-                group.reads.waiting.extend(free);
+                group.reads.await_round(free);
                 if let LeaseOutcome::Granted { id, .. } = *outcome
                     && keyspace::clock::reading_in(&entry.data).is_none()
                 {
@@ -88,8 +82,8 @@ impl RaftGroups {
                 && let ProvisionalOutcome::Decided(decision) = *outcome
             {
                 context.event(NodeEvent::Reconciled {
-                    group: group.id,
-                    keyspace: group.name.clone(),
+                    group: group.id(),
+                    keyspace: group.name().to_owned(),
                     decision,
                 });
             }
@@ -97,8 +91,7 @@ impl RaftGroups {
                 group.follow_outcome(context, entry, outcome);
             }
             let mut own = None;
-            let claims = (entry.index, 0)..=(entry.index, u64::MAX);
-            for ((_, term), id) in group.proposed.extract_if(claims, |_, _| true) {
+            for (term, id) in group.proposals.take_at(entry.index) {
                 if term == entry.term {
                     own = Some(id);
                 } else {
@@ -115,7 +108,7 @@ impl RaftGroups {
             };
             let needs_all = match self.requests.get(id) {
                 Some(taken) if !matches!(outcome, Outcome::Stream { result: Err(_), .. }) => {
-                    appends::needs_all_replicas(context, group.id, &taken.request.op)?
+                    appends::needs_all_replicas(context, group.id(), &taken.request.op)?
                 }
                 _ => false,
             };
@@ -128,11 +121,9 @@ impl RaftGroups {
                 Err(problem) => self.refuse(context, id, problem),
             }
         }
-        if !group.early.open && entries.iter().any(|entry| keyspace::entry::is_early(&entry.data)) {
-            group.early.open = true;
-        }
-        if group.receiving.is_none() && group.installing.is_none() {
-            context.store.segments().release(group.id);
+        group.early.follow(entries);
+        if group.snapshot.is_idle() {
+            context.store.segments().release(group.id());
         }
         if let Some(last) = entries.last() {
             group.raft.applied(last.index);
@@ -153,7 +144,9 @@ impl RaftGroups {
         let Some(taken) = self.requests.remove(id) else { return };
         let facts = ReceiptFacts {
             revision: Some(
-                taken.held.map_or_else(|| revision_of(context.store, group.id, &body), |held| held.revision),
+                taken
+                    .held
+                    .map_or_else(|| revision_of(context.store, group.id(), &body), |held| held.revision),
             ),
             staleness_ms: Some(0),
             role,

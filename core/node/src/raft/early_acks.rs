@@ -10,7 +10,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use keyspace::{Command, EarlyAck, Expect};
-use types::{Acks, ErrorCode, Guarantee, Problem, Role, contract::Ack};
+use storage::{Store, StoreError};
+use types::{Acks, Entry, ErrorCode, GroupId, Guarantee, Problem, Role, contract::Ack};
 
 use crate::{
     api::{Op, ReplyBody, Request},
@@ -23,17 +24,38 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct EarlyWrites {
     /// Whether the group's mark of early acknowledgements is applied. Until then nothing is answered early.
-    pub open: bool,
+    open: bool,
     /// Index, term and request of the writes that wait for this node's disk, by rising index.
     waiting: VecDeque<(u64, u64, u64)>,
     /// Index and term of the writes that were answered, until they are applied.
-    pub answered: BTreeSet<(u64, u64)>,
+    answered: BTreeSet<(u64, u64)>,
 }
 
 impl EarlyWrites {
     /// Notes a write that entered the log.
     pub fn proposed(&mut self, index: u64, term: u64, id: u64) {
         self.waiting.push_back((index, term, id));
+    }
+
+    /// Continues from the mark in the replica's state, after a start or a snapshot.
+    pub fn load(&mut self, store: &Store, group: GroupId) -> Result<(), StoreError> {
+        self.open = keyspace::acknowledges_early(store, group)?;
+        Ok(())
+    }
+
+    /// Follows applied entries. The first early write among them sets the mark.
+    pub fn follow(&mut self, entries: &[Entry]) {
+        self.open = self.open || entries.iter().any(|entry| keyspace::entry::is_early(&entry.data));
+    }
+
+    /// Whether a leader of the group may have answered a write early.
+    pub fn is_open(&self) -> bool {
+        self.open
+    }
+
+    /// Whether this node has answered the write in an unapplied entry.
+    pub fn has_answered(&self, index: u64, term: u64) -> bool {
+        self.answered.contains(&(index, term))
     }
 
     pub fn is_empty(&self) -> bool {

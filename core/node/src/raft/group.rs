@@ -1,188 +1,62 @@
 //! One Raft group on this node, with the requests that depend on it.
 
-use std::collections::{BTreeMap, VecDeque};
-
 use keyspace::KeyCounts;
-use raft_group::{GroupReady, RaftGroup};
-use storage::StoreError;
-use types::{Acks, GroupId, LogPosition, NodeId, Now, ReadLease, Role, SessionToken};
+use raft_group::RaftGroup;
+use storage::{ReadRows, Store, StoreError};
+use types::{GroupId, NodeId, Now, Problem, Role, SessionToken};
+use wire::message::{Forward, RaftMessage};
 
-use crate::{
-    directory::Directory,
-    engine::{EngineContext, ReceiptFacts},
-    raft::{
-        blocked_reads::BlockedReads, compare::ComparisonState, early_acks::EarlyWrites,
-        history_retention::HistoryRetention, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
-        members::Membership, pending_acks::PendingAck, positions::FrontierAudit, programs::Programs,
-        shard_clock::ShardClock, snapshots::IncomingSnapshot, staleness::Staleness, streams::Streams,
-    },
-    request::forwards_seen::ForwardsSeen,
+use super::{
+    RaftGroups, compare::ComparisonState, early_acks::EarlyWrites, history_retention::HistoryRetention,
+    lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup, members::Membership,
+    pending_acks::PendingAcks, positions::Frontier, programs::Programs, propose::Proposals,
+    roles::LeaderState, shard_clock::ShardClock, snapshots::SnapshotReceiver, staleness::Staleness,
+    streams::Streams, streams::pace::Pace, strong_reads::StrongReads, time_marks::LastMark,
 };
+use crate::{engine::EngineContext, problems, request::forwards_seen::ForwardsSeen};
 
 /// A group and the requests that wait on it.
+///
+/// Plain data is private to this file. Each other field is a part, whose own data is private to the module that defines
+/// it. The folder can name the parts, so that a turn can borrow several at once.
 #[derive(Debug)]
 pub(crate) struct Group {
-    pub(super) id: GroupId,
-    pub(super) name: String,
-    pub(super) raft: RaftGroup,
-    pub(super) membership: Membership,
-    /// Commands that wait to enter the log.
-    pub(super) proposing: VecDeque<u64>,
-    /// Commands in the log here, by index and the term in which they entered. If another term's
-    /// entry is applied at the index, the command was replaced and never happens. Until then several
-    /// terms can claim an index.
-    pub(super) proposed: BTreeMap<(u64, u64), u64>,
-    /// Applied commands that wait for every replica.
-    pub(super) pending_acks: VecDeque<PendingAck>,
-    /// Writes that are acknowledged before they are committed.
-    pub(super) early: EarlyWrites,
-    /// Early-acknowledged writes that are lost, until they are listed.
-    pub(super) lost: LostOfGroup,
-    /// Times at which entries entered this leader's log.
-    pub(super) appended: AppendTimes,
-    pub(super) reads: Reads,
-    /// Reads that wait for a condition that the state does not meet yet.
-    pub(super) blocked: BlockedReads,
-    pub(super) programs: Programs,
-    pub(super) clock: ShardClock,
-    /// The time of leases, while this node leads.
-    pub(super) leases: Leases,
-    /// A snapshot being received.
-    pub(super) receiving: Option<IncomingSnapshot>,
-    /// A snapshot being installed; the group's log writes wait for it.
-    pub(super) installing: Option<Installation>,
-    /// Time since which this node has known no leader.
-    pub(super) no_leader_since_ms: Option<u64>,
+    id: GroupId,
+    name: String,
     /// The connection to the leader was lost, and no leader was heard since. That node may have restarted, and know
     /// nothing of earlier requests.
-    pub(super) leader_down: bool,
-    /// Role, term and leader in the last role event.
-    pub(super) reported_role: Option<(Role, u64, Option<NodeId>)>,
-    pub(super) forwards: ForwardsSeen,
-    /// Proofs of how old this replica's state is.
-    pub(super) staleness: Staleness,
-    /// State of other groups that this replica's state depends on.
-    pub(super) frontier: SessionToken,
-    /// Whether `frontier` lacks stored groups that this node did not know.
-    pub(super) is_frontier_partial: bool,
-    pub(super) audit: FrontierAudit,
+    leader_down: bool,
+    forwards: ForwardsSeen,
     /// Highest index in the leader's answers that this node has relayed. This replica may not have applied it yet.
-    pub(super) passed_on: u64,
+    passed_on: u64,
     /// The term that recovery found. This node does not remember what it did as a leader up to that term.
-    pub(super) recovered_term: u64,
+    recovered_term: u64,
+    wants_checkpoint: bool,
+
+    pub(super) raft: RaftGroup,
+    pub(super) membership: Membership,
+    pub(super) leadership: LeaderState,
+    pub(super) proposals: Proposals,
+    pub(super) pending_acks: PendingAcks,
+    pub(super) early: EarlyWrites,
+    pub(super) lost: LostOfGroup,
+    pub(super) appended: AppendTimes,
+    pub(super) reads: StrongReads,
+    pub(super) programs: Programs,
+    pub(super) clock: ShardClock,
+    pub(super) last_mark: LastMark,
+    pub(super) leases: Leases,
+    pub(super) snapshot: SnapshotReceiver,
+    pub(super) staleness: Staleness,
+    pub(super) frontier: Frontier,
+    pub(super) retention: HistoryRetention,
+    pub(super) counts: KeyCounts,
+    pub(super) comparing: ComparisonState,
+    pub(super) streams: Streams,
+    pub(super) pace: Pace,
     /// The entry after the checkpoint that recovery found, if it was in the log then.
     #[cfg(feature = "planted")]
     pub(super) recovered_next: Option<u64>,
-    /// Term in which this node leads, and when it last stamped the time on an entry with an idempotency key.
-    pub(super) once_stamped: Option<(u64, u64)>,
-    /// Term in which this node leads, and its clocks when it last proposed a [time mark](super::time_marks).
-    pub(super) marked: Option<(u64, Now)>,
-    /// Time from which this node, as leader, may transfer leadership because its log is slow.
-    pub(super) settled_at_ms: u64,
-    pub(super) wants_checkpoint: bool,
-    /// Age of the group's history, while this node leads.
-    pub(super) retention: HistoryRetention,
-    /// Counts of large ranges in this replica's rows.
-    pub(super) counts: KeyCounts,
-    /// Comparison of this replica with the others.
-    pub(super) comparing: ComparisonState,
-    pub(super) streams: Streams,
-    pub(super) pace: super::streams::pace::Pace,
-}
-
-/// Strong reads, by stage. There are three stages at the leader, and three at a follower.
-#[derive(Debug, Default)]
-pub(crate) struct Reads {
-    /// Reads that wait for the next ReadIndex round.
-    pub waiting: Vec<u64>,
-    /// Reads that wait for a majority to confirm a ReadIndex round: start time and requests, by the round's number.
-    pub asked: BTreeMap<u64, (u64, Vec<u64>)>,
-    /// Time at which a late round was last repeated.
-    pub repeated_ms: u64,
-    /// Duration of the last confirmed round.
-    pub last_round_ms: u64,
-    /// Reads at a follower that wait for the next ReadIndex request to the leader.
-    pub for_read_index: Vec<u64>,
-    /// Reads that wait for the leader's answer to a ReadIndex request: send time and reads, by the request's number.
-    pub read_index: BTreeMap<u64, (u64, Vec<u64>)>,
-    /// Number of the last ReadIndex request.
-    pub last_read_index: u64,
-    /// Confirmed reads that wait for the state to reach an index.
-    pub confirmed: VecDeque<ConfirmedReads>,
-}
-
-/// Reads whose leader is confirmed.
-#[derive(Debug)]
-pub(crate) struct ConfirmedReads {
-    /// Index that the state must have applied.
-    pub index: u64,
-    /// The term that was confirmed.
-    pub term: u64,
-    /// Start of the round.
-    pub asked_ms: u64,
-    /// The waiting requests.
-    pub ids: Vec<u64>,
-    /// Confirmation of the leader.
-    pub backing: ReadEvidence,
-}
-
-/// Evidence that the state that serves a read includes every acknowledged write.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum ReadEvidence {
-    /// A majority confirmed this leader.
-    Majority(Acks),
-    /// This leader had a lease.
-    Lease(ReadLease),
-    /// A majority confirmed the leader that this follower had asked.
-    ReadIndex {
-        /// Time of the answer.
-        answered_ms: u64,
-        /// The confirmations that the leader reported.
-        acks: Acks,
-    },
-}
-
-impl Reads {
-    /// Number of requests in all stages, including those that were answered meanwhile.
-    pub(crate) fn len(&self) -> usize {
-        let asked: usize = self.asked.values().map(|(_, ids)| ids.len()).sum();
-        let questions: usize = self.read_index.values().map(|(_, ids)| ids.len()).sum();
-        let confirmed: usize = self.confirmed.iter().map(|confirmed| confirmed.ids.len()).sum();
-        self.waiting.len() + asked + self.for_read_index.len() + questions + confirmed
-    }
-
-    /// Whether no stage has a request or a round.
-    fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-            && self.asked.is_empty()
-            && self.for_read_index.is_empty()
-            && self.read_index.is_empty()
-            && self.confirmed.is_empty()
-    }
-
-    /// Forgets the requests that no longer wait. The stages would otherwise grow for as long as
-    /// nothing is confirmed or applied.
-    pub(crate) fn keep(&mut self, waits: impl Fn(u64) -> bool) {
-        self.waiting.retain(|id| waits(*id));
-        self.for_read_index.retain(|id| waits(*id));
-        let rounds = self.asked.values_mut().chain(self.read_index.values_mut());
-        rounds.for_each(|(_, ids)| ids.retain(|id| waits(*id)));
-        self.confirmed.iter_mut().for_each(|confirmed| confirmed.ids.retain(|id| waits(*id)));
-        self.confirmed.retain(|confirmed| !confirmed.ids.is_empty());
-    }
-}
-
-/// An installation under way.
-#[derive(Debug)]
-pub(crate) struct Installation {
-    pub position: LogPosition,
-    /// Sender of the snapshot, which is notified when it is installed.
-    pub from: NodeId,
-    pub transfer: u64,
-    /// Number of the transfer's last chunk.
-    pub last: u64,
-    /// Log writes that must wait for the installation.
-    pub held: Vec<GroupReady>,
 }
 
 impl Group {
@@ -193,47 +67,56 @@ impl Group {
         membership: Membership,
         now_ms: u64,
     ) -> Group {
-        let recovered_term = raft.term();
         types::planted!(let (applied, last) = (raft.applied_index(), raft.last_index()));
         Group {
             id,
             name,
+            leader_down: false,
+            forwards: ForwardsSeen::default(),
+            passed_on: 0,
+            recovered_term: raft.term(),
+            wants_checkpoint: false,
             raft,
             membership,
-            proposing: VecDeque::new(),
-            proposed: BTreeMap::new(),
-            pending_acks: VecDeque::new(),
+            leadership: LeaderState::new(now_ms),
+            proposals: Proposals::default(),
+            pending_acks: PendingAcks::default(),
             early: EarlyWrites::default(),
             lost: LostOfGroup::default(),
             appended: AppendTimes::default(),
-            reads: Reads::default(),
-            blocked: BlockedReads::default(),
+            reads: StrongReads::default(),
             programs: Programs::default(),
             clock: ShardClock::new(None, now_ms),
+            last_mark: LastMark::default(),
             leases: Leases::default(),
-            receiving: None,
-            installing: None,
-            no_leader_since_ms: Some(now_ms),
-            leader_down: false,
-            reported_role: None,
-            forwards: ForwardsSeen::default(),
+            snapshot: SnapshotReceiver::default(),
             staleness: Staleness::default(),
-            frontier: SessionToken::default(),
-            is_frontier_partial: false,
-            audit: FrontierAudit::default(),
-            passed_on: 0,
-            recovered_term,
-            #[cfg(feature = "planted")]
-            recovered_next: (0 < applied && applied < last).then_some(applied + 1),
-            once_stamped: None,
-            marked: None,
-            settled_at_ms: 0,
-            wants_checkpoint: false,
+            frontier: Frontier::default(),
             retention: HistoryRetention::default(),
             counts: KeyCounts::default(),
             comparing: ComparisonState::default(),
             streams: Streams::default(),
-            pace: Default::default(),
+            pace: Pace::default(),
+            #[cfg(feature = "planted")]
+            recovered_next: (0 < applied && applied < last).then_some(applied + 1),
+        }
+    }
+
+    /// Checks that the parts agree with the consensus engine and the store at the end of a turn. The check reads only
+    /// the ends of queues, so its time does not grow with the load.
+    pub(super) fn check_invariants(&self, store: &Store) {
+        let raft = &self.raft;
+        // A deposed leader keeps its requests until the change of its role is followed.
+        let may_lead = raft.role() == Role::Leader || self.has_new_role();
+        assert!(self.has_new_role() || self.leadership.has_leader() == raft.leader().is_some());
+        self.proposals.check_invariants(raft, may_lead);
+        self.pending_acks.check_invariants(raft.commit_index());
+        self.reads.check_invariants(may_lead);
+        self.snapshot.check_invariants(raft);
+        // The store and the engine adopt a snapshot at different moments.
+        if !raft.is_installing() {
+            assert_eq!(store.state(self.id).applied_index, raft.applied_index(), "group {}", self.id);
+            self.membership.check_invariants(raft.members());
         }
     }
 
@@ -248,10 +131,9 @@ impl Group {
         self.programs.cleanup.request_check();
         self.programs.waiters.tick();
         self.counts.catch_up(context.store, self.id)?;
-        let stale = self.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(context.now.mono_ms));
         // A snapshot that the engine accepted is installed in the next poll, however late that poll comes.
-        if stale && !self.raft.is_installing() {
-            self.abandon_snapshot()?;
+        if self.snapshot.is_stale(context.now.mono_ms) && !self.raft.is_installing() {
+            self.snapshot.abandon()?;
         }
         Ok(())
     }
@@ -262,41 +144,63 @@ impl Group {
     ///
     /// A group without a leader is never idle, because the timers of guarantees G-PROMPT and G-DEGRADE run then.
     pub(super) fn is_idle(&self) -> bool {
-        let has_requests =
-            !(self.proposing.is_empty() && self.pending_acks.is_empty() && self.reads.is_empty())
-                || self.programs.queued() > 0;
+        let queued = self.proposals.queued() + self.programs.queued();
+        let has_requests = queued > 0 || !self.pending_acks.is_empty() || !self.reads.is_idle();
         let has_own_work = self.raft.has_output()
             || self.wants_checkpoint
-            || self.receiving.is_some()
-            || self.installing.is_some()
+            || !self.snapshot.is_idle()
             || self.comparing.is_replaced()
             || self.leases.has_work()
             || self.retention.has_work()
             || self.streams.has_work();
-        !has_requests && !has_own_work && self.no_leader_since_ms.is_none() && !self.has_new_role()
+        !has_requests && !has_own_work && self.leadership.has_leader() && !self.has_new_role()
     }
 
-    /// Whether commands wait to enter the log.
-    pub fn has_commands_waiting(&self) -> bool {
-        !self.proposing.is_empty()
+    /// Whether a lane can run the group. Other parts of the node read the meta group, and a snapshot or a repair of
+    /// blocks needs the whole store. While the leader is down, requests wait in the node, and a lane's newer requests
+    /// must not overtake them when the leader returns.
+    pub(crate) fn may_be_lent(&self) -> bool {
+        self.id != GroupId::META
+            && self.snapshot.is_idle()
+            && !self.streams.is_repairing()
+            && (!self.leader_down || self.raft.role() == Role::Leader)
     }
 
-    /// Keeps a changed frontier within the limit of a session token, and schedules its audit.
-    pub(super) fn shorten_frontier(&mut self, directory: &Directory) {
-        self.is_frontier_partial |= directory.shorten(&mut self.frontier);
-        self.audit.is_due = true;
-    }
-
-    /// Adds to the facts of an answer that it comes from this replica's state at an index. Facts of the cluster are
-    /// always read strongly, so the meta group adds nothing.
-    pub(super) fn facts_at(&self, index: u64, facts: ReceiptFacts) -> ReceiptFacts {
-        if self.id == GroupId::META {
-            return facts;
+    /// Handles an append or a heartbeat, before the consensus engine does.
+    pub(super) fn on_leader_heard(&mut self, now: Now, message: &RaftMessage) {
+        self.lost.heard(now);
+        self.clock.note_leader(message.term, now.mono_ms);
+        self.leader_down = false;
+        if message.term >= self.raft.term() {
+            self.membership.catch_up.heard(message.kind(), message.commit, now.mono_ms);
         }
-        let mut seen = self.frontier.clone();
-        seen.join(&self.audit.doubted);
-        seen.see(self.id, index);
-        ReceiptFacts { shard: Some(self.id), seen, ..facts }
+    }
+
+    /// Handles the loss of the connection to a peer.
+    pub(super) fn on_peer_down(&mut self, peer: NodeId) {
+        self.raft.report_unreachable(peer);
+        self.programs.waiters.remove_node(peer);
+        self.leader_down |= self.raft.leader() == Some(peer);
+    }
+
+    /// Whether a request can be sent to the group's leader now.
+    pub(super) fn reaches_leader(&self, context: &EngineContext<'_>, leader: NodeId) -> bool {
+        !self.leader_down && context.peers.seems_there(context.now, leader)
+    }
+
+    /// Requests a checkpoint. The group stays active until the checkpoint begins.
+    pub(super) fn request_checkpoint(&mut self) {
+        self.wants_checkpoint = true;
+    }
+
+    /// The greatest [real position](super::positions) up to `index`, which this node first saw at `since_ms`. `None`
+    /// until a proof decides.
+    pub(crate) fn real_position(&self, index: u64, since_ms: u64) -> Option<u64> {
+        if index <= self.raft.last_index().max(self.passed_on) {
+            return Some(index);
+        }
+        let (proved, asked_ms) = self.staleness.newest()?;
+        (index <= proved || asked_ms > since_ms).then_some(index.min(proved))
     }
 
     /// The engine's view of the group, for status and checks.
@@ -338,32 +242,77 @@ impl Group {
     /// Highest index of the leader's state that this node's clients have seen; 0 without a leader. This replica may be
     /// behind it.
     pub(crate) fn known_index(&self) -> u64 {
-        if self.no_leader_since_ms.is_none() { self.passed_on } else { 0 }
+        if self.leadership.has_leader() { self.passed_on } else { 0 }
     }
 
     /// Commands that wait to enter the log.
     pub(crate) fn commands_waiting(&self) -> usize {
-        self.proposing.len()
-    }
-
-    /// Gives up the snapshot being received, if any, and its file.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    pub(crate) fn abandon_snapshot(&mut self) -> Result<(), StoreError> {
-        self.receiving.take().map_or(Ok(()), |receiving| receiving.staging.discard())
+        self.proposals.queued()
     }
 
     /// Removes and returns every request that has left no trace in the log, and so can be retried elsewhere.
     pub(crate) fn take_unstarted(&mut self) -> Vec<u64> {
-        let mut ids: Vec<u64> = self.proposing.drain(..).collect();
-        ids.append(&mut self.reads.waiting);
-        ids.append(&mut self.reads.for_read_index);
-        let asked = std::mem::take(&mut self.reads.asked).into_values();
-        let asked = asked.chain(std::mem::take(&mut self.reads.read_index).into_values());
-        ids.extend(asked.flat_map(|(_, ids)| ids));
-        ids.extend(self.blocked.drain());
-        ids.extend(self.programs.take_unstarted());
-        ids
+        let ids = self.proposals.take_queued().chain(self.reads.take_unconfirmed());
+        ids.chain(self.programs.take_unstarted()).collect()
+    }
+}
+
+impl RaftGroups {
+    /// Whether to take a request that a peer forwarded. `None`: it is a copy, which must be dropped without an answer.
+    pub fn admit_forward(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        from: NodeId,
+        forward: &Forward,
+        is_command: bool,
+    ) -> Option<Result<(), Problem>> {
+        let group = self.groups.get_mut(group).expect("the caller found it");
+        if !group.forwards.first_time(from, forward.boot, forward.id) {
+            types::mark!("forward_repeated");
+            return None;
+        }
+        if group.raft.role() == Role::Leader && group.raft.term() == forward.term {
+            return Some(Ok(()));
+        }
+        Some(Err(if is_command && forward.term <= group.recovered_term {
+            // A duplicate of the request may have arrived before this node's restart, and be in the log.
+            problems::leader_restarted(node)
+        } else {
+            problems::not_leader(group.raft.leader())
+        }))
+    }
+
+    /// Learns from a leader's answer to a forwarded request, which was served from this state. If the request was a
+    /// strong read sent at `read_sent_ms`, the answer proves this replica's age.
+    pub fn learn(&mut self, rows: &Store, group: GroupId, read_sent_ms: Option<u64>, state: &SessionToken) {
+        let Some(group) = self.groups.get_mut(group) else { return };
+        let index = state.seen(group.id);
+        if let Some(sent_ms) = read_sent_ms.filter(|_| index > 0) {
+            let applied = rows.state(group.id).applied_index;
+            group.staleness.prove(index, sent_ms, applied);
+        }
+        group.passed_on = group.passed_on.max(index);
+    }
+
+    /// Requests a checkpoint, which covers the states of all groups.
+    pub fn request_checkpoint(&mut self) {
+        self.groups.get_mut(GroupId::META).expect("the meta group always runs").wants_checkpoint = true;
+    }
+
+    /// Whether a checkpoint was asked for since the last one began.
+    pub fn wants_checkpoint(&self) -> bool {
+        self.groups.active().any(|group| group.wants_checkpoint)
+    }
+
+    /// A checkpoint begins.
+    pub fn checkpoint_begins(&mut self) {
+        self.applied_bytes = 0;
+        self.groups.values_mut().for_each(|group| group.wants_checkpoint = false);
+    }
+
+    /// A checkpoint found no space, so it is still needed.
+    pub fn checkpoint_failed(&mut self) {
+        self.groups.values_mut().for_each(|group| group.wants_checkpoint = true);
     }
 }

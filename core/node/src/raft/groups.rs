@@ -41,13 +41,13 @@ impl Groups {
 
     /// Adds a group, or puts it back.
     pub fn insert(&mut self, group: Box<Group>) {
-        match self.slot(group.id) {
+        match self.slot(group.id()) {
             Ok(at) => {
                 self.slots[at].1 = Some(group);
                 self.active.insert(at);
             }
             Err(at) => {
-                self.slots.insert(at, (group.id, Some(group)));
+                self.slots.insert(at, (group.id(), Some(group)));
                 self.activate_all();
             }
         }

@@ -60,29 +60,30 @@ impl RaftGroups {
     /// Proposes the next step of retention, if there is one and none is under way. The check runs once per tick, and
     /// again as soon as a step is applied.
     pub(super) fn keep_history(&self, context: &EngineContext<'_>, group: &mut Group) -> Result<(), Fatal> {
-        let Some(now_ms) = group.clock_ms(context).filter(|_| group.id != GroupId::META) else {
+        let group_id = group.id();
+        let Some(now_ms) = group.clock_ms(context).filter(|_| group_id != GroupId::META) else {
             group.retention.proposed = None;
             return Ok(());
         };
         group.inherit_ages(context)?;
         let retention = &mut group.retention;
         match retention.proposed {
-            Some(index) if index > context.store.state(group.id).applied_index => return Ok(()),
+            Some(index) if index > context.store.state(group_id).applied_index => return Ok(()),
             Some(_) => retention.proposed = None,
             None if retention.is_checked => return Ok(()),
             None => {}
         }
         retention.is_checked = true;
-        let Some(keyspace) = context.directory.get(&group.name) else { return Ok(()) };
+        let Some(keyspace) = context.directory.get(group.name()) else { return Ok(()) };
         let history_ms = keyspace.contract.history_ttl_s.saturating_mul(1_000);
         types::planted!(let history_ms = super::planted::history_ms(context, history_ms));
-        let state = context.store.state(group.id);
+        let state = context.store.state(group_id);
         let old = group.retention.old(now_ms, state.revision, history_ms);
         let memtable_full = context.is_memory_full();
         if context.room() < SpaceLevel::Freeing || memtable_full {
             return Ok(());
         }
-        let floor = history::floor(context.store, group.id)?;
+        let floor = history::floor(context.store, group_id)?;
         let most = context.config.limits.history_revisions_max;
         let over = state.revision.saturating_sub(most);
         let over = if over > floor.revision + most / SLACK_PART { over } else { 0 };
@@ -106,7 +107,7 @@ impl Group {
     fn inherit_ages(&mut self, context: &EngineContext<'_>) -> Result<(), StoreError> {
         let term = self.raft.term();
         if self.retention.term != term {
-            let ages = clock::revision_ages(context.store, self.id)?;
+            let ages = clock::revision_ages(context.store, self.id())?;
             let moments: VecDeque<_> = ages.iter().map(|age| (age.at_ms, age.revision)).collect();
             let recorded = moments.back().copied().unwrap_or_default();
             self.retention = HistoryRetention { term, moments, recorded, ..HistoryRetention::default() };
@@ -116,9 +117,10 @@ impl Group {
 
     /// Time between the samples that are recorded in the log. `None` if the group has no history that ages.
     fn sample_interval_ms(&self, context: &EngineContext<'_>) -> Result<Option<u64>, StoreError> {
-        let keyspace = context.directory.get(&self.name).filter(|_| self.id != GroupId::META);
+        let keyspace = context.directory.get(self.name()).filter(|_| self.id() != GroupId::META);
         let Some(keyspace) = keyspace else { return Ok(None) };
-        let ages = context.store.state(self.id).revision > history::floor(context.store, self.id)?.revision;
+        let ages =
+            context.store.state(self.id()).revision > history::floor(context.store, self.id())?.revision;
         let part_ms = keyspace.contract.history_ttl_s.saturating_mul(1_000) / MOMENTS_MAX;
         Ok(ages.then_some(part_ms.max(RECORDED_APART_MS)))
     }
@@ -138,7 +140,8 @@ impl Group {
         now_ms: u64,
     ) -> Result<Option<u64>, StoreError> {
         self.inherit_ages(context)?;
-        let ((at_ms, recorded), revision) = (self.retention.recorded, context.store.state(self.id).revision);
+        let ((at_ms, recorded), revision) =
+            (self.retention.recorded, context.store.state(self.id()).revision);
         let is_due = revision > recorded
             && self.sample_interval_ms(context)?.is_some_and(|every_ms| now_ms >= at_ms + every_ms);
         Ok(is_due.then_some(revision))

@@ -42,8 +42,9 @@ use crate::{
     engine::EngineContext,
     raft::{
         RaftGroups,
-        group::{ConfirmedReads, Group},
+        group::Group,
         renewals::{RENEWAL_SLACK_MS, inherited_ms},
+        strong_reads::ConfirmedReads,
     },
 };
 
@@ -338,7 +339,7 @@ impl RaftGroups {
         if group.leases.term != Some(term) {
             self.forget_leases(context, group);
             // An applied entry of this term means that everything that earlier leaders committed is applied too.
-            if context.store.state(group.id).applied_term == term {
+            if context.store.state(group.id()).applied_term == term {
                 group.leases.begin(term);
             }
         }
@@ -376,7 +377,7 @@ pub(super) fn time_restored(
 ) -> Result<(), StoreError> {
     for LeaseTime { id, remaining_ms } in times {
         if group.leases.term.is_some()
-            && let Some(record) = record(context.store, group.id, id)?
+            && let Some(record) = record(context.store, group.id(), id)?
         {
             let ends_ms = context.now.mono_ms.saturating_add(remaining_ms.min(record.ttl_ms));
             group.leases.start(id, &record, ends_ms);
@@ -392,14 +393,14 @@ fn read_leases(
     after: Option<LeaseId>,
 ) -> Result<(), StoreError> {
     let (mut found, most) = (Vec::new(), context.config.limits.leases_per_poll);
-    leases(context.store, group.id, after, &mut |id, record| {
+    leases(context.store, group.id(), after, &mut |id, record| {
         found.push((id, record));
         found.len() < most
     })?;
     let to = found.last().filter(|_| found.len() >= most).map(|(id, _)| *id);
     types::planted!(let (now, found) = super::planted::leases(context, now, &group.leases, found));
     let clock_ms = group.clock.at(context.now.mono_ms);
-    let outages = group.clock.outages(context.store, group.id)?;
+    let outages = group.clock.outages(context.store, group.id())?;
     group.leases.inherit(now.mono_ms, found, to, |record| inherited_ms(record, clock_ms, &outages));
     Ok(())
 }
@@ -408,7 +409,7 @@ fn read_leases(
 /// checked for each grant, so that ended leases never greatly outnumber live leases.
 fn sweep_leases(context: &EngineContext<'_>, group: &mut Group) -> Result<(), StoreError> {
     for id in group.leases.next_to_sweep() {
-        if record(context.store, group.id, id)?.is_none() {
+        if record(context.store, group.id(), id)?.is_none() {
             group.leases.remove(id);
         }
     }
@@ -423,7 +424,7 @@ fn end_leases(context: &EngineContext<'_>, now: Now, group: &mut Group, term: u6
     }
     let (mut keys, mut ended) = (0, 0);
     for (id, _) in &due {
-        keys += record(context.store, group.id, *id)?.map_or(0, |record| record.keys);
+        keys += record(context.store, group.id(), *id)?.map_or(0, |record| record.keys);
         if ended > 0 && keys > LEASE_KEYS_MAX {
             break;
         }

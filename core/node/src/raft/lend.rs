@@ -2,27 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use types::{GroupId, Now, Role};
+use types::{GroupId, Now};
 
 use super::{RaftGroups, group::Group, lost_writes::LostSummary};
 use crate::{api::Fatal, engine::EngineContext};
 
 impl Group {
-    /// Whether a lane can run the group. Other parts of the node read the meta group, and a snapshot or a repair of
-    /// blocks needs the whole store. While the leader is down, requests wait in the node, and a lane's newer requests
-    /// must not overtake them when the leader returns.
-    pub(crate) fn may_be_lent(&self) -> bool {
-        self.id != GroupId::META
-            && self.receiving.is_none()
-            && self.installing.is_none()
-            && !self.streams.is_repairing()
-            && (!self.leader_down || self.raft.role() == Role::Leader)
-    }
-
     /// Estimates the commands and entries that the next turn handles. Messages may commit the whole log.
     pub(crate) fn work(&self, has_messages: bool) -> usize {
         let last = if has_messages { self.raft.last_index() } else { self.raft.commit_index() };
-        self.proposing.len()
+        self.proposals.queued()
             + self.programs.queued()
             + last.saturating_sub(self.raft.applied_index()) as usize
     }

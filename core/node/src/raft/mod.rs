@@ -1,15 +1,13 @@
 //! Keyspaces with `replication = raft`, and the meta group: a leader orders the writes of each group.
 //!
 //! A write enters the leader's log (`propose`), becomes durable once a majority has it on disk, and is then applied and
-//! answered (`apply`). `turn` has the order of these steps. `reads` says which replica answers a read, and `read_index`
-//! how a leader does. `members` moves each group towards the cluster's topology. The consensus algorithm itself is in
-//! the crate `raft_group`.
+//! answered (`apply`). `turn` has the order of these steps. `reads` says which replica answers a read, and
+//! `strong_reads` how its leader is confirmed. `members` moves each group towards the cluster's topology. The consensus
+//! algorithm itself is in the crate `raft_group`.
 
 mod apply;
-pub mod blocked_reads;
 pub mod compare;
 pub mod early_acks;
-pub mod follower_reads;
 pub mod group;
 mod groups;
 mod history_retention;
@@ -25,8 +23,6 @@ pub mod planted;
 mod positions;
 mod programs;
 mod propose;
-mod read_index;
-mod read_leases;
 pub mod read_proof;
 pub mod reads;
 mod renewals;
@@ -38,6 +34,7 @@ pub mod slow_log;
 mod snapshots;
 mod staleness;
 pub mod streams;
+mod strong_reads;
 mod time_marks;
 mod transfer;
 mod turn;
@@ -48,16 +45,14 @@ use keyspace::{Command, codec::encode_command};
 use raft_group::{GroupConfig, GroupOutput, RaftGroup, RecoveredLog};
 use storage::{ReadRows, Store, wal::RecoveredGroup};
 use types::{Applied, GroupId, HardState, LogPosition, NodeId, Now, Problem, Role, limits::VOTE_REFUSAL_MS};
-use wire::message::{Forward, RaftKind, RaftMessage, SegmentBlock, SnapshotAck, SnapshotChunk};
+use wire::message::{RaftKind, RaftMessage, SegmentBlock, SnapshotAck, SnapshotChunk};
 
 use crate::{
     api::{Fatal, NodeConfig, Op, Request},
-    directory::Directory,
     engine::{EngineContext, ReceiptFacts},
     problems,
     request::ForwardId,
 };
-use follower_reads::ReadIndexAnswer;
 use group::Group;
 use groups::Groups;
 use lost_writes::LostSummary;
@@ -66,6 +61,7 @@ use programs::{ScriptEngines, WorkBudget};
 use requests::{ActiveRequest, Requests, Stage};
 use slow_log::LeadershipTransfers;
 use snapshots::OutgoingSnapshots;
+use strong_reads::ReadIndexAnswer;
 
 /// All Raft groups of a node, the meta group included.
 #[derive(Debug)]
@@ -194,8 +190,8 @@ impl RaftGroups {
         let mut group = Group::new(id, name, raft, membership, context.now.mono_ms);
         self.recover_differing(&mut group);
         group.load_clock(context)?;
-        group.frontier = keyspace::frontier(context.store, id)?;
-        group.early.open = keyspace::acknowledges_early(context.store, id)?;
+        group.frontier.load(context.store, id)?;
+        group.early.load(context.store, id)?;
         group.keep_copied_blocks(context);
         self.groups.insert(Box::new(group));
         types::planted!(planted::lose_records(context, id, types::Planted::KeyApartFromEffect)?);
@@ -205,7 +201,7 @@ impl RaftGroups {
     /// Stops a group whose keyspace was deleted. Returns whether it ran here.
     pub fn stop(&mut self, store: &Store, id: GroupId) -> Result<bool, Fatal> {
         let Some(mut group) = self.groups.remove(id) else { return Ok(false) };
-        group.abandon_snapshot()?;
+        group.snapshot.abandon()?;
         self.forget_differing(store, &group)?;
         self.read_index_answers.retain(|answered| answered.group != id);
         // Drop the group's transfers without a report, since its consensus engine is gone.
@@ -245,7 +241,7 @@ impl RaftGroups {
                         context.refuse(id, problem);
                         return Ok(NextStep::Done);
                     }
-                    group.proposing.push_back(id);
+                    group.proposals.enqueue(id);
                     Stage::Queued
                 }
                 Op::Query(_) => {
@@ -262,45 +258,17 @@ impl RaftGroups {
                 context.refuse(id, problems::not_leader(leader));
                 return Ok(NextStep::Done);
             }
-            (_, Some(leader)) if !group.leader_down && context.peers.seems_there(context.now, leader) => {
+            (_, Some(leader)) if group.reaches_leader(context, leader) => {
                 if !asks_leader {
                     return Ok(NextStep::Forward(leader));
                 }
-                group.reads.for_read_index.push(id);
-                types::planted!(if context.has_bug(types::Planted::QuestionJoined) {
-                    planted::join_read_index(&mut group.reads);
-                });
+                group.reads.await_read_index(context, id);
                 Stage::ReadIndex
             }
             _ => return Ok(NextStep::NoLeader),
         };
         self.requests.insert(context.config.lane_of(group_id), id, ActiveRequest::new(asked, stage));
         Ok(NextStep::Kept)
-    }
-
-    /// Whether to take a request that a peer forwarded. `None`: it is a copy, which must be dropped without an answer.
-    pub fn admit_forward(
-        &mut self,
-        node: NodeId,
-        group: GroupId,
-        from: NodeId,
-        forward: &Forward,
-        is_command: bool,
-    ) -> Option<Result<(), Problem>> {
-        let group = self.groups.get_mut(group).expect("the caller found it");
-        if !group.forwards.first_time(from, forward.boot, forward.id) {
-            types::mark!("forward_repeated");
-            return None;
-        }
-        if group.raft.role() == Role::Leader && group.raft.term() == forward.term {
-            return Some(Ok(()));
-        }
-        Some(Err(if is_command && forward.term <= group.recovered_term {
-            // A duplicate of the request may have arrived before this node's restart, and be in the log.
-            problems::leader_restarted(node)
-        } else {
-            problems::not_leader(group.raft.leader())
-        }))
     }
 
     /// Takes a peer's message for a group that runs here.
@@ -332,12 +300,7 @@ impl RaftGroups {
         }
         let group = self.groups.get_mut(id).expect("the caller found it");
         if matches!(raft.kind(), RaftKind::Append | RaftKind::Heartbeat) {
-            group.lost.heard(context.now);
-            group.clock.note_leader(raft.term, context.now.mono_ms);
-            group.leader_down = false;
-            if raft.term >= group.raft.term() {
-                group.membership.catch_up.heard(raft.kind(), raft.commit, context.now.mono_ms);
-            }
+            group.on_leader_heard(context.now, &raft);
         }
         let can_accept = !memory_full && group.raft.can_accept_entries();
         let held = if is_append { group.raft.held_of(&raft) } else { 0 };
@@ -400,7 +363,7 @@ impl RaftGroups {
             Stage::ReadIndex if group.raft.leader().is_none() => problems::read_unconfirmed(name),
             Stage::ReadIndex => problems::deadline_not_applied(),
             Stage::Fetching => problems::too_stale(name, types::contract::Read::Causal),
-            Stage::Blocked => blocked_reads::waited_in_vain(),
+            Stage::Blocked => strong_reads::waited_in_vain(),
         }
     }
 
@@ -415,11 +378,7 @@ impl RaftGroups {
 
     /// The connection to a peer was lost: messages either way may be lost with it.
     pub fn on_peer_down(&mut self, peer: NodeId) {
-        for group in self.groups.values_mut() {
-            group.raft.report_unreachable(peer);
-            group.programs.waiters.remove_node(peer);
-            group.leader_down |= group.raft.leader() == Some(peer);
-        }
+        self.groups.values_mut().for_each(|group| group.on_peer_down(peer));
         let ended = self.sending.drop_where(|_, to| to == peer);
         self.report_ended(ended);
     }
@@ -427,17 +386,6 @@ impl RaftGroups {
     /// A peer's disk was replaced by an empty disk: its acknowledgements no longer count.
     pub fn forget_acknowledged(&mut self, peer: NodeId) {
         self.groups.values_mut().for_each(|group| group.raft.forget_acknowledged(peer));
-    }
-
-    /// Adapts the frontiers to a changed list of keyspaces.
-    pub fn follow_directory(&mut self, store: &Store, directory: &Directory) -> Result<(), Fatal> {
-        for group in self.groups.values_mut() {
-            if std::mem::take(&mut group.is_frontier_partial) {
-                group.frontier.join(&keyspace::frontier(store, group.id)?);
-            }
-            group.shorten_frontier(directory);
-        }
-        Ok(())
     }
 
     /// Proposes a command of the node's own in a group that it leads. Returns whether it entered the log.
@@ -474,30 +422,9 @@ impl RaftGroups {
         self.get(GroupId::META).expect("the meta group always runs")
     }
 
-    /// Requests a checkpoint, which covers the states of all groups.
-    pub fn request_checkpoint(&mut self) {
-        self.groups.get_mut(GroupId::META).expect("the meta group always runs").wants_checkpoint = true;
-    }
-
-    /// Whether a checkpoint was asked for since the last one began.
-    pub fn wants_checkpoint(&self) -> bool {
-        self.groups.active().any(|group| group.wants_checkpoint)
-    }
-
     /// Entry bytes that were applied since the last checkpoint began.
     pub fn bytes(&self) -> u64 {
         self.applied_bytes
-    }
-
-    /// A checkpoint begins.
-    pub fn checkpoint_begins(&mut self) {
-        self.applied_bytes = 0;
-        self.groups.values_mut().for_each(|group| group.wants_checkpoint = false);
-    }
-
-    /// A checkpoint found no space, so it is still needed.
-    pub fn checkpoint_failed(&mut self) {
-        self.groups.values_mut().for_each(|group| group.wants_checkpoint = true);
     }
 
     /// Handles a completed checkpoint: followers can be sent the newer snapshot, and cached entries before it are
@@ -505,7 +432,7 @@ impl RaftGroups {
     /// lags.
     pub fn checkpointed(&mut self, store: &Store, (bytes_max, lagging_bytes_max): (u64, u64)) {
         for group in self.groups.values_mut() {
-            let state = store.checkpointed(group.id);
+            let state = store.checkpointed(group.id());
             // A snapshot being installed is in the checkpoint before the engine counts it as applied.
             if state.applied_index > 0 && state.applied_index <= group.raft.applied_index() {
                 let position = LogPosition { index: state.applied_index, term: state.applied_term };

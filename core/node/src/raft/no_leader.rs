@@ -14,13 +14,6 @@ use crate::{
     raft::{RaftGroups, group::Group},
 };
 
-impl Group {
-    /// Time for which this node has known no leader; `None` if it knows one.
-    pub(crate) fn no_leader_ms(&self, now: Now) -> Option<u64> {
-        self.no_leader_since_ms.map(|since_ms| now.mono_ms.saturating_sub(since_ms))
-    }
-}
-
 impl RaftGroups {
     /// Time for which this node has known no leader of a group; `None` if it knows one.
     pub fn no_leader_ms(&self, now: Now, group: GroupId) -> Option<u64> {
@@ -29,8 +22,8 @@ impl RaftGroups {
 
     /// Names of keyspaces of which a shard has had no leader for `limit_ms`.
     pub fn without_leader(&self, now: Now, limit_ms: u64) -> BTreeSet<String> {
-        let lost = self.groups_without_leader(now, limit_ms).filter(|group| group.name != META_NAME);
-        lost.map(|group| group.name.clone()).collect()
+        let lost = self.groups_without_leader(now, limit_ms).filter(|group| group.name() != META_NAME);
+        lost.map(|group| group.name().to_owned()).collect()
     }
 
     /// Groups that have had no leader for `limit_ms`. Such a group is never idle.
@@ -44,8 +37,8 @@ impl RaftGroups {
         let lost: Vec<GroupId> = self.groups_without_leader(now, limit_ms).map(Group::id).collect();
         let given_up = lost.into_iter().map(|id| {
             let group = self.groups.get_mut(id).expect("it was just listed");
-            let proposed = std::mem::take(&mut group.proposed).into_values().collect();
-            (group.id, group.name.clone(), proposed)
+            let proposed = group.proposals.give_up().collect();
+            (group.id(), group.name().to_owned(), proposed)
         });
         given_up.collect()
     }

@@ -30,6 +30,27 @@ pub(crate) struct PendingAck {
     pub needs_all: bool,
 }
 
+/// A group's pending acknowledgements. Invariant: their entries are committed, and in the order of the log.
+#[derive(Debug, Default)]
+pub(super) struct PendingAcks(Vec<PendingAck>);
+
+impl PendingAcks {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Removes all writes, and returns their requests.
+    pub fn give_up(&mut self) -> impl Iterator<Item = u64> + use<> {
+        std::mem::take(&mut self.0).into_iter().map(|pending| pending.id)
+    }
+
+    pub fn check_invariants(&self, commit_index: u64) {
+        if let Some((first, last)) = self.0.first().zip(self.0.last()) {
+            assert!(first.index <= last.index && last.index <= commit_index);
+        }
+    }
+}
+
 /// Whether a write's request or contract has `ack = all`.
 fn asks_for_all(context: &EngineContext<'_>, taken: &ActiveRequest) -> bool {
     let keyspace = context.directory.get(&taken.request.keyspace);
@@ -72,7 +93,7 @@ impl RaftGroups {
         let got = if has_waited { got } else { got.max(quorum) };
         if got < required {
             self.requests.place(pending.id, Stage::PendingAck(pending.index));
-            group.pending_acks.push_back(pending);
+            group.pending_acks.0.push(pending);
             return;
         }
         let acks = Acks { required, got, of, durable: got };
@@ -87,7 +108,7 @@ impl RaftGroups {
             return;
         }
         let (role, term) = (group.raft.role(), group.raft.term());
-        for pending in std::mem::take(&mut group.pending_acks) {
+        for pending in std::mem::take(&mut group.pending_acks.0) {
             if role == Role::Leader && pending.term == term {
                 self.answer_applied(context, group, role, pending);
             } else {

@@ -12,7 +12,7 @@ use values::Operation;
 
 use super::{
     RaftGroups, RoutedRequest,
-    group::{ConfirmedReads, Group, ReadEvidence, Reads},
+    group::Group,
     leases::Leases,
     renewals::LeaseWait,
     requests::{ActiveRequest, Stage},
@@ -130,21 +130,13 @@ pub(super) fn keep_alive(
         group.tell_time(context, context.now.mono_ms, query, &mut answer),
         Some(LeaseWait::Expiry(_))
     ) {
-        let term = group.raft.term();
         engine.requests.insert(
             context.config.lane_of(id),
             request,
             ActiveRequest::new(asked, Stage::Reading),
         );
         let acks = super::members::confirmed_by(group.raft.members());
-        engine.answer_confirmed(
-            context,
-            request,
-            &group,
-            ReplyBody::Answer(answer),
-            (Role::Leader, term),
-            acks,
-        );
+        engine.answer_confirmed(context, request, &group, ReplyBody::Answer(answer), acks);
     }
     engine.groups.insert(group);
     Ok(true)
@@ -157,33 +149,6 @@ pub(super) fn seed(config: &NodeConfig, seed: u64) -> u64 {
     match config.planted {
         Some(Planted::SeedOfTheProcess) => seed ^ STARTED.fetch_add(1, Ordering::Relaxed),
         _ => seed,
-    }
-}
-
-/// A leader with a bug considers itself confirmed, whatever became of its leadership.
-pub(super) fn unconfirmed(engine: &RaftGroups, context: &EngineContext<'_>, group: &mut Group) {
-    let (index, term) = (group.raft.commit_index(), group.raft.term());
-    if !context.has_bug(Planted::ReadUnconfirmed) || index == 0 {
-        return;
-    }
-    let asks_no_time = |id: &mut u64| {
-        let taken = engine.requests.get(*id);
-        taken.is_some_and(|taken| !matches!(taken.request.op, Op::Query(Query::Lease(_))))
-    };
-    let ids = group.reads.waiting.extract_if(.., asks_no_time).collect();
-    group.reads.confirmed.push_back(ConfirmedReads {
-        index,
-        term,
-        asked_ms: context.now.mono_ms,
-        ids,
-        backing: ReadEvidence::Majority(super::members::confirmed_by(group.raft.members())),
-    });
-}
-
-/// The last read that waits at a follower joins a ReadIndex request that has left already.
-pub(super) fn join_read_index(reads: &mut Reads) {
-    if let Some((_, ids)) = reads.read_index.values_mut().next_back() {
-        ids.extend(reads.for_read_index.pop());
     }
 }
 
@@ -210,11 +175,11 @@ pub(super) fn revoke(context: &mut EngineContext<'_>, group: &mut Group) -> bool
     for (id, _) in group.leases.due(now.mono_ms) {
         group.leases.expiring(id);
         let revoke = Op::Command(Command::Lease(LeaseCommand::Revoke { id }));
-        let (request, deadline_ms) = (Request::new(&group.name, revoke), now.mono_ms + 1_000);
+        let (request, deadline_ms) = (Request::new(group.name(), revoke), now.mono_ms + 1_000);
         context.effects.push(Effect::Ask {
             origin: Origin::Nobody,
             request,
-            group: Some(group.id),
+            group: Some(group.id()),
             deadline_ms,
         });
     }

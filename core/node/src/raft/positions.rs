@@ -4,10 +4,15 @@
 //! [proof](super::staleness) that this node requested after it saw the position. The position is then lowered to that
 //! index, not removed, because joining tokens may have hidden a real position below it.
 
+use storage::{Store, StoreError};
 use types::{GroupId, SessionToken};
 
 use super::{RaftGroups, group::Group};
-use crate::engine::EngineContext;
+use crate::{
+    api::Fatal,
+    directory::Directory,
+    engine::{EngineContext, ReceiptFacts},
+};
 
 /// Shortest interval between requests for the end of a group's log, in milliseconds.
 const ASK_EVERY_MS: u64 = 50;
@@ -25,23 +30,66 @@ pub(crate) struct FrontierAudit {
     pub since_ms: u64,
 }
 
+/// State of other groups that this replica's state depends on.
+#[derive(Debug, Default)]
+pub(super) struct Frontier {
+    token: SessionToken,
+    /// Whether `token` lacks stored groups that this node did not know.
+    is_partial: bool,
+    audit: FrontierAudit,
+}
+
+impl Frontier {
+    /// Continues from the frontier in the replica's state, after a start or a snapshot.
+    pub fn load(&mut self, store: &Store, group: GroupId) -> Result<(), StoreError> {
+        self.token = keyspace::frontier(store, group)?;
+        Ok(())
+    }
+
+    /// Adds the positions that an applied entry depends on.
+    pub fn join(&mut self, seen: &SessionToken, directory: &Directory) {
+        self.token.join(seen);
+        self.shorten(directory);
+    }
+
+    /// Keeps a changed frontier within the limit of a session token, and schedules its audit.
+    pub fn shorten(&mut self, directory: &Directory) {
+        self.is_partial |= directory.shorten(&mut self.token);
+        self.audit.is_due = true;
+    }
+}
+
 impl Group {
-    /// The greatest real position up to `index`, which this node first saw at `since_ms`. `None` until a proof decides.
-    pub(crate) fn real_position(&self, index: u64, since_ms: u64) -> Option<u64> {
-        if index <= self.raft.last_index().max(self.passed_on) {
-            return Some(index);
+    /// Adds to the facts of an answer that it comes from this replica's state at an index. Facts of the cluster are
+    /// always read strongly, so the meta group adds nothing.
+    pub(super) fn facts_at(&self, index: u64, facts: ReceiptFacts) -> ReceiptFacts {
+        if self.id() == GroupId::META {
+            return facts;
         }
-        let (proved, asked_ms) = self.staleness.newest()?;
-        (index <= proved || asked_ms > since_ms).then_some(index.min(proved))
+        let mut seen = self.frontier.token.clone();
+        seen.join(&self.frontier.audit.doubted);
+        seen.see(self.id(), index);
+        ReceiptFacts { shard: Some(self.id()), seen, ..facts }
     }
 
     /// The frontier without its doubted positions, and its audit.
     pub(crate) fn frontier(&self) -> (&SessionToken, &FrontierAudit) {
-        (&self.frontier, &self.audit)
+        (&self.frontier.token, &self.frontier.audit)
     }
 }
 
 impl RaftGroups {
+    /// Adapts the frontiers to a changed list of keyspaces.
+    pub fn follow_directory(&mut self, store: &Store, directory: &Directory) -> Result<(), Fatal> {
+        for group in self.groups.values_mut() {
+            if std::mem::take(&mut group.frontier.is_partial) {
+                group.frontier.token.join(&keyspace::frontier(store, group.id())?);
+            }
+            group.frontier.shorten(directory);
+        }
+        Ok(())
+    }
+
     /// Requests a proof that decides the positions which are in doubt.
     pub fn ask_for_end(&mut self, context: &mut EngineContext<'_>, group: GroupId) {
         self.ask_for_proof(context, group, ASK_EVERY_MS);
@@ -50,14 +98,14 @@ impl RaftGroups {
     /// Begins the audit of these positions of a group's frontier.
     pub fn begin_audit(&mut self, id: GroupId, doubted: SessionToken, since_ms: u64) {
         let Some(group) = self.groups.get_mut(id) else { return };
-        doubted.iter().for_each(|(other, _)| group.frontier.lower(other, 0));
-        group.audit = FrontierAudit { is_due: false, doubted, since_ms };
+        doubted.iter().for_each(|(other, _)| group.frontier.token.lower(other, 0));
+        group.frontier.audit = FrontierAudit { is_due: false, doubted, since_ms };
     }
 
     /// Ends the audit of a group's frontier. `real` replaces the doubted positions.
     pub fn end_audit(&mut self, id: GroupId, real: &SessionToken) {
         let Some(group) = self.groups.get_mut(id) else { return };
-        group.frontier.join(real);
-        group.audit.doubted = SessionToken::default();
+        group.frontier.token.join(real);
+        group.frontier.audit.doubted = SessionToken::default();
     }
 }

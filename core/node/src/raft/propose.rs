@@ -1,16 +1,18 @@
 //! Commands on their way into the log: all that wait become one proposal.
 
+use std::collections::{BTreeMap, VecDeque};
+
 use keyspace::{
     Command, IdempotencyKey, IdempotencyTerms, LeaseCommand, Terms, entry::encode_entry, restore::Restore,
 };
-use raft_group::ProposeError;
+use raft_group::{ProposeError, RaftGroup};
 use stream::RuleSet;
 use types::{ClusterVersion, Feature, GroupId, SessionToken};
 
 use super::{
     RaftGroups, early_acks,
     group::Group,
-    requests::{ActiveRequest, Stage},
+    requests::{ActiveRequest, Requests, Stage},
     streams::appends,
 };
 use crate::{
@@ -22,6 +24,66 @@ use crate::{
 
 /// Command bytes proposed per group and poll: bounds a batch, and so the time until the next poll.
 pub(super) const PROPOSE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// A group's writes, from their arrival at the leader until their index is applied.
+///
+/// Invariants: only a leader has a queue. Each write in the log has an index that is not applied yet, and a term that
+/// this node has reached.
+#[derive(Debug, Default)]
+pub(super) struct Proposals {
+    /// Commands that wait to enter the log.
+    queue: VecDeque<u64>,
+    /// Writes in the log here, by index and the term in which they entered. If another term's entry is applied at the
+    /// index, the write was replaced and never happens. Until then several terms can claim an index.
+    in_log: BTreeMap<(u64, u64), u64>,
+    /// Term in which this node leads, and when it last stamped the time on an entry with an idempotency key.
+    once_stamped: Option<(u64, u64)>,
+}
+
+impl Proposals {
+    pub fn enqueue(&mut self, id: u64) {
+        self.queue.push_back(id);
+    }
+
+    /// Number of commands that wait to enter the log.
+    pub fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Notes that a write has entered the log, and so may take effect.
+    pub fn entered_log(&mut self, requests: &mut Requests, id: u64, index: u64, term: u64) {
+        self.in_log.insert((index, term), id);
+        requests.place(id, Stage::Proposed(index));
+    }
+
+    /// Removes the commands that have not entered the log.
+    pub fn take_queued(&mut self) -> impl Iterator<Item = u64> {
+        self.queue.drain(..)
+    }
+
+    /// Removes the writes that claim an index. Returns the term and the request of each.
+    pub fn take_at(&mut self, index: u64) -> impl Iterator<Item = (u64, u64)> {
+        self.in_log.extract_if((index, 0)..=(index, u64::MAX), |_, _| true).map(|((_, term), id)| (term, id))
+    }
+
+    /// Removes the chosen writes of the terms before `term`.
+    pub fn take_before(&mut self, term: u64, is_chosen: impl Fn(u64) -> bool) -> Vec<u64> {
+        self.in_log.extract_if(.., |(_, of), id| *of < term && is_chosen(*id)).map(|(_, id)| id).collect()
+    }
+
+    /// Removes all writes in the log. Their outcome is unknown.
+    pub fn give_up(&mut self) -> impl Iterator<Item = u64> + use<> {
+        std::mem::take(&mut self.in_log).into_values()
+    }
+
+    pub fn check_invariants(&self, raft: &RaftGroup, may_lead: bool) {
+        assert!(may_lead || self.queue.is_empty(), "commands wait at a follower");
+        if let Some(&(index, term)) = self.in_log.keys().next() {
+            assert!(index > raft.applied_index(), "the write at the applied index {index} still waits");
+            assert!(term <= raft.term());
+        }
+    }
+}
 
 impl RaftGroups {
     /// Puts waiting commands into the log, as one proposal. Returns whether commands wait: appends to streams for room,
@@ -40,12 +102,12 @@ impl RaftGroups {
         let mut is_marked = false;
         let memtable_full = context.is_memory_full();
         let mut awaits_clock = false;
-        while let Some(&id) = group.proposing.front() {
+        while let Some(&id) = group.proposals.queue.front() {
             // A request that was answered meanwhile, or is about to be refused since its deadline passed, must no
             // longer take effect.
             let in_time = |waiting: &&ActiveRequest| waiting.deadline_ms > late_ms;
             let Some(ActiveRequest { request, .. }) = self.requests.get(id).filter(in_time) else {
-                group.proposing.pop_front();
+                group.proposals.queue.pop_front();
                 continue;
             };
             let (command, key) = match &request.op {
@@ -70,19 +132,19 @@ impl RaftGroups {
                 && (memtable_full || !group.pace.has_room(context, group.raft.unapplied_bytes(), bulk_bytes))
                 || !passed.is_empty() && appends::follows_appends(command)
             {
-                passed.extend(group.proposing.pop_front());
+                passed.extend(group.proposals.queue.pop_front());
                 continue;
             }
             if memtable_full {
                 types::mark!("memtable_full");
                 let problem =
                     problems::overloaded("applied writes in memory", 2 * context.config.limits.overlay_bytes);
-                group.proposing.pop_front();
+                group.proposals.queue.pop_front();
                 self.refuse(context, id, problem);
                 continue;
             }
             if let Some(problem) = crate::degrade::refuse_reservation(group.raft.members(), command) {
-                group.proposing.pop_front();
+                group.proposals.queue.pop_front();
                 self.refuse(context, id, problem);
                 continue;
             }
@@ -91,7 +153,7 @@ impl RaftGroups {
             }
             let own_key = if let Command::Provisional(own) = command { own.idempotency_key() } else { None };
             let key = key.or(own_key.as_ref());
-            let typed = typed_contract(context.directory, &group.name, command);
+            let typed = typed_contract(context.directory, group.name(), command);
             let terms = Terms {
                 once: key.map(|key| once(context, group, key, stamped)),
                 seen: seen_elsewhere(group, request),
@@ -125,9 +187,9 @@ impl RaftGroups {
             // The log cache counts only the length of an entry, and a clone has no spare capacity.
             commands.push(if command.capacity() > command.len() { command.clone() } else { command }.into());
             ids.push((id, early));
-            group.proposing.pop_front();
+            group.proposals.queue.pop_front();
         }
-        passed.iter().rev().for_each(|id| group.proposing.push_front(*id));
+        passed.iter().rev().for_each(|id| group.proposals.queue.push_front(*id));
         if ids.is_empty() {
             return awaits_clock || !passed.is_empty();
         }
@@ -138,17 +200,16 @@ impl RaftGroups {
                     group.pace.proposed((proposed.term, group.raft.last_index()), bulk_bytes);
                 }
                 if stamped {
-                    group.once_stamped = Some((proposed.term, context.now.mono_ms));
+                    group.proposals.once_stamped = Some((proposed.term, context.now.mono_ms));
                 }
                 if is_marked {
-                    group.marked = Some((proposed.term, context.now));
+                    group.last_mark.proposed(proposed.term, context.now);
                 }
                 for (index, (id, early)) in (proposed.first_index..).zip(ids) {
                     if early {
                         group.early.proposed(index, proposed.term, id);
                     }
-                    group.proposed.insert((index, proposed.term), id);
-                    self.requests.place(id, Stage::Proposed(index));
+                    group.proposals.entered_log(&mut self.requests, id, index, proposed.term);
                 }
             }
             Err(ProposeError::Overloaded) => {
@@ -162,7 +223,8 @@ impl RaftGroups {
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring) => {
                 // Return the waiting appends too, so that none overtakes an earlier append.
-                for id in ids.into_iter().map(|(id, _)| id).chain(group.proposing.drain(..passed.len())) {
+                for id in ids.into_iter().map(|(id, _)| id).chain(group.proposals.queue.drain(..passed.len()))
+                {
                     if self.requests.get(id).is_some_and(|taken| appends::is_ordered(&taken.request.op)) {
                         self.refuse(context, id, problems::not_leader(None));
                     } else {
@@ -177,12 +239,12 @@ impl RaftGroups {
 
 /// The positions in other shards that a write depends on.
 pub(super) fn seen_elsewhere(group: &Group, request: &Request) -> SessionToken {
-    request.options.session.iter().filter(|(seen, _)| ![group.id, GroupId::META].contains(seen)).collect()
+    request.options.session.iter().filter(|(seen, _)| ![group.id(), GroupId::META].contains(seen)).collect()
 }
 
 /// The group's part of its keyspace's quota.
 pub(super) fn quota_of(context: &EngineContext<'_>, group: &Group) -> Option<u64> {
-    let contract = context.directory.get(&group.name)?.contract;
+    let contract = context.directory.get(group.name())?.contract;
     types::planted!(let contract = super::planted::contract(context, contract, group.raft.term()));
     Some(contract.quota_bytes? / u64::from(contract.shards))
 }
@@ -190,7 +252,7 @@ pub(super) fn quota_of(context: &EngineContext<'_>, group: &Group) -> Option<u64
 /// Number of shards of the keyspace, for a command that depends on it.
 fn shards_of(context: &EngineContext<'_>, group: &Group, command: &Command) -> Option<u32> {
     let chooses = matches!(command, Command::Lease(LeaseCommand::Grant { id: None, .. }));
-    let shards = context.directory.get(&group.name).filter(|_| chooses)?.contract.shards;
+    let shards = context.directory.get(group.name()).filter(|_| chooses)?.contract.shards;
     (shards > 1).then_some(shards)
 }
 
@@ -204,21 +266,21 @@ fn ids_from_of(context: &EngineContext<'_>, group: &Group, command: &Command) ->
     if !chooses || !context.cluster_version.has(Feature::ContinuedIds) {
         return None;
     }
-    context.directory.get(&group.name).map(|keyspace| keyspace.revisions_from).filter(|from| *from > 0)
+    context.directory.get(group.name()).map(|keyspace| keyspace.revisions_from).filter(|from| *from > 0)
 }
 
 /// Idempotency terms of an entry. The first such entry of a proposal carries the time since the last stamped proposal
 /// of this leader's term. Proposals of one term are committed in order, and terms follow each other, so no time is ever
 /// counted twice.
 fn once(context: &EngineContext<'_>, group: &Group, key: &IdempotencyKey, stamped: bool) -> IdempotencyTerms {
-    let elapsed_ms = match group.once_stamped {
+    let elapsed_ms = match group.proposals.once_stamped {
         Some((term, at_ms)) if term == group.raft.term() && !stamped => {
             context.now.mono_ms.saturating_sub(at_ms)
         }
         _ => 0,
     };
     let limits = &context.config.limits;
-    let contract = context.directory.get(&group.name).map(|keyspace| keyspace.contract).unwrap_or_default();
+    let contract = context.directory.get(group.name()).map(|keyspace| keyspace.contract).unwrap_or_default();
     let ttl_ms = contract.idempotency_ttl_s.saturating_mul(1_000);
     types::planted!(let key = &super::planted::remembered_key(context, group, key));
     IdempotencyTerms { key: key.clone(), elapsed_ms, ttl_ms, keys_max: limits.idempotency_keys_max }

@@ -1,15 +1,15 @@
 //! Choice of the replica that answers a read. This node's replica answers if it meets the requested level, or will meet
-//! it once the leader has returned the index to reach ([`crate::raft::follower_reads`]). Otherwise the leader answers.
+//! it once the leader has returned the index to reach ([`crate::raft::strong_reads`]). Otherwise the leader answers.
 //!
 //! Guarantee G-LINEARIZABLE: a strong read, and every write that is answered once it is applied, takes effect at one
 //! instant between its call and its answer (Herlihy and Wing 1990), whichever node was asked.
 //!
 //! A read that a peer forwarded is always answered as a strong read, at the leader. Strong reads depend on clocks only
-//! where the contract says so: see [`crate::raft::read_leases`].
+//! where the contract says `lease_reads = true`.
 
 use storage::{ReadRows, Store, StoreError};
 use types::{
-    GroupId, Guarantee, Now, Role, SessionToken,
+    GroupId, Guarantee, Now, Role,
     contract::{OnPartition, Read},
 };
 
@@ -36,7 +36,7 @@ pub(crate) struct Replicas<'a> {
 impl Replicas<'_> {
     /// The level that a group's replica, as it is now, delivers for a read. `None`: the leader must answer.
     fn level_here(&self, now: Now, group: &Group, request: &Request) -> Option<Guarantee> {
-        let applied = self.store.state(group.id).applied_index;
+        let applied = self.store.state(group.id()).applied_index;
         let staleness_ms = group.staleness.staleness_ms(applied, now.mono_ms);
         types::planted!(let (applied, staleness_ms) = super::planted::read(self.config, applied, staleness_ms));
         match self.directory.read_level(request) {
@@ -46,7 +46,7 @@ impl Replicas<'_> {
                 None
             }
             Read::Eventual => Some(Guarantee::Eventual),
-            Read::Causal if request.options.session.seen(group.id) <= applied => Some(Guarantee::Causal),
+            Read::Causal if request.options.session.seen(group.id()) <= applied => Some(Guarantee::Causal),
             Read::Bounded(bound_ms) if staleness_ms.is_some_and(|staleness_ms| staleness_ms <= bound_ms) => {
                 Some(Guarantee::Bounded)
             }
@@ -70,9 +70,9 @@ impl Replicas<'_> {
         request: &Request,
     ) -> Result<LocalRead, StoreError> {
         match &request.op {
-            Op::Query(query) if refuse_records(self.store, group.id, request)?.is_none() => {
+            Op::Query(query) if refuse_records(self.store, group.id(), request)?.is_none() => {
                 types::planted!(let query = &super::planted::query(self.config, query));
-                let answer = group.counts.answer(self.store, group.id, query)?;
+                let answer = group.counts.answer(self.store, group.id(), query)?;
                 Ok(LocalRead { body: Some(ReplyBody::Answer(answer)), work_us: 0 })
             }
             Op::Redis(op) => self.read_program(now, group, id, op),
@@ -93,12 +93,12 @@ impl Replicas<'_> {
         let Some(delivered) = self.level_here(now, group, request) else { return Ok((None, 0)) };
         let LocalRead { body, work_us } = self.read_rows(now, group, id, request)?;
         let Some(body) = body else { return Ok((None, work_us)) };
-        let applied = self.store.state(group.id).applied_index;
+        let applied = self.store.state(group.id()).applied_index;
         let staleness_ms = group.staleness.staleness_ms(applied, now.mono_ms);
         types::planted!(let staleness_ms = super::planted::staleness(self.config, staleness_ms));
         let acks = group.local_acks();
         let facts = ReceiptFacts {
-            revision: Some(revision_of(self.store, group.id, &body)),
+            revision: Some(revision_of(self.store, group.id(), &body)),
             staleness_ms,
             role: group.raft.role(),
             term: group.raft.term(),
@@ -142,7 +142,7 @@ impl Replicas<'_> {
         types::mark!("strong_read_without_poll");
         let Some(body) = self.read_rows(now, group, 0, request)?.body else { return Ok(None) };
         let facts = ReceiptFacts {
-            revision: Some(revision_of(self.store, group.id, &body)),
+            revision: Some(revision_of(self.store, group.id(), &body)),
             staleness_ms: Some(0),
             role: if proof.leader == Some(self.config.node) { Role::Leader } else { Role::Follower },
             term: proof.term,
@@ -221,23 +221,11 @@ impl RaftGroups {
         group.staleness.asked(context.now.mono_ms);
         context.effects.push(Effect::ProbeLeader {
             origin: Origin::Probe { group: id },
-            keyspace: group.name.clone(),
+            keyspace: group.name().to_owned(),
             group: id,
             deadline_ms: context.now.mono_ms + PROOF_TIMEOUT_MS,
             leader: None,
         });
-    }
-
-    /// Learns from a leader's answer to a forwarded request, which was served from this state. If the request was a
-    /// strong read sent at `read_sent_ms`, the answer proves this replica's age.
-    pub fn learn(&mut self, rows: &Store, group: GroupId, read_sent_ms: Option<u64>, state: &SessionToken) {
-        let Some(group) = self.groups.get_mut(group) else { return };
-        let index = state.seen(group.id);
-        if let Some(sent_ms) = read_sent_ms.filter(|_| index > 0) {
-            let applied = rows.state(group.id).applied_index;
-            group.staleness.prove(index, sent_ms, applied);
-        }
-        group.passed_on = group.passed_on.max(index);
     }
 }
 

@@ -139,7 +139,7 @@ impl Group {
 
     /// Continues from the stamp in the replica's state, after a start or a snapshot.
     pub(super) fn load_clock(&mut self, context: &EngineContext<'_>) -> Result<(), StoreError> {
-        self.clock = ShardClock::new(clock::stamp(context.store, self.id)?, context.now.mono_ms);
+        self.clock = ShardClock::new(clock::stamp(context.store, self.id())?, context.now.mono_ms);
         Ok(())
     }
 
@@ -180,19 +180,19 @@ impl Group {
         let is_recent = self.clock.stamp.is_some_and(|stamp| now_ms < stamp.now_ms + STAMP_OFTEN_MS);
         Ok(!is_recent
             && cleanup.has_deadlines()
-            && cleanup.is_any_due_at(context, self.id, now_ms + STAMP_EVERY_MS)?)
+            && cleanup.is_any_due_at(context, self.id(), now_ms + STAMP_EVERY_MS)?)
     }
 
     /// Longest time between stamps, in a term of this age. `None` if nothing in the shard ages.
     fn stamp_interval_ms(&self, context: &EngineContext<'_>, led_ms: u64) -> Result<Option<u64>, StoreError> {
         let is_young = led_ms < STAMP_EVERY_MS;
-        if self.programs.cleanup.has_deadlines() || keyspace::lease::count(context.store, self.id)? > 0 {
+        if self.programs.cleanup.has_deadlines() || keyspace::lease::count(context.store, self.id())? > 0 {
             let ends_soon = self.leases.any_ends_by(context.now.mono_ms + STAMP_EVERY_MS)
                 || self.lacks_stamp_for_deadline(context)?;
             return Ok(Some(if is_young || ends_soon { STAMP_OFTEN_MS } else { STAMP_EVERY_MS }));
         }
         // Later in the term, the ticks of the streams are stamps.
-        if is_young && stream::needs_clock(context.store, self.id)? {
+        if is_young && stream::needs_clock(context.store, self.id())? {
             return Ok(Some(STAMP_OFTEN_MS));
         }
         self.history_stamp_interval_ms(context)

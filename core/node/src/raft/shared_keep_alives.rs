@@ -65,7 +65,7 @@ pub(super) fn renew(
     types::planted!(let asked_ms = if context.has_bug(types::Planted::SharedLeasesNotRenewed) { 0 } else { asked_ms });
     let mut awaits_log = false;
     for &id in request.options.also_renew.iter().take(LEASES_MAX) {
-        let found = keyspace::answer(context.store, group.id, &Query::Lease(LeaseQuery::KeepAlive { id }))?;
+        let found = keyspace::answer(context.store, group.id(), &Query::Lease(LeaseQuery::KeepAlive { id }))?;
         if let QueryAnswer::Lease(LeaseAnswer::Lease { lease: Some(lease), .. }) = found
             && group.keep_alive(context, id, asked_ms) == KeepAliveOutcome::Alive(lease.ttl_ms)
         {

@@ -73,16 +73,17 @@ impl RaftGroups {
         let fast: BTreeMap<NodeId, u64> =
             logs.filter(|(_, sync_us)| sync_us.saturating_mul(TIMES) <= own_us).collect();
         let led = self.groups.values().filter(|group| group.raft.role() == Role::Leader);
-        let settled = led.filter(|group| context.now.mono_ms >= group.settled_at_ms);
-        let moves = settled.filter_map(|group| Some((group.id, successor(group.id, &group.raft, &fast)?)));
+        let settled = led.filter(|group| group.leadership.is_settled(context.now));
+        let moves =
+            settled.filter_map(|group| Some((group.id(), successor(group.id(), &group.raft, &fast)?)));
         for (id, to) in moves.collect::<Vec<_>>() {
             let group = self.groups.get_mut(id).expect("its id was just listed");
-            group.settled_at_ms = context.now.mono_ms + SETTLED_MS;
+            group.leadership.unsettle(context.now);
             group.raft.transfer_leader(to);
             self.slow_log =
                 LeadershipTransfers { count: self.slow_log.count + 1, last_ms: Some(context.now.mono_ms) };
             context.event(NodeEvent::LogIsSlow {
-                group: group.id,
+                group: group.id(),
                 to,
                 sync_us: own_us,
                 to_sync_us: fast[&to],

@@ -9,13 +9,23 @@ use types::{GroupId, Now};
 use super::group::Group;
 use crate::engine::EngineContext;
 
+/// The term in which this node last proposed a mark, and its clocks at that moment.
+#[derive(Debug, Default)]
+pub(super) struct LastMark(Option<(u64, Now)>);
+
+impl LastMark {
+    pub fn proposed(&mut self, term: u64, now: Now) {
+        self.0 = Some((term, now));
+    }
+}
+
 impl Group {
     /// The mark for an entry that this node proposes now, if the entry may change keys.
     pub(super) fn due_mark_ms(&self, context: &EngineContext<'_>) -> Option<u64> {
-        if self.id == GroupId::META || !self.clock.is_logged(context) {
+        if self.id() == GroupId::META || !self.clock.is_logged(context) {
             return None;
         }
-        let last = self.marked.filter(|(term, _)| *term == self.raft.term());
+        let last = self.last_mark.0.filter(|(term, _)| *term == self.raft.term());
         next_mark_ms(last.map(|(_, at)| at), context.now)
     }
 
@@ -32,7 +42,7 @@ impl Group {
         });
         let Ok(proposed) = self.raft.propose(entries.collect()) else { return false };
         if due_ms.is_some() {
-            self.marked = Some((proposed.term, context.now));
+            self.last_mark.proposed(proposed.term, context.now);
         }
         true
     }

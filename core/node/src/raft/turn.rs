@@ -2,15 +2,10 @@
 //! engine says what to send, write and apply ([`apply`](super::apply)), and requests are answered.
 
 use raft_group::GroupOutput;
-use storage::ReadRows;
 use types::GroupId;
 use wire::PeerBody;
 
-use super::{
-    RaftGroups,
-    group::{ConfirmedReads, Group, ReadEvidence},
-    members,
-};
+use super::{RaftGroups, group::Group, members};
 use crate::{
     api::Fatal,
     engine::{EngineContext, SPARE_ITEMS_MAX},
@@ -66,7 +61,12 @@ impl RaftGroups {
         }
         let touched = context.store.take_touched();
         self.answer_fetches(context, group, touched)?;
-        Ok(self.answer_blocked(context, group)?)
+        self.answer_blocked(context, group)?;
+        // A planted bug has to reach the checker that it proves.
+        if cfg!(debug_assertions) && !types::has_bug!(context.config.planted.is_some()) {
+            group.check_invariants(context.store);
+        }
+        Ok(())
     }
 
     /// Polls the consensus engine until it has no output. Proposes waiting commands in between.
@@ -96,8 +96,8 @@ impl RaftGroups {
     ) -> Result<bool, Fatal> {
         let mut progressed = false;
         for (to, message) in output.messages.drain(..) {
-            if !context.keeps_back((group.id, &group.raft), to, &message) {
-                context.send(group.id, to, PeerBody::Raft(message));
+            if !context.keeps_back((group.id(), &group.raft), to, &message) {
+                context.send(group.id(), to, PeerBody::Raft(message));
             }
         }
         // The rounds were confirmed before the entries below can change the members.
@@ -114,38 +114,20 @@ impl RaftGroups {
                 if write.ready < ready {
                     context.log.push(write);
                 } else {
-                    group.installing.as_mut().expect("it was just begun").held.push(write);
+                    group.snapshot.hold(write);
                 }
             }
         }
         for write in output.writes.drain(..) {
-            match &mut group.installing {
-                Some(installing) => {
-                    types::mark!("write_held_for_snapshot");
-                    installing.held.push(write);
-                }
-                None => context.log.push(write),
+            if group.snapshot.is_installing() {
+                types::mark!("write_held_for_snapshot");
+                group.snapshot.hold(write);
+            } else {
+                context.log.push(write);
             }
         }
-        let next_round_is_due = !output.reads.is_empty() && !group.reads.waiting.is_empty();
-        for (read, index) in output.reads.drain(..) {
-            if let Some(((asked_ms, ids), acks)) = group.reads.asked.remove(&read).zip(confirmed) {
-                let applied = context.store.state(group.id).applied_index;
-                group.staleness.prove(index, asked_ms, applied);
-                group.reads.last_round_ms = context.now.mono_ms.saturating_sub(asked_ms);
-                let term = group.raft.term();
-                group.reads.confirmed.push_back(ConfirmedReads {
-                    index,
-                    term,
-                    asked_ms,
-                    ids,
-                    backing: ReadEvidence::Majority(acks),
-                });
-            }
-        }
-        if next_round_is_due {
-            self.begin_read_round(context, group);
-            progressed = true;
+        if let Some(acks) = confirmed {
+            progressed |= self.confirm_rounds(context, group, output.reads.drain(..), acks);
         }
         for (to, announce) in output.send_snapshot.drain(..) {
             if group.comparing.differs().is_some() {
@@ -153,11 +135,13 @@ impl RaftGroups {
                 continue;
             }
             match &mut self.postponed_snapshots {
-                Some(postponed) => postponed.push((group.id, to, announce)),
+                Some(postponed) => postponed.push((group.id(), to, announce)),
                 None => self.start_sending(context, group, to, announce)?,
             }
         }
-        group.wants_checkpoint |= std::mem::take(&mut output.wants_checkpoint);
+        if std::mem::take(&mut output.wants_checkpoint) {
+            group.request_checkpoint();
+        }
         Ok(progressed)
     }
 }

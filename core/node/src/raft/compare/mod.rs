@@ -190,7 +190,8 @@ impl RaftGroups {
             self.request_checkpoint();
             return;
         };
-        (group.comparing.anew, group.wants_checkpoint) = (true, true);
+        group.comparing.anew = true;
+        group.request_checkpoint();
         self.urge(context, &mut group);
         self.groups.insert(group);
     }
@@ -211,7 +212,7 @@ impl RaftGroups {
                     && !group.raft.has_pending_members())
         };
         let due: Vec<GroupId> =
-            self.groups.values().filter(|group| due(group)).map(|group| group.id).collect();
+            self.groups.values().filter(|group| due(group)).map(|group| group.id()).collect();
         for id in due {
             let mut group = self.groups.take(id).expect("its number was just listed");
             let done = if leads(&group) && !group.comparing.is_replaced() {
@@ -233,7 +234,7 @@ impl RaftGroups {
         };
         if group.comparing.urged_ms.is_none_or(|urged_ms| context.now.mono_ms >= urged_ms + ANEW_MS) {
             group.comparing.urged_ms = Some(context.now.mono_ms);
-            context.send(group.id, leader, PeerBody::Compare(Compare::default()));
+            context.send(group.id(), leader, PeerBody::Compare(Compare::default()));
         }
     }
 
@@ -257,7 +258,7 @@ impl RaftGroups {
     fn tell_replicas(&mut self, context: &mut EngineContext<'_>, group: &Group, compare: &Compare) {
         for Replica { node: to, .. } in group.raft.members().all() {
             if to != context.config.node {
-                context.send(group.id, to, PeerBody::Compare(compare.clone()));
+                context.send(group.id(), to, PeerBody::Compare(compare.clone()));
             }
         }
     }
@@ -271,7 +272,7 @@ impl RaftGroups {
         index: u64,
         by: NodeId,
     ) -> Result<(), Fatal> {
-        let applied = context.store.state(group.id).applied_index;
+        let applied = context.store.state(group.id()).applied_index;
         group.comparing.asked = (applied <= index).then_some((index, by));
         if applied == index { self.tell_hash(context, group) } else { Ok(()) }
     }
@@ -283,13 +284,13 @@ impl RaftGroups {
         group: &mut Group,
     ) -> Result<(), Fatal> {
         let Some((index, by)) = group.comparing.asked.take() else { return Ok(()) };
-        let hash = context.store.state(group.id).state_hash;
+        let hash = context.store.state(group.id()).state_hash;
         group.comparing.last_sent = Some((index, hash));
         if by == context.config.node {
             return self.collect_hash(context, group, index, (by, hash));
         }
         let hashes = encode(&Hashes::from([(context.config.node, hash)]));
-        context.send(group.id, by, PeerBody::Compare(Compare { index, hashes, collected: false }));
+        context.send(group.id(), by, PeerBody::Compare(Compare { index, hashes, collected: false }));
         Ok(())
     }
 
@@ -399,8 +400,8 @@ impl RaftGroups {
         let right = group.comparing.right;
         let nodes = hashes.iter().filter(|(_, hash)| right != Some(**hash)).map(|(node, _)| *node).collect();
         let event = NodeEvent::ReplicasDiffer {
-            group: group.id,
-            keyspace: group.name.clone(),
+            group: group.id(),
+            keyspace: group.name().to_owned(),
             index: *index,
             nodes,
             majority: right.is_some(),

@@ -16,7 +16,7 @@ impl RaftGroups {
     /// Replaces this node's replicas of these groups by snapshots from their leaders. The rebuild is over once each
     /// replica was sent a snapshot. Logs and votes stay.
     pub fn rebuild(&mut self, groups: &[GroupId]) {
-        for group in self.groups.values_mut().filter(|group| groups.contains(&group.id)) {
+        for group in self.groups.values_mut().filter(|group| groups.contains(&group.id())) {
             group.comparing.ordered = true;
             group.raft.stand_aside(true);
         }
@@ -24,7 +24,7 @@ impl RaftGroups {
 
     /// Restores whether a replica was known to differ before the last stop.
     pub(crate) fn recover_differing(&mut self, group: &mut Group) {
-        group.comparing.differs = self.differing.remove(&group.id);
+        group.comparing.differs = self.differing.remove(&group.id());
         group.raft.stand_aside(group.comparing.is_replaced());
     }
 
@@ -41,28 +41,25 @@ impl RaftGroups {
         types::mark!("replica_taken_out");
         group.comparing.differs = Some(index);
         group.raft.stand_aside(true);
-        match differing::note(&*context.store.files(), group.id, index) {
+        match differing::note(&*context.store.files(), group.id(), index) {
             // Without disk space, a restart forgets the difference until the next comparison.
             Ok(()) | Err(DiskError::NoSpace) => {}
             Err(error) => return Err(StoreError::from(error).into()),
         }
         self.leave_to_others(context, group);
-        let proposed = std::mem::take(&mut group.proposed).into_values();
-        let pending = std::mem::take(&mut group.pending_acks);
-        for id in proposed.chain(pending.into_iter().map(|pending| pending.id)) {
+        for id in group.proposals.give_up().chain(group.pending_acks.give_up()) {
             if !self.retry_repeatable(context, id) {
-                self.refuse(context, id, problems::decided_by_differing(&group.name));
+                self.refuse(context, id, problems::decided_by_differing(group.name()));
             }
         }
-        let problem = problems::replica_differs(&group.name, context.config.node);
-        context.effects.push(Effect::EndWatches { group: group.id, problem });
+        let problem = problems::replica_differs(group.name(), context.config.node);
+        context.effects.push(Effect::EndWatches { group: group.id(), problem });
         Ok(())
     }
 
     /// Returns the waiting requests to the router, since this replica's state must not be read.
     pub(crate) fn leave_to_others(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
-        let confirmed =
-            group.reads.confirmed.drain(..).flat_map(|confirmed| confirmed.ids).collect::<Vec<_>>();
+        let confirmed = group.reads.take_confirmed();
         for id in group.take_unstarted().into_iter().chain(confirmed) {
             self.retry(context, id);
         }
@@ -76,14 +73,14 @@ impl RaftGroups {
     ) -> Result<(), Fatal> {
         (group.comparing.differs, group.comparing.ordered) = (None, false);
         group.raft.stand_aside(false);
-        differing::clear(&*context.store.files(), group.id).map_err(|error| StoreError::from(error).into())
+        differing::clear(&*context.store.files(), group.id()).map_err(|error| StoreError::from(error).into())
     }
 
     /// Forgets that a replica differs, because its keyspace was deleted.
     pub(crate) fn forget_differing(&self, store: &Store, group: &Group) -> Result<(), Fatal> {
         match group.comparing.differs {
             Some(_) => {
-                differing::clear(&*store.files(), group.id).map_err(|error| StoreError::from(error).into())
+                differing::clear(&*store.files(), group.id()).map_err(|error| StoreError::from(error).into())
             }
             None => Ok(()),
         }
@@ -154,11 +151,11 @@ impl RaftGroups {
         let silent_ms = group.no_leader_ms(context.now);
         match leader {
             leader if asked.from_peer.is_some() => context.refuse(id, problems::not_leader(leader)),
-            Some(leader) if !group.leader_down && context.peers.seems_there(context.now, leader) => {
+            Some(leader) if group.reaches_leader(context, leader) => {
                 return NextStep::Forward(leader);
             }
             _ if silent_ms.is_some_and(|silent_ms| silent_ms >= context.config.timing.no_quorum_after_ms) => {
-                context.refuse(id, problems::replica_differs(&group.name, context.config.node));
+                context.refuse(id, problems::replica_differs(group.name(), context.config.node));
             }
             _ => {}
         }

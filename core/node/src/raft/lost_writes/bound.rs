@@ -70,7 +70,7 @@ impl Group {
     pub(in crate::raft) fn owes_lost_bound(&self) -> bool {
         let is_recorded =
             self.lost.bound.led.is_some_and(|led| led.term == self.raft.term() && led.is_recorded);
-        self.early.open && self.id != GroupId::META && !is_recorded
+        self.early.is_open() && self.id() != GroupId::META && !is_recorded
     }
 }
 
@@ -81,10 +81,10 @@ impl RaftGroups {
         let due = |group: &Group| {
             let leads =
                 |led: &LeaderTenure| group.raft.role() == Role::Leader && group.raft.term() == led.term;
-            let led = group.lost.bound.led.filter(|led| !led.done && group.early.open).filter(leads)?;
+            let led = group.lost.bound.led.filter(|led| !led.done && group.early.is_open()).filter(leads)?;
             let is_late = context.now.mono_ms >= led.due_ms;
-            (is_late && group.id != GroupId::META && group.lost.reporting.is_none())
-                .then_some((group.id, led))
+            (is_late && group.id() != GroupId::META && group.lost.reporting.is_none())
+                .then_some((group.id(), led))
         };
         for (id, led) in self.groups.values().filter_map(due).collect::<Vec<_>>() {
             let group = self.groups.get_mut(id).expect("its id was just listed");
@@ -108,7 +108,7 @@ impl RaftGroups {
                 (false, false) => {
                     let bound = LostBound {
                         group: id,
-                        keyspace: group.name.clone(),
+                        keyspace: group.name().to_owned(),
                         term: led.term,
                         after_index: led.after_index,
                         nodes: missing.iter().map(|replica| replica.node).collect(),

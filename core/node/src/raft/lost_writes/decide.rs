@@ -25,7 +25,7 @@ impl Group {
         if self.lost.listed.is_empty() && self.early.is_empty() {
             return;
         }
-        let applied = store.state(self.id).applied_index;
+        let applied = store.state(self.id()).applied_index;
         self.lost.listed.retain(|(_, index)| *index > applied);
         self.early.applied(applied);
     }

@@ -68,17 +68,17 @@ impl RaftGroups {
             _ => return None,
         };
         Some(LostWrite {
-            group: group.id,
+            group: group.id(),
             term: entry.term,
             index: entry.index,
-            keyspace: group.name.clone(),
+            keyspace: group.name().to_owned(),
             leader: early.leader,
             key,
             deletes,
             wall_ms: early.wall_ms,
             client: early.client,
             request_id: early.request_id,
-            acknowledged: group.early.answered.contains(&(entry.index, entry.term)),
+            acknowledged: group.early.has_answered(entry.index, entry.term),
             decided: false,
         })
     }

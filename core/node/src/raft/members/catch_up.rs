@@ -76,8 +76,7 @@ impl Group {
         let is_recent = |at_ms: u64| context.now.mono_ms < at_ms + lag_ms_max(context);
         let follows = self.raft.leader().is_some()
             && self.membership.catch_up.reached_ms.is_some_and(is_recent)
-            && self.receiving.is_none()
-            && self.installing.is_none();
+            && self.snapshot.is_idle();
         self.raft.is_member() && (follows || self.raft.role() == Role::Leader)
     }
 }

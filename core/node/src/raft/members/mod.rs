@@ -55,6 +55,11 @@ impl Membership {
         &self.history[self.position_at(index)]
     }
 
+    /// Checks that the consensus engine counts the members that this replica has applied last.
+    pub(super) fn check_invariants(&self, counted: &Members) {
+        assert_eq!(self.history.last().map(|members| members.index), Some(counted.index));
+    }
+
     /// Forgets the members that were replaced before a checkpoint's index.
     pub(super) fn checkpointed(&mut self, index: u64) {
         let replaced = self.position_at(index);
@@ -105,7 +110,7 @@ impl Group {
         context: &mut EngineContext<'_>,
         entry: &Entry,
     ) -> Result<(), Fatal> {
-        let members = stored(context, self.id)?;
+        let members = stored(context, self.id())?;
         if members.index != entry.index {
             return Ok(());
         }
@@ -116,19 +121,19 @@ impl Group {
         });
         self.raft.apply_members(&members);
         // A snapshot must list its receiver, and a node reports only members that survive a crash.
-        self.wants_checkpoint = true;
+        self.request_checkpoint();
         self.record_members(context, members);
         Ok(())
     }
 
     /// Follows the members of an installed snapshot.
     pub(crate) fn members_installed(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
-        let members = stored(context, self.id)?;
+        let members = stored(context, self.id())?;
         if self.membership.history.last() != Some(&members) {
             self.membership.replaced = None;
             self.record_members(context, members);
         }
-        self.membership.checkpointed(context.store.state(self.id).applied_index);
+        self.membership.checkpointed(context.store.state(self.id()).applied_index);
         Ok(())
     }
 
@@ -136,6 +141,6 @@ impl Group {
         self.membership.history.push(members.clone());
         self.comparing.members_changed(&members);
         self.follow_catch_up(context);
-        context.event(NodeEvent::MembersChanged { group: self.id, members: Box::new(members) });
+        context.event(NodeEvent::MembersChanged { group: self.id(), members: Box::new(members) });
     }
 }

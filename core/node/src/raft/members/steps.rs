@@ -119,7 +119,7 @@ impl Group {
                 && self.comparing.is_sound(at.node)
         });
         // The choice among equal logs varies by group, so that not all groups move to one node.
-        let turn = |node: NodeId| node.0.wrapping_add(self.id.0) % progress.len() as u64;
+        let turn = |node: NodeId| node.0.wrapping_add(self.id().0) % progress.len() as u64;
         let Some(to) = successors.max_by_key(|at| (at.matched, turn(at.node))) else { return false };
         types::mark!("departing_leader_transfers");
         self.membership.transfer_tried = attempt;

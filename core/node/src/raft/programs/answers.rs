@@ -9,11 +9,7 @@ use crate::{
     api::{Op, ReplyBody, redis::RedisAnswer},
     engine::{Effect, EngineContext, ReceiptFacts},
     raft::{
-        RaftGroups,
-        group::{ConfirmedReads, Group},
-        members,
-        reads::Replicas,
-        requests::Stage,
+        RaftGroups, group::Group, members, reads::Replicas, requests::Stage, strong_reads::ConfirmedReads,
     },
 };
 
@@ -57,7 +53,7 @@ impl Group {
             |origin: &program::Origin| (origin.node, origin.boot) == (context.config.node, context.boot);
         let Some(origin) = program::origin_in(&entry.data).filter(is_own) else { return };
         if self.differs().is_some() {
-            return context.effects.push(Effect::LogSkipped { group: self.id });
+            return context.effects.push(Effect::LogSkipped { group: self.id() });
         }
         if let Some(problem) = refusal(outcome) {
             return context.refuse(origin.number, problem);
@@ -84,7 +80,7 @@ impl Group {
     pub(in crate::raft) fn release_unchanged(&mut self) {
         let applied = self.raft.applied_index();
         for confirmed in self.programs.unchanged.extract_if(.., |confirmed| confirmed.index <= applied) {
-            self.reads.confirmed.push_front(confirmed);
+            self.reads.resume(confirmed);
         }
     }
 }
@@ -98,11 +94,10 @@ impl RaftGroups {
         term: u64,
     ) {
         let is_program = |id: u64| self.requests.get(id).is_some_and(|taken| taken.held.is_some());
-        let replaced = group.proposed.extract_if(.., |(_, of), id| *of < term && is_program(*id));
-        for (_, id) in replaced.collect::<Vec<_>>() {
+        for id in group.proposals.take_before(term, is_program) {
             self.retry(context, id);
         }
-        context.effects.push(Effect::TermApplied { group: group.id, term });
+        context.effects.push(Effect::TermApplied { group: group.id(), term });
     }
 
     /// The answer to a request whose entry is applied with this outcome.
@@ -136,7 +131,7 @@ impl RaftGroups {
         let leads = group.raft.role() == Role::Leader;
         match (taken.held.as_ref().map(|held| held.position), &taken.request.op) {
             (Some(LogPosition { index, term }), _) if leads && group.raft.term() == term => {
-                if index <= context.store.state(group.id).applied_index {
+                if index <= context.store.state(group.id()).applied_index {
                     return Ok(self.release_answer(id));
                 }
                 types::mark!("unchanged_program_awaits_entries");

@@ -58,15 +58,16 @@ impl Cleanup {
 impl Group {
     /// Proposes the next deletions, if a check is due. After a rejected proposal, the next tick tries again.
     pub(super) fn clean_up(&mut self, context: &EngineContext<'_>, clock_ms: u64) -> Result<(), Fatal> {
+        let group_id = self.id();
         let (cleanup, applied) = (&mut self.programs.cleanup, self.raft.applied_index());
-        if self.id == GroupId::META
+        if group_id == GroupId::META
             || applied < cleanup.proposed_index
             || !std::mem::take(&mut cleanup.is_check_due)
         {
             return Ok(());
         }
         if cleanup.totals.0 != applied {
-            cleanup.totals = (applied, program::totals(context.store, self.id)?);
+            cleanup.totals = (applied, program::totals(context.store, group_id)?);
         }
         let (_, totals) = cleanup.totals;
         if context.room() < SpaceLevel::Freeing || context.is_memory_full() {
@@ -86,10 +87,11 @@ impl Group {
     }
 
     fn expire_keys(&mut self, context: &EngineContext<'_>, clock_ms: u64) -> Result<(), Fatal> {
+        let group_id = self.id();
         self.reach_log_end(context)?;
         let (rows, after) =
             (self.programs.pending.over(context.store), self.programs.cleanup.scanned_to.as_ref());
-        let due = program::due_keys(&rows, self.id, after, clock_ms, EXPIRED_KEYS_MAX)?;
+        let due = program::due_keys(&rows, group_id, after, clock_ms, EXPIRED_KEYS_MAX)?;
         if !due.is_empty() && !self.propose_expiry(context, &due) {
             return Ok(());
         }
@@ -117,7 +119,7 @@ impl Group {
         let Ok(proposed) = self.raft.propose(vec![entry.into()]) else { return false };
         types::mark!("keys_expired");
         if terms.mark_ms.is_some() {
-            self.marked = Some((proposed.term, context.now));
+            self.last_mark.proposed(proposed.term, context.now);
         }
         self.programs.cleanup.proposed_index = index;
         self.programs.counts.expired_keys += due.len() as u64;

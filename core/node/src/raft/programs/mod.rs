@@ -35,10 +35,7 @@ pub(super) use self::{
 };
 use self::{expiry::Cleanup, waiters::Waiters};
 use super::{
-    RaftGroups, RoutedRequest,
-    apply::fatal,
-    group::{ConfirmedReads, Group},
-    requests::Stage,
+    RaftGroups, RoutedRequest, apply::fatal, group::Group, requests::Stage, strong_reads::ConfirmedReads,
 };
 use crate::{
     api::{
@@ -131,20 +128,21 @@ impl Group {
 
     /// Applies the log's remaining entries to the pending rows. All of them are of this leader's term.
     fn reach_log_end(&mut self, context: &EngineContext<'_>) -> Result<(), Fatal> {
+        let group_id = self.id();
         let mut rows = self.programs.pending.over(context.store);
-        for index in rows.state(self.id).applied_index + 1..=self.raft.last_index() {
+        for index in rows.state(group_id).applied_index + 1..=self.raft.last_index() {
             let data = self.raft.data_at(index).expect("unapplied entries stay in memory");
             types::mark!("pending_built_from_log");
             types::planted!(let data = planted::pending_entry(context, data));
-            keyspace::apply(&mut rows, self.id, LogPosition { index, term: self.raft.term() }, data)
-                .map_err(|error| fatal(self.id, index, error))?;
+            keyspace::apply(&mut rows, group_id, LogPosition { index, term: self.raft.term() }, data)
+                .map_err(|error| fatal(group_id, index, error))?;
         }
         Ok(())
     }
 
     /// The counts of the status. Totals that cannot be read count as 0.
     pub(crate) fn redis_status(&self, store: &Store) -> RedisStatus {
-        let totals = program::totals(store, self.id).unwrap_or_default();
+        let totals = program::totals(store, self.id()).unwrap_or_default();
         RedisStatus {
             deadlines: totals.deadlines,
             collections: totals.collections,
@@ -178,7 +176,7 @@ impl RaftGroups {
     /// Grants programs the time of a tick.
     pub(super) fn tick_programs(&mut self, context: &EngineContext<'_>) {
         let postponed =
-            self.groups.active().filter_map(|group| Some((group.programs.postponed_ms?, group.id)));
+            self.groups.active().filter_map(|group| Some((group.programs.postponed_ms?, group.id())));
         self.budget.tick(context.config, postponed.min().map(|(_, id)| id));
     }
 }

@@ -2,7 +2,7 @@
 
 use keyspace::program::is_program_entry;
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
-use types::{GroupId, Planted, Role};
+use types::{GroupId, Planted};
 
 use crate::{
     engine::EngineContext,
@@ -29,7 +29,7 @@ pub(super) fn answer_early(engine: &mut RaftGroups, context: &mut EngineContext<
         && let Some(body) = engine.release_answer(id)
     {
         let acks = members::confirmed_by(group.raft.members());
-        engine.answer_confirmed(context, id, group, body, (Role::Leader, group.raft.term()), acks);
+        engine.answer_confirmed(context, id, group, body, acks);
     }
 }
 

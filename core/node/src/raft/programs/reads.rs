@@ -39,10 +39,10 @@ pub(super) struct ShardContext {
 
 impl ShardContext {
     pub fn new(directory: &Directory, now: Now, group: &Group, clock_ms: u64) -> ShardContext {
-        let keyspace = directory.get(&group.name);
+        let keyspace = directory.get(group.name());
         ShardContext {
-            group: group.id,
-            shard: keyspace.map_or(0, |keyspace| group.id.0.saturating_sub(keyspace.group.0) as u32),
+            group: group.id(),
+            shard: keyspace.map_or(0, |keyspace| group.id().0.saturating_sub(keyspace.group.0) as u32),
             shards: keyspace.map_or(1, |keyspace| keyspace.contract.shards),
             wall_ms: now.wall_ms,
             clock_ms,
@@ -96,7 +96,7 @@ impl Replicas<'_> {
         });
         // A weak read needs no leader. No entry can delete the key then, so the read sees the time before its expiry.
         if !ran.changes.is_empty() && group.raft.leader().is_none() {
-            let first_ms = program::first_deadline(self.store, group.id, None)?;
+            let first_ms = program::first_deadline(self.store, group.id(), None)?;
             ran = run_at(first_ms.unwrap_or(0).saturating_sub(1))?;
         }
         let result = ran.result.ok().filter(|_| ran.changes.is_empty() && !lacks_lease.get());

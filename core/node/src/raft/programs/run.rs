@@ -75,7 +75,7 @@ impl RaftGroups {
             && group.pace.has_room_for_keys(batch.bytes)
             && has_memory(context, group)
         {
-            if !self.budget.admit(context.config, group.id) {
+            if !self.budget.admit(context.config, group.id()) {
                 types::mark!("program_postponed");
                 group.programs.postponed_ms = postponed_ms.or(Some(context.now.mono_ms));
                 break;
@@ -99,6 +99,7 @@ impl RaftGroups {
         id: u64,
         batch: &mut Batch,
     ) -> Result<Result<(), Problem>, Fatal> {
+        let group_id = group.id();
         // A request that was answered meanwhile, or is about to be refused, must no longer take effect.
         let Some(taken) = self.requests.get(id).filter(|taken| taken.deadline_ms > context.late_ms()) else {
             return Ok(Ok(()));
@@ -150,7 +151,7 @@ impl RaftGroups {
             }
             None => RedisAnswer::Ran(result),
         };
-        let state = group.programs.pending.over(context.store).state(group.id);
+        let state = group.programs.pending.over(context.store).state(group_id);
         let position = LogPosition { index: state.applied_index, term };
         if let Some(taken) = self.requests.get_mut(id) {
             taken.held =
@@ -169,7 +170,8 @@ impl RaftGroups {
         program: &Program,
         ticket: Ticket,
     ) -> Result<RunResult, StoreError> {
-        let (programs, leases, group) = (&mut group.programs, &group.leases, group.id);
+        let group_id = group.id();
+        let (programs, leases, group) = (&mut group.programs, &group.leases, group_id);
         let rows: &dyn ReadRows = &programs.pending.over(context.store);
         types::planted!(programs.has_run = context.has_bug(types::Planted::PendingSurvivesTerm));
         types::planted!(let base = super::planted::NothingApplied(rows));
@@ -199,14 +201,13 @@ impl RaftGroups {
             Some(Ok(proposed)) => {
                 group.pace.proposed_keys(batch.bytes);
                 if batch.is_marked {
-                    group.marked = Some((proposed.term, context.now));
+                    group.last_mark.proposed(proposed.term, context.now);
                 }
                 if batch.is_large {
                     group.programs.large_index = group.raft.last_index();
                 }
                 for (index, id) in (proposed.first_index..).zip(batch.changed) {
-                    group.proposed.insert((index, proposed.term), id);
-                    self.requests.place(id, Stage::Proposed(index));
+                    group.proposals.entered_log(&mut self.requests, id, index, proposed.term);
                 }
             }
             Some(Err(error)) => {
@@ -243,6 +244,7 @@ impl Batch {
         position: LogPosition,
         command: &Command,
     ) -> Result<(), Fatal> {
+        let group_id = group.id();
         let terms = Terms {
             seen: if request.op.is_query() { Default::default() } else { seen_elsewhere(group, request) },
             quota_bytes: quota_of(context, group),
@@ -254,8 +256,8 @@ impl Batch {
         // The log cache counts only the length of an entry, and a copy has no spare capacity.
         let entry = Bytes::copy_from_slice(&encode_entry(&terms, command));
         if !self.is_large {
-            keyspace::apply(&mut group.programs.pending.over(context.store), group.id, position, &entry)
-                .map_err(|error| fatal(group.id, position.index, error))?;
+            keyspace::apply(&mut group.programs.pending.over(context.store), group_id, position, &entry)
+                .map_err(|error| fatal(group_id, position.index, error))?;
         }
         self.is_marked |= terms.mark_ms.is_some();
         self.bytes += entry.len();
@@ -301,6 +303,6 @@ fn checked(
 ) -> Result<Command, Problem> {
     let command = Command::Program(entry);
     refuse_command(context.directory.contract_of(request).values, &command)
-        .or_else(|| context.refuse_for_space(group.id, group.raft.members(), &command))
+        .or_else(|| context.refuse_for_space(group.id(), group.raft.members(), &command))
         .map_or(Ok(command), Err)
 }

@@ -1,6 +1,7 @@
 //! Snapshots of this node's groups, from the announcement by the consensus engine to the installed state.
 
-use storage::{DiskError, InstallDone, ReadRows, StoreError};
+use raft_group::{GroupReady, RaftGroup};
+use storage::{DiskError, InstallDone, ReadRows, StoreError, segments::Block};
 use types::{GroupId, LogPosition, NodeId};
 use wire::{
     PeerBody,
@@ -12,17 +13,76 @@ use crate::{
     api::{Fatal, NodeEvent, Output},
     engine::{Effect, EngineContext},
     problems,
-    raft::{
-        RaftGroups,
-        group::{Group, Installation},
-        streams::copies::MissingBlocks,
-    },
+    raft::{RaftGroups, group::Group, streams::copies::MissingBlocks},
 };
 
 /// Number of incoming snapshots from which a node refuses those for its learners. Each has an open file. A majority may
 /// need a voter, so a voter's snapshot never waits, nor does that of the meta group. The senders
 /// [share](RaftGroups::has_used_share) this number, so a refusal needs transfers that their senders have abandoned.
 const INCOMING_MAX: usize = 64;
+
+/// The snapshot that is to replace one replica's state.
+///
+/// Invariant: an installation runs only after the consensus engine has accepted its snapshot, and no other snapshot is
+/// received meanwhile.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotReceiver {
+    receiving: Option<IncomingSnapshot>,
+    installing: Option<Installation>,
+}
+
+/// An installation under way.
+#[derive(Debug)]
+struct Installation {
+    position: LogPosition,
+    /// Sender of the snapshot, which is notified when it is installed.
+    from: NodeId,
+    transfer: u64,
+    /// Number of the transfer's last chunk.
+    last: u64,
+    /// Log writes that must wait for the installation.
+    held: Vec<GroupReady>,
+}
+
+impl SnapshotReceiver {
+    /// Whether no snapshot is being received or installed.
+    pub fn is_idle(&self) -> bool {
+        self.receiving.is_none() && self.installing.is_none()
+    }
+
+    pub fn is_installing(&self) -> bool {
+        self.installing.is_some()
+    }
+
+    /// Whether the sender of the snapshot being received has fallen silent.
+    pub fn is_stale(&self, now_ms: u64) -> bool {
+        self.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(now_ms))
+    }
+
+    /// Size of the blocks that the staged snapshot lacks.
+    pub fn missing_bytes(&self) -> u64 {
+        self.receiving.as_ref().map_or(0, |receiving| receiving.blocks.bytes())
+    }
+
+    /// Holds a write of the log back until the installation under way has ended.
+    pub fn hold(&mut self, write: GroupReady) {
+        self.installing.as_mut().expect("an installation was begun").held.push(write);
+    }
+
+    /// Gives up the snapshot being received, if any, and its file.
+    pub fn abandon(&mut self) -> Result<(), StoreError> {
+        self.receiving.take().map_or(Ok(()), |receiving| receiving.staging.discard())
+    }
+
+    pub fn check_invariants(&self, raft: &RaftGroup) {
+        assert!(self.installing.is_none() || (raft.is_installing() && self.receiving.is_none()));
+    }
+}
+
+/// The acknowledgement of a transfer's chunks before `next`.
+fn ack(transfer: u64, next: u64) -> SnapshotAck {
+    SnapshotAck { transfer, next, failed: false, done: false, no_space: false }
+}
 
 impl RaftGroups {
     /// The engine wants a follower to get a snapshot instead of entries.
@@ -33,7 +93,7 @@ impl RaftGroups {
         to: NodeId,
         announce: RaftMessage,
     ) -> Result<(), Fatal> {
-        if context.space.keeps_snapshot_back(context.now, group.id, to) {
+        if context.space.keeps_snapshot_back(context.now, group.id(), to) {
             types::mark!("snapshot_kept_back");
             // The engine asks again with the next heartbeat.
             group.raft.report_snapshot(to, false);
@@ -44,7 +104,7 @@ impl RaftGroups {
             group.raft.report_snapshot(to, false);
             return Ok(());
         }
-        let reader = context.store.open_snapshot(group.id, context.config.limits.snapshot_chunk_bytes)?;
+        let reader = context.store.open_snapshot(group.id(), context.config.limits.snapshot_chunk_bytes)?;
         let position = reader.position();
         // The checkpoint may have moved on since the engine last heard of it. The announcement names the earlier
         // members, so the engine has to ask again if they have changed.
@@ -54,14 +114,14 @@ impl RaftGroups {
         }
         let announce =
             RaftMessage { snapshot_index: position.index, snapshot_term: position.term, ..announce };
-        let sends = self.sending.start(context.now.mono_ms, group.id, to, announce, reader)?;
+        let sends = self.sending.start(context.now.mono_ms, group.id(), to, announce, reader)?;
         for body in sends {
-            context.send(group.id, to, body);
+            context.send(group.id(), to, body);
         }
         if !group.raft.members().is_voter(to) {
             group.pace.learners.on_snapshot_begun(to);
         }
-        let event = NodeEvent::SnapshotSending { group: group.id, to, index: position.index };
+        let event = NodeEvent::SnapshotSending { group: group.id(), to, index: position.index };
         context.event(event);
         Ok(())
     }
@@ -71,7 +131,7 @@ impl RaftGroups {
     fn has_used_share(&self, group: &Group, to: NodeId) -> bool {
         let members = group.raft.members();
         let share = (INCOMING_MAX - 1) / members.voter_count().max(1) as usize;
-        group.id != GroupId::META && !members.is_voter(to) && self.sending.count_to(to) >= share.max(1)
+        group.id() != GroupId::META && !members.is_voter(to) && self.sending.count_to(to) >= share.max(1)
     }
 
     pub(in crate::raft) fn report_ended(&mut self, ended: impl IntoIterator<Item = TransferResult>) {
@@ -94,14 +154,13 @@ impl RaftGroups {
         let group = self.groups.get_mut(id).expect("the caller found it");
         // Once the engine has accepted the snapshot, the staged file must stay as it is.
         if group.raft.is_installing() {
-            let installing = group.installing.as_ref();
+            let installing = group.snapshot.installing.as_ref();
             if let Some(last) =
                 installing.filter(|at| at.from == from && at.transfer == transfer).map(|at| at.last)
             {
                 types::mark!("snapshot_chunk_while_installing");
                 // Keeps the sender waiting: it repeats the last chunk until the installation is done.
-                let ack = SnapshotAck { transfer, next: last, failed: false, done: false, no_space: false };
-                context.send(id, from, PeerBody::SnapshotAck(ack));
+                context.send(id, from, PeerBody::SnapshotAck(ack(transfer, last)));
             }
             return Ok(());
         }
@@ -115,20 +174,19 @@ impl RaftGroups {
             // The chunk is from a deposed leader: the engine would not accept it.
             return Ok(());
         }
-        match IncomingSnapshot::step(group.receiving.as_ref(), context.now.mono_ms, from, &chunk) {
+        match IncomingSnapshot::step(group.snapshot.receiving.as_ref(), context.now.mono_ms, from, &chunk) {
             ChunkStep::Ignore => return Ok(()),
             ChunkStep::Repeat(next) => {
                 if let Some(copying) =
-                    group.receiving.as_mut().filter(|receiving| !receiving.blocks.is_empty())
+                    group.snapshot.receiving.as_mut().filter(|receiving| !receiving.blocks.is_empty())
                 {
                     copying.heard_ms = context.now.mono_ms;
                 }
-                let ack = SnapshotAck { transfer, next, failed: false, done: false, no_space: false };
-                context.send(id, from, PeerBody::SnapshotAck(ack));
+                context.send(id, from, PeerBody::SnapshotAck(ack(transfer, next)));
                 return Ok(());
             }
             ChunkStep::Begin => {
-                group.abandon_snapshot()?;
+                group.snapshot.abandon()?;
                 // The sender of a snapshot without room tries again at growing intervals.
                 let may_wait = id != GroupId::META && !group.raft.is_voter();
                 if !context.space.has_room_for_snapshot(0) || may_wait && self.incoming() >= INCOMING_MAX {
@@ -140,7 +198,7 @@ impl RaftGroups {
                     Err(error) => return self.refuse_snapshot(context, id, from, transfer, error),
                 };
                 let heard_ms = context.now.mono_ms;
-                group.receiving = Some(IncomingSnapshot {
+                group.snapshot.receiving = Some(IncomingSnapshot {
                     from,
                     transfer,
                     next: 0,
@@ -153,7 +211,7 @@ impl RaftGroups {
             ChunkStep::Append => {}
         }
         let group = self.groups.get_mut(id).expect("the caller found it");
-        let receiving = group.receiving.as_mut().expect("a transfer is under way");
+        let receiving = group.snapshot.receiving.as_mut().expect("a transfer is under way");
         if let Err(error) = receiving.staging.append(&chunk.data) {
             return self.fail_snapshot(context, id, error);
         }
@@ -168,13 +226,12 @@ impl RaftGroups {
             return self.fail_snapshot(context, id, DiskError::NoSpace.into());
         }
         if !chunk.last {
-            let ack = SnapshotAck { transfer, next, failed: false, done: false, no_space: false };
-            context.send(id, from, PeerBody::SnapshotAck(ack));
+            context.send(id, from, PeerBody::SnapshotAck(ack(transfer, next)));
             return Ok(());
         }
         let announced = LogPosition { index: announce.snapshot_index, term: announce.snapshot_term };
         if !receiving.staging.is_complete() || receiving.staging.position() != Some(announced) {
-            group.abandon_snapshot()?;
+            group.snapshot.abandon()?;
             context.disconnect(from, "a snapshot is not what its announcement says");
             return Ok(());
         }
@@ -182,19 +239,56 @@ impl RaftGroups {
         self.offer_snapshot(context, id)
     }
 
-    /// Number of snapshots that are being received or installed. Their groups are never idle.
-    fn incoming(&self) -> usize {
-        self.groups.active().filter(|group| group.receiving.is_some() || group.installing.is_some()).count()
-    }
-
-    /// Gives the announcement to the consensus engine, if the staged snapshot is whole and all its blocks are here.
-    pub(in crate::raft) fn offer_snapshot(
+    /// Requests the blocks that a group's staged snapshot lacks.
+    pub(in crate::raft) fn request_snapshot_blocks(
         &mut self,
         context: &mut EngineContext<'_>,
         id: GroupId,
     ) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
-        let Some(receiving) = group.receiving.as_mut().filter(|receiving| receiving.blocks.is_empty()) else {
+        let Some(receiving) = &mut group.snapshot.receiving else { return Ok(()) };
+        if receiving.blocks.request(context, id, &mut self.move_budget) {
+            return self.offer_snapshot(context, id);
+        }
+        let reason = "no replica has sent one of its blocks".to_owned();
+        self.fail_snapshot(context, id, StoreError::BadSnapshot { group: id, reason })
+    }
+
+    /// Stores a peer's block, if a group's staged snapshot lacks it.
+    pub(in crate::raft) fn on_snapshot_block(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        from: NodeId,
+        id: GroupId,
+        block: Block,
+        data: &[u8],
+    ) -> Result<(), Fatal> {
+        let group = self.groups.get_mut(id).expect("the caller found it");
+        let Some(receiving) = &mut group.snapshot.receiving else { return Ok(()) };
+        if !receiving.blocks.receive(context.now.mono_ms, from, block, data) {
+            return Ok(());
+        }
+        types::mark!("block_copied_for_snapshot");
+        receiving.heard_ms = context.now.mono_ms;
+        let required_bytes = receiving.staging.required_bytes(context.store.file_bytes());
+        if !context.space.has_room_for_snapshot(required_bytes + context.config.limits.disk_free_bytes_min) {
+            return self.fail_snapshot(context, id, DiskError::NoSpace.into());
+        }
+        let restored = context.store.segments().restore(id, block, data);
+        restored.or_else(|error| self.fail_snapshot(context, id, error.into()))
+    }
+
+    /// Number of snapshots that are being received or installed. Their groups are never idle.
+    fn incoming(&self) -> usize {
+        self.groups.active().filter(|group| !group.snapshot.is_idle()).count()
+    }
+
+    /// Gives the announcement to the consensus engine, if the staged snapshot is whole and all its blocks are here.
+    fn offer_snapshot(&mut self, context: &mut EngineContext<'_>, id: GroupId) -> Result<(), Fatal> {
+        let group = self.groups.get_mut(id).expect("the caller found it");
+        let Some(receiving) =
+            group.snapshot.receiving.as_mut().filter(|receiving| receiving.blocks.is_empty())
+        else {
             return Ok(());
         };
         let Some(announce) = receiving.announce.take() else { return Ok(()) };
@@ -202,8 +296,8 @@ impl RaftGroups {
         if self.list_before_snapshot(context, id) {
             types::mark!("snapshot_waits_for_lost_list");
             let group = self.groups.get_mut(id).expect("the caller found it");
-            group.abandon_snapshot()?;
-            let ack = SnapshotAck { transfer, next: 0, failed: true, done: false, no_space: false };
+            group.snapshot.abandon()?;
+            let ack = SnapshotAck { failed: true, ..ack(transfer, 0) };
             context.send(id, from, PeerBody::SnapshotAck(ack));
             return Ok(());
         }
@@ -211,27 +305,27 @@ impl RaftGroups {
         // The snapshot is complete, so the engine may see it. If the engine accepts it, the next poll begins the
         // installation.
         if let Err(error) = group.raft.step(context.now.mono_ms, from, announce) {
-            group.abandon_snapshot()?;
+            group.snapshot.abandon()?;
             context.disconnect(from, error.to_string());
         } else if !group.raft.is_installing() {
             types::mark!("snapshot_not_needed");
-            group.abandon_snapshot()?;
-            let ack = SnapshotAck { transfer, next, failed: false, done: true, no_space: false };
+            group.snapshot.abandon()?;
+            let ack = SnapshotAck { done: true, ..ack(transfer, next) };
             context.send(id, from, PeerBody::SnapshotAck(ack));
         }
         Ok(())
     }
 
     /// Gives up the snapshot that is being received, and notifies its sender.
-    pub(in crate::raft) fn fail_snapshot(
+    fn fail_snapshot(
         &mut self,
         context: &mut EngineContext<'_>,
         id: GroupId,
         error: StoreError,
     ) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
-        let Some(IncomingSnapshot { from, transfer, .. }) = group.receiving else { return Ok(()) };
-        group.abandon_snapshot()?;
+        let Some(IncomingSnapshot { from, transfer, .. }) = group.snapshot.receiving else { return Ok(()) };
+        group.snapshot.abandon()?;
         self.refuse_snapshot(context, id, from, transfer, error)
     }
 
@@ -248,7 +342,7 @@ impl RaftGroups {
         match error {
             StoreError::Disk(DiskError::NoSpace) | StoreError::BadSnapshot { .. } => {
                 let no_space = matches!(error, StoreError::Disk(_));
-                let ack = SnapshotAck { transfer, next: 0, failed: true, done: false, no_space };
+                let ack = SnapshotAck { failed: true, no_space, ..ack(transfer, 0) };
                 context.send(id, from, PeerBody::SnapshotAck(ack));
                 Ok(())
             }
@@ -266,16 +360,17 @@ impl RaftGroups {
         group: &mut Group,
         position: LogPosition,
     ) -> Result<(), Fatal> {
-        let receiving = group.receiving.take().expect("an accepted snapshot was staged first");
-        for id in std::mem::take(&mut group.proposed).into_values() {
+        let receiving = group.snapshot.receiving.take().expect("an accepted snapshot was staged first");
+        for id in group.proposals.give_up() {
             if !self.retry_repeatable(context, id) {
                 self.refuse(context, id, problems::replaced_by_snapshot());
             }
         }
-        context.effects.push(Effect::LogSkipped { group: group.id });
+        context.effects.push(Effect::LogSkipped { group: group.id() });
         let IncomingSnapshot { from, transfer, next, staging, .. } = receiving;
-        group.installing = Some(Installation { position, from, transfer, last: next - 1, held: Vec::new() });
-        let job = context.store.begin_install(group.id, staging, position)?;
+        group.snapshot.installing =
+            Some(Installation { position, from, transfer, last: next - 1, held: Vec::new() });
+        let job = context.store.begin_install(group.id(), staging, position)?;
         context.effects.push(Effect::Output(Output::Install(Box::new(job))));
         Ok(())
     }
@@ -294,7 +389,7 @@ impl RaftGroups {
             types::Planted::SnapshotWithoutKeys
         )?);
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
-        let installing = group.installing.take().expect("an installation was begun");
+        let installing = group.snapshot.installing.take().expect("an installation was begun");
         assert_eq!(
             context.store.state(id).applied_index,
             installing.position.index,
@@ -307,16 +402,10 @@ impl RaftGroups {
         group.counts = keyspace::KeyCounts::default();
         group.load_clock(context)?;
         group.members_installed(context)?;
-        group.frontier = keyspace::frontier(context.store, id)?;
-        group.shorten_frontier(context.directory);
-        group.early.open = keyspace::acknowledges_early(context.store, id)?;
-        let ack = SnapshotAck {
-            transfer: installing.transfer,
-            next: 0,
-            failed: false,
-            done: true,
-            no_space: false,
-        };
+        group.frontier.load(context.store, id)?;
+        group.frontier.shorten(context.directory);
+        group.early.load(context.store, id)?;
+        let ack = SnapshotAck { done: true, ..ack(installing.transfer, 0) };
         context.send(id, installing.from, PeerBody::SnapshotAck(ack));
         let event = NodeEvent::SnapshotInstalled { group: id, index: installing.position.index };
         context.event(event);

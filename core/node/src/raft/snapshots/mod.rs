@@ -10,4 +10,4 @@
 mod install;
 mod transfer;
 
-pub(crate) use transfer::{IncomingSnapshot, OutgoingSnapshots};
+pub(super) use self::{install::SnapshotReceiver, transfer::OutgoingSnapshots};

@@ -81,27 +81,30 @@ impl RaftGroups {
         context: &EngineContext<'_>,
         group: &mut Group,
     ) -> Result<(), StoreError> {
-        if group.id == GroupId::META || group.raft.role() != Role::Leader || group.awaits_clock(context) {
+        let group_id = group.id();
+        if group_id == GroupId::META || group.raft.role() != Role::Leader || group.awaits_clock(context) {
             group.streams.ticks.proposed = None;
             return Ok(());
         }
         let clock_ms = group.stamp_ms(context);
         let (term, ticks) = (group.raft.term(), &mut group.streams.ticks);
         match ticks.proposed {
-            Some(proposed) if proposed > (term, context.store.state(group.id).applied_index) => return Ok(()),
+            Some(proposed) if proposed > (term, context.store.state(group_id).applied_index) => {
+                return Ok(());
+            }
             None if ticks.is_checked => return Ok(()),
             _ => *ticks = Ticks { proposed: None, is_checked: true },
         }
         let has_room = context.room() >= SpaceLevel::Freeing
             && !context.is_memory_full()
-            && !is_tail_full(context, group.id);
+            && !is_tail_full(context, group_id);
         // At wall time 0 no delayed record is due.
         let (change, now) = match context.room() {
             SpaceLevel::Everything => (Change::Tick, context.now),
             _ => (Change::Expire, Now { wall_ms: 0, ..context.now }),
         };
         if has_room
-            && stream::wants_tick(context.store, group.id, term, stream::by_shard_clock(now, clock_ms))?
+            && stream::wants_tick(context.store, group_id, term, stream::by_shard_clock(now, clock_ms))?
         {
             let stream_rules = RuleSet::of_cluster(context.cluster_version);
             let terms = Terms { now: Some(context.now), clock_ms, stream_rules, ..Terms::default() };

@@ -84,7 +84,7 @@ impl MissingBlocks {
         is_new
     }
 
-    fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.queued_bytes + self.requested.keys().map(|block| u64::from(block.bytes)).sum::<u64>()
     }
 
@@ -151,7 +151,7 @@ impl MissingBlocks {
     }
 
     /// Takes a peer's response. Returns whether it has a requested block.
-    fn receive(&mut self, now_ms: u64, from: NodeId, block: Block, data: &[u8]) -> bool {
+    pub fn receive(&mut self, now_ms: u64, from: NodeId, block: Block, data: &[u8]) -> bool {
         let Some(requested) = self.requested.get_mut(&block) else { return false };
         if !block.matches(&[data]) {
             requested.lacking.insert(from);
@@ -171,7 +171,7 @@ impl MissingBlocks {
 impl Group {
     /// Bytes of the blocks that this replica is known to lack.
     pub(crate) fn missing_bytes(&self) -> u64 {
-        self.streams.repairs.bytes() + self.receiving.as_ref().map_or(0, |receiving| receiving.blocks.bytes())
+        self.streams.repairs.bytes() + self.snapshot.missing_bytes()
     }
 
     /// Whether this replica waits for no block that another replica may have.
@@ -185,8 +185,8 @@ impl Group {
     /// Keeps the blocks that a learner copied before its restart, for its next snapshot. No row describes them yet, so
     /// the first checkpoint would remove their files.
     pub(in crate::raft) fn keep_copied_blocks(&self, context: &EngineContext<'_>) {
-        if self.id != GroupId::META && is_learner(context) {
-            context.store.segments().hold(self.id);
+        if self.id() != GroupId::META && is_learner(context) {
+            context.store.segments().hold(self.id());
         }
     }
 }
@@ -233,22 +233,7 @@ impl RaftGroups {
                 Err(error) => return Err(StoreError::from(error).into()),
             }
         }
-        if let Some(receiving) = &mut group.receiving
-            && receiving.blocks.receive(now_ms, from, block, &data)
-        {
-            types::mark!("block_copied_for_snapshot");
-            receiving.heard_ms = now_ms;
-            let required_bytes = receiving.staging.required_bytes(context.store.file_bytes());
-            let restored = match context
-                .space
-                .has_room_for_snapshot(required_bytes + context.config.limits.disk_free_bytes_min)
-            {
-                true => context.store.segments().restore(id, block, &data),
-                false => Err(DiskError::NoSpace),
-            };
-            return restored.or_else(|error| self.fail_snapshot(context, id, error.into()));
-        }
-        Ok(())
+        self.on_snapshot_block(context, from, id, block, &data)
     }
 
     /// Begins to repair the blocks whose read has failed.
@@ -277,11 +262,6 @@ impl RaftGroups {
         if !group.streams.repairs.is_empty() {
             group.streams.repairs.request(context, id, &mut self.move_budget);
         }
-        let Some(receiving) = &mut group.receiving else { return Ok(()) };
-        if receiving.blocks.request(context, id, &mut self.move_budget) {
-            return self.offer_snapshot(context, id);
-        }
-        let reason = "no replica has sent one of its blocks".to_owned();
-        self.fail_snapshot(context, id, StoreError::BadSnapshot { group: id, reason })
+        self.request_snapshot_blocks(context, id)
     }
 }

@@ -112,7 +112,7 @@ impl RaftGroups {
         if group.streams.fetches.is_empty() {
             return Ok(());
         }
-        let applied = context.store.state(group.id).applied_index;
+        let applied = context.store.state(group.id()).applied_index;
         for (id, until_ms) in group.streams.fetches.take_due(context.now.mono_ms, applied, touched) {
             if let Some(waiting) = self.try_fetch(context, group, id, until_ms)? {
                 group.streams.fetches.insert(id, waiting);
@@ -131,11 +131,11 @@ impl RaftGroups {
         let Some(ActiveRequest { request, deadline_ms, .. }) = self.requests.get(id) else { return Ok(None) };
         let Op::Fetch(fetch) = &request.op else { unreachable!("only fetches wait here") };
         if group.differs().is_some() {
-            self.refuse(context, id, problems::replica_differs(&group.name, context.config.node));
+            self.refuse(context, id, problems::replica_differs(group.name(), context.config.node));
             return Ok(None);
         }
         let (now_ms, state, seen) =
-            (context.now.mono_ms, context.store.state(group.id), request.options.session.seen(group.id));
+            (context.now.mono_ms, context.store.state(group.id()), request.options.session.seen(group.id()));
         let waiting = BlockedFetch { until_ms, look_ms: until_ms, ..BlockedFetch::default() };
         if group.is_new() {
             return Ok(Some(BlockedFetch { look_ms: now_ms + context.config.timing.tick_ms, ..waiting }));
@@ -143,7 +143,7 @@ impl RaftGroups {
         if seen > state.applied_index {
             return Ok(Some(BlockedFetch { look_ms: *deadline_ms, index: Some(seen), ..waiting }));
         }
-        let located = stream::locate(context.store, group.id, fetch)?;
+        let located = stream::locate(context.store, group.id(), fetch)?;
         if now_ms < until_ms && !located.ends_wait(fetch.min_bytes) {
             // A fetch that already has some records is retried once per tick, not after each small append.
             return Ok(Some(match located.bytes() {

@@ -83,7 +83,7 @@ impl RaftGroups {
         let group = self.groups.get_mut(id).expect("the caller found it");
         // The store shows an earlier state during an installation.
         let leader =
-            group.raft.leader().filter(|leader| stays(context, *leader) && group.installing.is_none());
+            group.raft.leader().filter(|leader| stays(context, *leader) && !group.snapshot.is_installing());
         let Some(leader) = leader else { return Ok(false) };
         let handover = match &mut group.streams.handover {
             Some(handover) => handover,

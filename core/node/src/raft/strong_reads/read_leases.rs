@@ -11,16 +11,13 @@
 
 use keyspace::{LeaseQuery, Query};
 use storage::ReadRows;
-use types::{ReadLease, Role, limits::READ_LEASE_DRIFT};
+use types::{ReadLease, limits::READ_LEASE_DRIFT};
 
+use super::{ConfirmedReads, ReadEvidence};
 use crate::{
-    api::{Op, ReplyBody},
+    api::Op,
     engine::EngineContext,
-    raft::{
-        RaftGroups,
-        apply::AckSummary,
-        group::{ConfirmedReads, Group, ReadEvidence},
-    },
+    raft::{RaftGroups, group::Group},
 };
 
 /// Remaining time of a lease, in milliseconds, below which a read renews the lease.
@@ -28,9 +25,9 @@ const RENEW_LEFT_MS: u64 = 200;
 
 impl RaftGroups {
     /// Removes the reads that the lease covers from those that wait for a round.
-    pub(crate) fn read_by_lease(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
+    pub(super) fn read_by_lease(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         let has_lease_reads =
-            || context.directory.get(&group.name).is_some_and(|keyspace| keyspace.contract.lease_reads);
+            || context.directory.get(group.name()).is_some_and(|keyspace| keyspace.contract.lease_reads);
         if group.reads.waiting.is_empty() || !has_lease_reads() {
             return;
         }
@@ -46,38 +43,18 @@ impl RaftGroups {
         if ids.is_empty() {
             return;
         }
-        let applied = context.store.state(group.id).applied_index;
+        let applied = context.store.state(group.id()).applied_index;
         group.staleness.prove(leased.index, context.now.mono_ms, applied);
         let lease =
             ReadLease { left_ms: leased.left_ms, clock_drift_percent_max: (100 / READ_LEASE_DRIFT) as u32 };
         let (index, term, asked_ms) = (leased.index, group.raft.term(), context.now.mono_ms);
-        group.reads.confirmed.push_back(ConfirmedReads {
-            index,
-            term,
-            asked_ms,
-            ids,
-            backing: ReadEvidence::Lease(lease),
-        });
+        let backing = ReadEvidence::Lease(lease);
+        group.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids, backing });
         if leased.left_ms < RENEW_LEFT_MS
-            && group.reads.asked.is_empty()
+            && group.reads.rounds.is_empty()
             && let Ok(round) = group.raft.read_index(context.now.mono_ms)
         {
-            group.reads.asked.insert(round, (context.now.mono_ms, Vec::new()));
+            group.reads.rounds.insert(round, (context.now.mono_ms, Vec::new()));
         }
-    }
-
-    /// Answers a read of a leader that had a lease in this term.
-    pub(crate) fn answer_leased(
-        &mut self,
-        context: &mut EngineContext<'_>,
-        id: u64,
-        group: &Group,
-        body: ReplyBody,
-        term: u64,
-        lease: ReadLease,
-    ) {
-        let at = (Role::Leader, term, context.store.state(group.id).applied_index);
-        let backing = AckSummary { acks: group.local_acks(), deduplicated: false, read_lease: Some(lease) };
-        self.answer_from(context, id, group, body, at, backing);
     }
 }

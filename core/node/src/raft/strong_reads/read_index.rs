@@ -6,25 +6,21 @@
 
 use raft_group::ReadError;
 use storage::ReadRows;
-use types::{NodeId, Role};
+use types::{Acks, NodeId, Role};
 
-use super::{
-    RaftGroups,
-    blocked_reads::ends_wait,
-    group::{ConfirmedReads, Group, ReadEvidence},
-    members,
-    programs::refuse_records,
-    renewals::LeaseWait,
-    shared_keep_alives,
-};
+use super::{ConfirmedReads, ReadEvidence, blocked_reads::ends_wait};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request, locks::needs_leader, space_level::SpaceLevel},
     engine::EngineContext,
     problems,
+    raft::{
+        RaftGroups, apply::AckSummary, group::Group, members, programs::refuse_records, renewals::LeaseWait,
+        shared_keep_alives,
+    },
 };
 
 /// ReadIndex rounds under way per group. Reads that come meanwhile share the next round.
-const READ_ROUNDS_MAX: usize = 8;
+pub(super) const READ_ROUNDS_MAX: usize = 8;
 /// While rounds take less time than this, reads wait for the end of the current round and share the next one.
 const QUICK_ROUND_MS: u64 = 3;
 /// Age at which an unconfirmed ReadIndex round is repeated under a new number, in milliseconds.
@@ -36,7 +32,7 @@ const READS_ANSWERED_MAX: usize = 1_024;
 impl Group {
     /// Takes a strong read at the leader. The read waits for a confirmation, unless the follower that forwarded it
     /// completes a majority.
-    pub(super) fn take_read(
+    pub(in crate::raft) fn take_read(
         &mut self,
         context: &EngineContext<'_>,
         id: u64,
@@ -71,10 +67,9 @@ impl Group {
 
 impl RaftGroups {
     /// Confirms the leadership for the waiting reads, by the lease or by a round.
-    pub(super) fn ask_reads(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
-        if group.reads.len() > 2 * context.pending_requests + READS_ANSWERED_MAX {
-            group.reads.keep(|id| self.requests.get(id).is_some());
-        }
+    pub(in crate::raft) fn ask_reads(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
+        let count_max = 2 * context.pending_requests + READS_ANSWERED_MAX;
+        group.reads.purge(count_max, |id| self.requests.get(*id).is_some());
         self.repeat_late_read(context, group);
         self.read_by_lease(context, group);
         types::planted!(super::planted::unconfirmed(self, context, group));
@@ -82,11 +77,11 @@ impl RaftGroups {
     }
 
     /// Begins a round for the waiting reads, unless they should wait for a round that is under way.
-    pub(super) fn begin_read_round(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
+    fn begin_read_round(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         let ends_soon = |(asked_ms, _): &(u64, _)| {
             group.reads.last_round_ms < QUICK_ROUND_MS && context.now.mono_ms < asked_ms + QUICK_ROUND_MS
         };
-        let rounds = &group.reads.asked;
+        let rounds = &group.reads.rounds;
         if group.reads.waiting.is_empty() || rounds.len() >= READ_ROUNDS_MAX || rounds.values().any(ends_soon)
         {
             return;
@@ -94,8 +89,8 @@ impl RaftGroups {
         match group.raft.read_index(context.now.mono_ms) {
             Ok(read) => {
                 let ids = std::mem::take(&mut group.reads.waiting);
-                types::planted!(let ids = [group.reads.asked.remove(&read).unwrap_or_default().1, ids].concat());
-                group.reads.asked.insert(read, (context.now.mono_ms, ids));
+                types::planted!(let ids = [group.reads.rounds.remove(&read).unwrap_or_default().1, ids].concat());
+                group.reads.rounds.insert(read, (context.now.mono_ms, ids));
             }
             Err(ReadError::NotReady) => {}
             Err(ReadError::NotLeader { .. }) => {
@@ -106,10 +101,31 @@ impl RaftGroups {
         }
     }
 
+    /// Handles the rounds that a majority has confirmed, each with its read index. Returns whether reads waited for the
+    /// next round.
+    pub(in crate::raft) fn confirm_rounds(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        group: &mut Group,
+        rounds: impl Iterator<Item = (u64, u64)>,
+        acks: Acks,
+    ) -> bool {
+        let (term, backing) = (group.raft.term(), ReadEvidence::Majority(acks));
+        for (round, index) in rounds {
+            let Some((asked_ms, ids)) = group.reads.rounds.remove(&round) else { continue };
+            group.staleness.prove(index, asked_ms, context.store.state(group.id()).applied_index);
+            group.reads.last_round_ms = context.now.mono_ms.saturating_sub(asked_ms);
+            group.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids, backing });
+        }
+        let has_waiting = !group.reads.waiting.is_empty();
+        self.begin_read_round(context, group);
+        has_waiting
+    }
+
     /// Begins another round if the newest one is late, since its messages may be lost. The confirmation of a round also
     /// confirms the rounds before it.
     fn repeat_late_read(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
-        let newest_ms = group.reads.asked.values().map(|(asked_ms, _)| *asked_ms).max();
+        let newest_ms = group.reads.rounds.values().map(|(asked_ms, _)| *asked_ms).max();
         let Some(newest_ms) = newest_ms.map(|newest_ms| newest_ms.max(group.reads.repeated_ms)) else {
             return;
         };
@@ -122,7 +138,7 @@ impl RaftGroups {
     }
 
     /// Answers the reads whose index the state has reached.
-    pub(super) fn answer_reads(
+    pub(in crate::raft) fn answer_reads(
         &mut self,
         context: &mut EngineContext<'_>,
         group: &mut Group,
@@ -131,9 +147,8 @@ impl RaftGroups {
         if group.reads.confirmed.is_empty() {
             return Ok(());
         }
-        let applied = context.store.state(group.id).applied_index;
-        while group.reads.confirmed.front().is_some_and(|confirmed| confirmed.index <= applied) {
-            let confirmed = group.reads.confirmed.pop_front().expect("the front was just seen");
+        let applied = context.store.state(group.id()).applied_index;
+        while let Some(confirmed) = group.reads.confirmed.pop_front_if(|reads| reads.index <= applied) {
             for &id in &confirmed.ids {
                 let Some(waiting) = self.requests.get(id) else { continue };
                 let Op::Query(query) = &waiting.request.op else {
@@ -142,12 +157,12 @@ impl RaftGroups {
                     }
                     continue;
                 };
-                if let Some(problem) = refuse_records(context.store, group.id, &waiting.request)? {
+                if let Some(problem) = refuse_records(context.store, group.id(), &waiting.request)? {
                     self.refuse(context, id, problem);
                     continue;
                 }
-                types::planted!(let query = &super::planted::query(context.config, query));
-                let mut answer = group.counts.answer(context.store, group.id, query)?;
+                types::planted!(let query = &crate::raft::planted::query(context.config, query));
+                let mut answer = group.counts.answer(context.store, group.id(), query)?;
                 let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;
                 if needs_leader(query) && !leads {
                     self.retry(context, id);
@@ -194,15 +209,16 @@ impl RaftGroups {
         body: ReplyBody,
         confirmed: &ConfirmedReads,
     ) {
-        match confirmed.backing {
-            ReadEvidence::Majority(acks) => {
-                self.answer_confirmed(context, id, group, body, (Role::Leader, confirmed.term), acks);
-            }
-            ReadEvidence::Lease(lease) => self.answer_leased(context, id, group, body, confirmed.term, lease),
+        let (role, acks, read_lease) = match confirmed.backing {
+            ReadEvidence::Majority(acks) => (Role::Leader, acks, None),
+            ReadEvidence::Lease(lease) => (Role::Leader, group.local_acks(), Some(lease)),
             ReadEvidence::ReadIndex { acks, .. } => {
                 types::mark!("strong_read_at_follower");
-                self.answer_confirmed(context, id, group, body, (Role::Follower, confirmed.term), acks);
+                (Role::Follower, acks, None)
             }
-        }
+        };
+        // The term is that of the confirmed leader, even if it has been deposed since.
+        let at = (role, confirmed.term, context.store.state(group.id()).applied_index);
+        self.answer_from(context, id, group, body, at, AckSummary { acks, deduplicated: false, read_lease });
     }
 }

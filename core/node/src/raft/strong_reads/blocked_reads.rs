@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use keyspace::{Query, QueryAnswer, lease::lock_changes};
-use storage::StoreError;
+use storage::{ReadRows, StoreError};
 use types::{Acks, ErrorCode, Problem, Role, limits::LOCK_WAITS_MAX};
 
 use crate::{
@@ -35,24 +35,24 @@ impl BlockedReads {
 
 impl RaftGroups {
     /// Blocks a confirmed read whose condition does not hold yet.
-    pub(crate) fn block(
+    pub(super) fn block(
         &mut self,
         context: &mut EngineContext<'_>,
         group: &mut Group,
         id: u64,
     ) -> Result<(), StoreError> {
-        if group.blocked.ids.len() >= LOCK_WAITS_MAX {
-            group.blocked.ids.retain(|id| self.requests.get(*id).is_some());
+        if group.reads.blocked.ids.len() >= LOCK_WAITS_MAX {
+            group.reads.blocked.ids.retain(|id| self.requests.get(*id).is_some());
         }
-        if group.blocked.ids.len() >= LOCK_WAITS_MAX {
+        if group.reads.blocked.ids.len() >= LOCK_WAITS_MAX {
             self.refuse(context, id, problems::overloaded("requests waiting for locks", LOCK_WAITS_MAX));
             return Ok(());
         }
-        if group.blocked.ids.is_empty() {
-            group.blocked.seen = lock_changes(context.store, group.id)?;
+        if group.reads.blocked.ids.is_empty() {
+            group.reads.blocked.seen = lock_changes(context.store, group.id())?;
         }
         types::mark!("lock_waiter_parked");
-        group.blocked.ids.insert(id);
+        group.reads.blocked.ids.insert(id);
         self.requests.place(id, Stage::Blocked);
         Ok(())
     }
@@ -63,50 +63,40 @@ impl RaftGroups {
         context: &mut EngineContext<'_>,
         group: &mut Group,
     ) -> Result<(), StoreError> {
-        if group.blocked.ids.is_empty() {
+        if group.reads.blocked.ids.is_empty() {
             return Ok(());
         }
-        let changes = lock_changes(context.store, group.id)?;
-        if changes == group.blocked.seen {
+        let changes = lock_changes(context.store, group.id())?;
+        if changes == group.reads.blocked.seen {
             return Ok(());
         }
-        let waiting = group.blocked.drain().collect::<Vec<_>>();
-        group.blocked.seen = changes;
+        let waiting = group.reads.blocked.drain().collect::<Vec<_>>();
+        group.reads.blocked.seen = changes;
         for id in waiting {
             let Some(request) = self.requests.get(id).map(|waiting| &waiting.request) else { continue };
             let Op::Query(query) = &request.op else { unreachable!("only questions wait so") };
-            let answer = keyspace::answer(context.store, group.id, query)?;
+            let answer = keyspace::answer(context.store, group.id(), query)?;
             if ends_wait(query, &answer) {
                 let term = group.raft.term();
                 let acks = members::confirmed_by(group.committers(group.raft.applied_index(), term));
-                self.answer_confirmed(
-                    context,
-                    id,
-                    group,
-                    ReplyBody::Answer(answer),
-                    (Role::Leader, term),
-                    acks,
-                );
+                self.answer_confirmed(context, id, group, ReplyBody::Answer(answer), acks);
             } else {
-                group.blocked.ids.insert(id);
+                group.reads.blocked.ids.insert(id);
             }
         }
         Ok(())
     }
 
-    /// Answers a read whose leader was confirmed in this term. This node is that leader, or the follower that asked it.
+    /// Answers a read as the leader of the present term, which these acknowledgements have confirmed.
     pub(crate) fn answer_confirmed(
         &mut self,
         context: &mut EngineContext<'_>,
         id: u64,
         group: &Group,
         body: ReplyBody,
-        (role, term): (Role, u64),
         acks: Acks,
     ) {
-        use storage::ReadRows;
-        // The term is that of the confirmed leader, even if it has been deposed since.
-        let at = (role, term, context.store.state(group.id).applied_index);
+        let at = (Role::Leader, group.raft.term(), context.store.state(group.id()).applied_index);
         let backing = AckSummary { acks, deduplicated: false, read_lease: None };
         self.answer_from(context, id, group, body, at, backing);
     }

@@ -13,18 +13,16 @@
 use keyspace::Query;
 use types::{Acks, GroupId, Guarantee, LogPosition, NodeId, Problem, contract::Read};
 
+use super::{ConfirmedReads, ReadEvidence, StrongReads};
 use crate::{
     api::{Op, Reply, locks::needs_leader},
     engine::{Effect, EngineContext},
-    raft::{
-        RaftGroups, RoutedRequest,
-        group::{ConfirmedReads, Group, ReadEvidence},
-    },
+    raft::{RaftGroups, RoutedRequest, group::Group},
     request::Origin,
 };
 
 /// ReadIndex requests under way per group. Reads that come meanwhile share the next.
-const REQUESTS_MAX: usize = 2;
+pub(super) const REQUESTS_MAX: usize = 2;
 /// Timeout of a ReadIndex request, in milliseconds; then its reads go to the leader themselves. A lost leader is
 /// noticed sooner.
 const REQUEST_MS: u64 = 1_000;
@@ -40,9 +38,21 @@ pub(crate) struct ReadIndexAnswer {
     found: Option<(LogPosition, Acks)>,
 }
 
+impl StrongReads {
+    /// Lets a read at a follower wait for the next ReadIndex request.
+    pub fn await_read_index(&mut self, _context: &EngineContext<'_>, id: u64) {
+        types::planted!(if _context.has_bug(types::Planted::QuestionJoined)
+            && let Some((_, sent)) = self.read_index.values_mut().next_back()
+        {
+            return sent.push(id);
+        });
+        self.for_read_index.push(id);
+    }
+}
+
 impl RaftGroups {
     /// Whether a read that needs the leader's confirmation can still be answered by this replica.
-    pub(super) fn may_read_at_follower(
+    pub(in crate::raft) fn may_read_at_follower(
         &self,
         context: &EngineContext<'_>,
         asked: &RoutedRequest,
@@ -68,7 +78,7 @@ impl RaftGroups {
         let ready = |group: &Group| {
             let asks = !group.reads.for_read_index.is_empty() && group.reads.read_index.len() < REQUESTS_MAX;
             let leader = group.raft.leader().filter(|leader| context.peers.seems_there(context.now, *leader));
-            asks.then_some((group.id, leader?))
+            asks.then_some((group.id(), leader?))
         };
         let ready: Vec<(GroupId, NodeId)> = self.groups.active().filter_map(ready).collect();
         for (id, leader) in ready {
@@ -79,7 +89,7 @@ impl RaftGroups {
             group.reads.read_index.insert(number, (context.now.mono_ms, ids));
             context.effects.push(Effect::ProbeLeader {
                 origin: Origin::ReadIndex { group: id, number },
-                keyspace: group.name.clone(),
+                keyspace: group.name().to_owned(),
                 group: id,
                 deadline_ms: context.late_ms() + REQUEST_MS,
                 leader: Some(leader),
@@ -109,7 +119,7 @@ impl RaftGroups {
         if self.read_index_answers.is_empty() && group.reads.confirmed.is_empty() {
             return;
         }
-        let of_group = |answered: &mut ReadIndexAnswer| answered.group == group.id;
+        let of_group = |answered: &mut ReadIndexAnswer| answered.group == group.id();
         let answered: Vec<ReadIndexAnswer> = self.read_index_answers.extract_if(.., of_group).collect();
         for ReadIndexAnswer { number, found, .. } in answered {
             let Some((asked_ms, ids)) = group.reads.read_index.remove(&number) else { continue };
