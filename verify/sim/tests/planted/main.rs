@@ -4,7 +4,7 @@
 //! `cargo test --profile sim -p sim --features planted --test planted`
 
 mod by_one_invariant;
-mod catalogue;
+mod page;
 mod probes;
 mod redis;
 mod shrink;
