@@ -6,13 +6,14 @@ use std::{collections::BTreeMap, time::Duration};
 use access::{Action, Need, Record};
 use etcd::auth::Store;
 use host::run::NodeView;
-use node::{CatalogAnswer, CatalogOp, Fact, FactOp, Op, ReplyBody, Request};
+use node::{Fact, FactOp};
 use types::{ErrorCode, Problem};
 
 use crate::{
     access::{RECORD_FACT, entropy, etcd_fact},
     caller::Caller,
-    handle::{NodeHandle, unexpected},
+    handle::NodeHandle,
+    typed_calls::Scope,
 };
 
 /// The fact with the end of the last complete backup: milliseconds since the Unix epoch, 8 bytes, little-endian.
@@ -108,10 +109,7 @@ impl NodeHandle {
 
     async fn ask_as_server(&self, name: &str, op: FactOp, time_limit: Duration) -> Result<Fact, Problem> {
         let server = self.on_behalf_of(Caller::server("restore"));
-        match server.request(Request::new(name, Op::Catalog(CatalogOp::Fact(op))), time_limit).await?.body {
-            ReplyBody::Catalog(CatalogAnswer::Fact(fact)) => Ok(fact),
-            _ => Err(unexpected()),
-        }
+        Ok(server.fact(Scope::new(name, time_limit), op).await?.0)
     }
 }
 

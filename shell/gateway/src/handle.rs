@@ -19,7 +19,6 @@ use storage::ShrinkResult;
 use tokio::time::{Instant, sleep};
 use types::{LeaseId, NodeId, Problem, SYSTEM_KEYSPACE, SessionToken};
 
-pub use crate::gate::unexpected;
 use crate::{
     access::{Keeper, audit::Audit},
     admission::{self, FreeMemory, Paces},

@@ -31,12 +31,13 @@ mod state;
 pub mod streams;
 pub mod tls;
 mod traffic;
+mod typed_calls;
 mod users;
 
 pub use backups::stopped_etcd_users;
 pub use caller::Caller;
 pub use gate::{ConnectionPermit, PermittedWatch, WatchHandle, WatchSet};
-pub use handle::{NodeHandle, unexpected};
+pub use handle::NodeHandle;
 // The types of the host that the APIs need. None of them can send a request.
 pub use host::{
     admission::{Priority, RETRY_AFTER_MS},
@@ -50,6 +51,7 @@ pub use join_token::{JoinToken, JoinTokenError};
 pub use peers::{PeerInbox, StatusSource};
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
 pub use traffic::Traffic;
+pub use typed_calls::{CallResult, LeasePage, LiveLease, LockState, Scope, unexpected};
 pub use users::{RootToken, SavedUsers, request_root_token};
 
 /// The keyspace of a new cluster.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use access::{Action, Need};
 use host::run::replace_disk;
-use node::{CatalogAnswer, CatalogOp, Op, ReplyBody, Request, TopologyAnswer, TopologyOp};
+use node::{CatalogAnswer, CatalogOp, Options, TopologyAnswer, TopologyOp};
 use tokio::time::{sleep, timeout};
 use types::{
     ClusterVersion, ErrorCode, Feature, KnownStart, NodeId, Problem, Receipt, Topology,
@@ -15,10 +15,11 @@ use types::{
 use crate::{
     caller::Caller,
     gate::Administration,
-    handle::{NodeHandle, RunningNode, unexpected},
+    handle::{NodeHandle, RunningNode},
     join_token::{JoinToken, certificates_in},
     member::Member,
     state::Gateway,
+    typed_calls::{Scope, unexpected},
 };
 
 /// Time limit for a change that the gateway requests by itself.
@@ -176,11 +177,9 @@ impl NodeHandle {
         read: Option<Read>,
         time_limit: Duration,
     ) -> Result<(TopologyAnswer, Receipt), Problem> {
-        let mut request = Request::new("", Op::Catalog(CatalogOp::Topology(Box::new(op))));
-        request.options.read = read;
-        let reply = self.request(request, time_limit).await?;
-        match reply.body {
-            ReplyBody::Catalog(CatalogAnswer::Topology(answer)) => Ok((*answer, reply.receipt)),
+        let scope = Scope::new("", time_limit).with(Options { read, ..Options::default() });
+        match self.catalog(scope, CatalogOp::Topology(Box::new(op))).await? {
+            (CatalogAnswer::Topology(answer), receipt) => Ok((*answer, receipt)),
             _ => Err(unexpected()),
         }
     }

@@ -16,9 +16,12 @@ use super::{
     programs::scripts_of,
     sizes, text_of,
 };
-use crate::access::{
-    Strictness,
-    audit::{Event, Outcome},
+use crate::{
+    access::{
+        Strictness,
+        audit::{Event, Outcome},
+    },
+    typed_calls::unexpected,
 };
 
 /// The duties of the gate after it has admitted a request.
@@ -194,7 +197,7 @@ impl Pass {
         let show = Request::new(keyspace, Op::Query(Query::Lease(LeaseQuery::Show { id })));
         match self.look_up(show, deadline).await?.body {
             ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { keys, .. })) => Ok(keys),
-            _ => Err(not_applied(super::unexpected())),
+            _ => Err(not_applied(unexpected())),
         }
     }
 
@@ -245,11 +248,11 @@ impl Pass {
         let ReplyBody::Answer(QueryAnswer::Stream { result, .. }) =
             self.look_up(request, deadline).await?.body
         else {
-            return Err(not_applied(super::unexpected()));
+            return Err(not_applied(unexpected()));
         };
         match result? {
             stream::Answer::Stream { stream, .. } => Ok(stream.contract),
-            _ => Err(not_applied(super::unexpected())),
+            _ => Err(not_applied(unexpected())),
         }
     }
 

@@ -350,12 +350,3 @@ fn text_of(needs: &[Need<'_>]) -> String {
 fn is_audited(rights: &Rights, is_write: bool) -> bool {
     rights.audit() >= if is_write { AuditLevel::Writes } else { AuditLevel::All }
 }
-
-/// Error for a response that does not match the request, perhaps from a node of another version.
-pub fn unexpected() -> Problem {
-    Problem::unknown(
-        ErrorCode::UnsupportedVersion,
-        "the node's response does not match the request: the nodes may run incompatible releases",
-        "compare the nodes' releases with GET /v1/status",
-    )
-}

@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
-use keyspace::{Outcome, QueryAnswer};
-use node::{GroupStatus, Op, Options, Reply, ReplyBody, Request};
+use keyspace::Outcome;
+use node::{GroupStatus, Options};
 use stream::{
     Answer, ChangeResult, Command, Fetch, FetchResults, GroupOffset, Query, Refusal, consume::Streams,
 };
@@ -17,7 +17,10 @@ use types::{
 };
 
 use super::budget::{FetchBudget, FetchReservation};
-use crate::{NodeHandle, unexpected};
+use crate::{
+    NodeHandle,
+    typed_calls::{Scope, unexpected},
+};
 
 /// Time limit of each request if the sequence has no deadline.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -108,20 +111,19 @@ impl NodeStreams {
         }
     }
 
-    async fn request(&self, op: Op, options: Options) -> Result<ReplyBody, Problem> {
+    fn scope(&self, options: Options) -> Scope {
         let options = Options { session: self.progress().session.clone(), ..options };
-        let time_limit = self.deadline().saturating_duration_since(Instant::now());
-        let Reply { body, receipt } =
-            self.node.request(Request { keyspace: self.keyspace.clone(), op, options }, time_limit).await?;
+        Scope::new(&self.keyspace, self.deadline().saturating_duration_since(Instant::now())).with(options)
+    }
+
+    /// Keeps the receipt of a response. A fetch only advances the revision of an earlier receipt.
+    fn keep(&self, receipt: Receipt, is_fetch: bool) {
         let mut progress = self.progress();
         progress.session.join(&receipt.session);
-        match (&body, &mut progress.receipt) {
-            (ReplyBody::Records(_), Some(earlier)) => {
-                earlier.revision = earlier.revision.max(receipt.revision)
-            }
-            (_, last) => *last = Some(receipt),
+        match &mut progress.receipt {
+            Some(earlier) if is_fetch => earlier.revision = earlier.revision.max(receipt.revision),
+            last => *last = Some(receipt),
         }
-        Ok(body)
     }
 
     fn deadline(&self) -> Instant {
@@ -138,26 +140,25 @@ impl Streams for NodeStreams {
 
     async fn command(&self, command: Command) -> Result<Result<ChangeResult, Refusal>, Problem> {
         let command = keyspace::Command::Stream(Command { term: command.term.or(self.term), ..command });
-        match self.request(Op::Command(command), Options { ack: self.ack, ..Options::default() }).await? {
-            ReplyBody::Outcome(Outcome::Stream { result, .. }) => Ok(result),
-            _ => Err(unexpected()),
-        }
+        let scope = self.scope(Options { ack: self.ack, ..Options::default() });
+        let (outcome, receipt) = self.node.command(scope, command).await?;
+        self.keep(receipt, false);
+        let Outcome::Stream { result, .. } = outcome else { return Err(unexpected()) };
+        Ok(result)
     }
 
     async fn query(&self, query: Query) -> Result<Answer, Problem> {
         self.progress().reserved = None;
-        let op = Op::Query(keyspace::Query::Stream(query));
-        match self.request(op, Options { read: self.read, ..Options::default() }).await? {
-            ReplyBody::Answer(QueryAnswer::Stream { result, .. }) => Ok(result?),
-            _ => Err(unexpected()),
-        }
+        let scope = self.scope(Options { read: self.read, ..Options::default() });
+        let (result, receipt) = self.node.query_streams(scope, query).await?;
+        self.keep(receipt, false);
+        Ok(result?)
     }
 
     async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, Problem> {
         self.progress().reserved = None;
-        let ReplyBody::Records(located) = self.request(Op::Fetch(fetch), Options::default()).await? else {
-            return Err(unexpected());
-        };
+        let (located, receipt) = self.node.locate(self.scope(Options::default()), fetch).await?;
+        self.keep(receipt, true);
         let (results, reserved) =
             timeout_at(self.deadline(), self.budget.load(located)).await.map_err(|_| {
                 Problem::not_applied(

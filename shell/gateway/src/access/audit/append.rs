@@ -60,10 +60,6 @@ async fn send(link: &NodeLink, op: Op, deadline: Instant) -> Result<(), Problem>
     match link.answer(Box::new(Request::new(SYSTEM_KEYSPACE, op)), key, 0, deadline).await?.body {
         ReplyBody::Outcome(Outcome::Stream { result, .. }) => result.map(drop).map_err(Refusal::into),
         ReplyBody::Catalog(_) => Ok(()),
-        _ => Err(Problem::unknown(
-            ErrorCode::UnsupportedVersion,
-            "the response to an append does not match the request",
-            "compare the nodes' releases with `quorate status`",
-        )),
+        _ => Err(crate::unexpected()),
     }
 }

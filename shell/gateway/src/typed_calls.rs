@@ -1,0 +1,248 @@
+//! Requests to the node that have one kind of response, each with its own result.
+//!
+//! A write that can be acknowledged before it is applied has several kinds, and needs [`NodeHandle::request`].
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use keyspace::{
+    Command, IdempotencyKey, LeaseAnswer, LeaseQuery, LeaseRecord, LockHolder, Outcome, Query, QueryAnswer,
+    Txn, TxnOutcome,
+};
+use node::{
+    CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, Reply, ReplyBody, Request,
+    degrade::{Lookup, LookupAnswer},
+};
+use storage::Row;
+use types::{ErrorCode, LeaseId, Problem, Receipt};
+
+use crate::handle::NodeHandle;
+
+/// The result of a typed call, with its receipt.
+pub type CallResult<T> = Result<(T, Receipt), Problem>;
+
+/// All parts of a typed call except its operation.
+#[derive(Clone, Debug)]
+pub struct Scope {
+    keyspace: String,
+    options: Options,
+    time_limit: Duration,
+    forwarded_bytes: usize,
+    idempotency_key: Option<IdempotencyKey>,
+}
+
+impl Scope {
+    /// A call to a keyspace, with the defaults of its contract.
+    pub fn new(keyspace: impl Into<String>, time_limit: Duration) -> Scope {
+        let (keyspace, options) = (keyspace.into(), Options::default());
+        Scope { keyspace, options, time_limit, forwarded_bytes: 0, idempotency_key: None }
+    }
+
+    /// The same call with these options.
+    pub fn with(self, options: Options) -> Scope {
+        Scope { options, ..self }
+    }
+
+    /// The call first waits until so many bytes of it or its response fit into the limit for forwarded requests.
+    pub fn reserving(self, forwarded_bytes: usize) -> Scope {
+        Scope { forwarded_bytes, ..self }
+    }
+
+    /// A write is applied at most once under this key. Reads ignore it.
+    pub fn once(self, idempotency_key: Option<IdempotencyKey>) -> Scope {
+        Scope { idempotency_key, ..self }
+    }
+}
+
+/// A lease that has not ended.
+#[derive(Debug)]
+pub struct LiveLease {
+    /// Time that the lease lasts after each keep-alive.
+    pub ttl_ms: u64,
+    /// Time until the lease ends.
+    pub remaining_ms: u64,
+    /// The lease's keys that the caller may see. A keep-alive lists none.
+    pub keys: Vec<Vec<u8>>,
+}
+
+/// A part of a shard's leases, in the order of their IDs.
+#[derive(Debug)]
+pub struct LeasePage {
+    /// The leases.
+    pub leases: Vec<(LeaseId, LeaseRecord)>,
+    /// The ID after which the next page begins; `None` on the last page.
+    pub next: Option<LeaseId>,
+}
+
+/// A lock at one revision.
+#[derive(Debug)]
+pub struct LockState {
+    /// The shard's revision.
+    pub revision: u64,
+    /// The holder; `None` if the lock is free.
+    pub holder: Option<LockHolder>,
+    /// Number of clients that wait behind the holder.
+    pub waiters: u64,
+}
+
+impl NodeHandle {
+    /// Reads the current row of a key.
+    pub fn get(&self, scope: Scope, key: Vec<u8>) -> impl Future<Output = CallResult<Option<Row>>> {
+        self.call(scope, Op::Query(Query::Get { key }), |body| match body {
+            ReplyBody::Answer(QueryAnswer::Get { row, .. }) => Some(row),
+            _ => None,
+        })
+    }
+
+    /// Runs any query, such as a read at an earlier revision.
+    pub fn query(&self, scope: Scope, query: Query) -> impl Future<Output = CallResult<QueryAnswer>> {
+        self.call(scope, Op::Query(query), |body| match body {
+            ReplyBody::Answer(answer) => Some(answer),
+            _ => None,
+        })
+    }
+
+    /// Applies any command.
+    pub fn command(&self, scope: Scope, command: Command) -> impl Future<Output = CallResult<Outcome>> {
+        self.call(scope, Op::Command(command), outcome)
+    }
+
+    /// Runs a transaction, as a query if it only reads. Returns whether its comparisons held, or the outcome that
+    /// refused it.
+    pub fn txn(&self, scope: Scope, txn: Txn) -> impl Future<Output = CallResult<Result<bool, Outcome>>> {
+        self.call(scope, Op::from(txn), |body| match outcome(body)? {
+            Outcome::Txn(TxnOutcome::Done { succeeded, .. }) => Some(Ok(succeeded)),
+            refusal => Some(Err(refusal)),
+        })
+    }
+
+    /// Runs [`LeaseQuery::Show`] or [`LeaseQuery::KeepAlive`].
+    pub fn lease(
+        &self,
+        scope: Scope,
+        query: LeaseQuery,
+    ) -> impl Future<Output = CallResult<Option<LiveLease>>> {
+        self.call(scope, Op::Query(Query::Lease(query)), |body| match body {
+            ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease {
+                lease, remaining_ms, keys, ..
+            })) => {
+                let live = lease.zip(remaining_ms);
+                Some(live.map(|(lease, remaining_ms)| LiveLease { ttl_ms: lease.ttl_ms, remaining_ms, keys }))
+            }
+            _ => None,
+        })
+    }
+
+    /// Runs [`LeaseQuery::List`].
+    pub fn leases(&self, scope: Scope, query: LeaseQuery) -> impl Future<Output = CallResult<LeasePage>> {
+        self.call(scope, Op::Query(Query::Lease(query)), |body| match body {
+            ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::List { leases, more, .. })) => {
+                Some(LeasePage { next: leases.last().map(|(id, _)| *id).filter(|_| more), leases })
+            }
+            _ => None,
+        })
+    }
+
+    /// Runs [`LeaseQuery::Lock`].
+    pub fn lock_state(&self, scope: Scope, query: LeaseQuery) -> impl Future<Output = CallResult<LockState>> {
+        self.call(scope, Op::Query(Query::Lease(query)), |body| match body {
+            ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock {
+                revision, holder, waiters, ..
+            })) => Some(LockState { revision, holder, waiters }),
+            _ => None,
+        })
+    }
+
+    /// Runs any operation on the list of keyspaces.
+    pub fn catalog(&self, scope: Scope, op: CatalogOp) -> impl Future<Output = CallResult<CatalogAnswer>> {
+        self.call(scope, Op::Catalog(op), |body| match body {
+            ReplyBody::Catalog(answer) => Some(answer),
+            _ => None,
+        })
+    }
+
+    /// Reads a keyspace's entry in the list of keyspaces.
+    pub fn keyspace(&self, scope: Scope) -> impl Future<Output = CallResult<KeyspaceInfo>> {
+        self.call(scope, Op::Catalog(CatalogOp::Show), |body| match body {
+            ReplyBody::Catalog(CatalogAnswer::Shown(keyspace)) => Some(keyspace),
+            _ => None,
+        })
+    }
+
+    /// Reads or writes the fact that the scope names in place of a keyspace.
+    pub fn fact(&self, scope: Scope, op: FactOp) -> impl Future<Output = CallResult<Fact>> {
+        self.call(scope, Op::Catalog(CatalogOp::Fact(op)), |body| match body {
+            ReplyBody::Catalog(CatalogAnswer::Fact(fact)) => Some(fact),
+            _ => None,
+        })
+    }
+
+    /// Reads the state of streams.
+    pub fn query_streams(
+        &self,
+        scope: Scope,
+        query: stream::Query,
+    ) -> impl Future<Output = CallResult<Result<stream::Answer, stream::Refusal>>> {
+        self.call(scope, Op::Query(Query::Stream(query)), |body| match body {
+            ReplyBody::Answer(QueryAnswer::Stream { result, .. }) => Some(result),
+            _ => None,
+        })
+    }
+
+    /// Finds batches of records in this node's replica.
+    pub fn locate(
+        &self,
+        scope: Scope,
+        fetch: stream::Fetch,
+    ) -> impl Future<Output = CallResult<stream::LocatedBlocks>> {
+        self.call(scope, Op::Fetch(fetch), |body| match body {
+            ReplyBody::Records(located) => Some(located),
+            _ => None,
+        })
+    }
+
+    /// Reads this node's knowledge of provisional writes.
+    pub fn look_up(&self, scope: Scope, lookup: Lookup) -> impl Future<Output = CallResult<LookupAnswer>> {
+        self.call(scope, Op::Provisional(lookup), |body| match body {
+            ReplyBody::Lookup(answer) => Some(*answer),
+            _ => None,
+        })
+    }
+
+    /// Not `async`, since the future would keep a copy of the scope and the operation.
+    fn call<T>(
+        &self,
+        scope: Scope,
+        op: Op,
+        unpack: fn(ReplyBody) -> Option<T>,
+    ) -> impl Future<Output = CallResult<T>> {
+        let Scope { keyspace, options, time_limit, forwarded_bytes, idempotency_key } = scope;
+        let op = match (op, idempotency_key) {
+            (Op::Command(command), Some(key)) => Op::Once(key, command),
+            (op, _) => op,
+        };
+        self.request_with_room(Request { keyspace, op, options }, forwarded_bytes, time_limit).map(
+            move |reply| {
+                let Reply { body, receipt } = reply?;
+                Ok((unpack(body).ok_or_else(unexpected)?, receipt))
+            },
+        )
+    }
+}
+
+fn outcome(body: ReplyBody) -> Option<Outcome> {
+    match body {
+        ReplyBody::Outcome(outcome) => Some(outcome),
+        ReplyBody::Answer(QueryAnswer::Txn(outcome)) => Some(Outcome::Txn(outcome)),
+        _ => None,
+    }
+}
+
+/// Error for a response that does not match the request, perhaps from a node of another version.
+pub fn unexpected() -> Problem {
+    Problem::unknown(
+        ErrorCode::UnsupportedVersion,
+        "the node's response does not match the request: the nodes may run incompatible releases",
+        "compare the nodes' releases with GET /v1/status",
+    )
+}
