@@ -158,17 +158,6 @@ impl From<Problem> for Failure {
 }
 
 impl Failure {
-    /// The failure for an answer of the node that does not fit the request.
-    pub fn unexpected() -> Failure {
-        let message = "the node's response does not match the request, which may have been applied";
-        Problem::unknown(
-            ErrorCode::UnsupportedVersion,
-            message,
-            "check that all nodes run compatible releases",
-        )
-        .into()
-    }
-
     /// Whether the request may have been applied, or may still be.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Failure::Node(problem) if !problem.retry_safe())

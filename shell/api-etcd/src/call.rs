@@ -6,7 +6,7 @@ use std::{fmt::Display, str::FromStr, time::Duration};
 use access::Need;
 use axum::http::{Extensions, HeaderMap};
 use etcd::error::USER_EMPTY;
-use gateway::Caller;
+use gateway::{Caller, Scope};
 use keyspace::IdempotencyKey;
 use node::{Op, Options};
 use tonic::{Request, Status};
@@ -94,6 +94,11 @@ impl Call {
             ErrorCode::Unauthenticated if self.caller.user().is_none() => status_as(USER_EMPTY, problem),
             _ => status(problem),
         }
+    }
+
+    /// The call's options, for a typed call to this keyspace.
+    pub fn scope(&self, keyspace: &str) -> Scope {
+        Scope::new(keyspace, self.time_limit).with(self.options.clone()).once(self.once.clone())
     }
 
     /// A change, with the call's idempotency key if there is one.

@@ -8,7 +8,8 @@ use etcd::{
     pb::etcdserverpb::ResponseHeader,
     revision,
 };
-use gateway::{Caller, Gateway, NodeHandle, NodeView, ReplicaView, WatchHandle};
+use gateway::{Caller, Gateway, NodeHandle, NodeView, ReplicaView, Scope, WatchHandle, unexpected};
+use keyspace::{Query, QueryAnswer};
 use node::{NodeStatus, Op, Reply, Request};
 use tonic::{Code, Status};
 use types::{ErrorCode, NodeId, Problem, Receipt, topology::NodeState, versions};
@@ -123,21 +124,32 @@ impl Door {
         &self.0.gateway
     }
 
-    /// Sends a request to the node with the call's options.
-    pub(super) fn ask(&self, call: &Call, op: Op) -> impl Future<Output = Result<Reply, Status>> {
-        self.ask_with_room(call, op, 0)
+    /// The node and the scope for a typed call with this call's options.
+    pub(super) fn target(&self, call: &Call) -> Result<(NodeHandle, Scope), Status> {
+        Ok((self.handle(call)?, call.scope(self.keyspace())))
     }
 
-    /// Like [`Door::ask`], but first waits until `bytes` of the request or its response fit into the limit for
-    /// forwarded requests.
-    pub(super) async fn ask_with_room(&self, call: &Call, op: Op, bytes: usize) -> Result<Reply, Status> {
-        let proposal = matches!(op, Op::Command(_) | Op::Once(..)).then(|| Proposal::begin(&self.0.metrics));
+    /// Runs a query with the call's options.
+    pub(super) async fn query(&self, call: &Call, query: Query) -> Result<(QueryAnswer, Receipt), Status> {
+        let (node, scope) = self.target(call)?;
+        node.query(scope, query).await.map_err(|problem| call.status(&problem))
+    }
+
+    /// Sends any request with the call's options, once `bytes` of it fit into the limit for forwarded requests.
+    pub(super) async fn ask(&self, call: &Call, op: Op, bytes: usize) -> Result<Reply, Status> {
+        let proposal = matches!(op, Op::Command(_) | Op::Once(..)).then(|| self.proposal());
         let request = Request { keyspace: self.0.keyspace.clone(), op, options: call.options.clone() };
         let reply = self.handle(call)?.request_with_room(request, bytes, call.time_limit).await;
-        if let (Some(proposal), Err(problem)) = (&proposal, &reply) {
-            proposal.failed(problem);
-        }
-        reply.map_err(|problem| call.status(&problem))
+        reply.map_err(|problem| match proposal {
+            Some(proposal) => proposal.failed(call, &problem),
+            None => call.status(&problem),
+        })
+    }
+
+    /// Counts a change as pending.
+    pub(super) fn proposal(&self) -> Proposal<'_> {
+        self.0.metrics.proposals_pending.inc();
+        Proposal(&self.0.metrics)
     }
 
     /// Status of this node, and of its replica of the keyspace's first shard.
@@ -193,20 +205,16 @@ impl Door {
 }
 
 /// A change that waits for its commit. Dropping it ends its count as pending.
-struct Proposal<'a>(&'a EtcdMetrics);
+pub(super) struct Proposal<'a>(&'a EtcdMetrics);
 
 impl Proposal<'_> {
-    fn begin(metrics: &EtcdMetrics) -> Proposal<'_> {
-        metrics.proposals_pending.inc();
-        Proposal(metrics)
-    }
-
     /// Counts the failures that etcd counts: no leader accepted the change, or it was not committed in time.
-    fn failed(&self, problem: &Problem) {
+    pub fn failed(self, call: &Call, problem: &Problem) -> Status {
         use ErrorCode::{DeadlineExceeded, NoQuorum, NotLeader, Unavailable};
         if matches!(problem.code, DeadlineExceeded | NoQuorum | NotLeader | Unavailable) {
             self.0.proposals_failed.inc();
         }
+        call.status(problem)
     }
 }
 
@@ -219,6 +227,9 @@ impl Drop for Proposal<'_> {
 /// The gRPC status of a problem, with etcd's message. The problem itself is in the metadata `quorate-problem` as
 /// JSON.
 pub(super) fn status(problem: &Problem) -> Status {
+    if problem.code == ErrorCode::UnsupportedVersion && *problem == unexpected() {
+        return mismatch();
+    }
     status_as(Refused::from(problem), problem)
 }
 
@@ -250,11 +261,9 @@ pub(super) fn is_denial(status: &Status) -> bool {
         .any(|denial| denial.message == status.message())
 }
 
-/// Error for a response that does not match the request.
-pub(super) fn unexpected() -> Status {
-    Status::internal(
-        "quorate: the node's response does not match the request: the nodes may run incompatible releases",
-    )
+/// The status of [`unexpected`]. Its code is `INTERNAL`, which etcd's clients do not retry.
+pub(super) fn mismatch() -> Status {
+    Status::internal(format!("quorate: {}", unexpected().message))
 }
 
 /// Time limit of a call without one of its own: the limit of a proposal in etcd (5 s plus two elections).

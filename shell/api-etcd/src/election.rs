@@ -6,22 +6,21 @@ use access::{Action, Span};
 use etcd::{
     election::{self, MISSING_LEADER_KEY, NO_LEADER, NOT_LEADER},
     error, item,
-    kv::outcome,
     pb::{etcdserverpb::ResponseHeader, mvccpb::KeyValue, v3electionpb as pb},
     revision::shown,
     watch::{EventOptions, events},
 };
 use etcd_rpc::v3electionpb::election_server;
 use futures_util::{Stream, stream};
-use gateway::{WatchHandle, connections::Stopped};
-use keyspace::{Keys, LeaseAnswer, Outcome, Query, QueryAnswer, Txn, TxnOutcome};
-use node::{Op, ReplyBody, WatchEvent, WatchRequest};
+use gateway::{LockState, WatchHandle, connections::Stopped};
+use keyspace::{Keys, Query, QueryAnswer, Txn};
+use node::{WatchEvent, WatchRequest};
 use tonic::{Request, Response, Status};
 use types::{ErrorCode, Receipt, limits::WATCH_BUFFER_BYTES_MAX};
 
 use super::{
     call::Call,
-    door::{Door, refused, status, unexpected},
+    door::{Door, mismatch, refused, status},
     lease,
     place::{self, LockClaim, of_recipe},
     receipt::answer,
@@ -55,14 +54,10 @@ impl Election {
     /// Runs a transaction on a leader's key. Returns whether the key still belongs to the leader.
     async fn run(&self, call: &Call, txn: Txn) -> Result<(bool, Receipt), Status> {
         txn.validate().map_err(|problem| status(&problem))?;
-        let reply = self.door.ask(call, call.txn(txn)).await?;
-        match reply.body {
-            ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded, .. })) => {
-                Ok((succeeded, reply.receipt))
-            }
-            ReplyBody::Outcome(other) => Err(outcome::refusal(&other).map_or_else(unexpected, refused)),
-            _ => Err(unexpected()),
-        }
+        let ((node, scope), proposal) = (self.door.target(call)?, self.door.proposal());
+        let (succeeded, receipt) =
+            node.txn(scope, txn).await.map_err(|problem| proposal.failed(call, &problem))?;
+        Ok((succeeded.map_err(|outcome| lease::refusal(&outcome))?, receipt))
     }
 }
 
@@ -147,23 +142,21 @@ struct ElectedLeader {
 /// The current leader.
 async fn leader(door: &Door, call: &Call, name: &[u8]) -> Result<Option<ElectedLeader>, Status> {
     for _ in 0..LOOKS_MAX {
-        let (LeaseAnswer::Lock { revision, holder, .. }, receipt) =
-            lease::ask(door, call, election::leader(name)).await?
-        else {
-            return Err(unexpected());
-        };
+        let (node, scope) = door.target(call)?;
+        let (LockState { revision, holder, .. }, receipt) =
+            node.lock_state(scope, election::leader(name)).await.map_err(|problem| call.status(&problem))?;
         let Some(holder) = holder else { return Ok(None) };
         let key = election::key_of(name, &holder);
         // The key is read at the revision of the first read, so that the response describes one moment.
         let query = Query::At { revision, query: Box::new(Query::Get { key: key.clone() }) };
-        match door.ask(call, Op::Query(query)).await?.body {
-            ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }) => {
+        match door.query(call, query).await?.0 {
+            QueryAnswer::Get { row: Some(row), .. } => {
                 let kv = item::key_value(key, row);
                 return Ok(Some(ElectedLeader { kv, revision, receipt }));
             }
             // The revision was compacted meanwhile.
-            ReplyBody::Answer(QueryAnswer::NotReadable(_)) => {}
-            _ => return Err(unexpected()),
+            QueryAnswer::NotReadable(_) => {}
+            _ => return Err(mismatch()),
         }
     }
     Err(refused(error::TIMED_OUT))

@@ -12,16 +12,15 @@ use etcd::{
 };
 use etcd_rpc::etcdserverpb::lease_server;
 use futures_util::{Stream, StreamExt, stream};
-use gateway::connections::Stopped;
-use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer};
-use node::{CatalogAnswer, CatalogOp, Op, ReplyBody};
+use gateway::{LiveLease, connections::Stopped};
+use keyspace::{Command, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome};
 use tonic::{Request, Response, Status, Streaming};
 use types::{LeaseId, Receipt};
 
 use super::{
     auth::Connection,
     call::Call,
-    door::{Door, refused, unexpected},
+    door::{Door, mismatch, refused},
     receipt::answer,
 };
 
@@ -119,14 +118,11 @@ impl lease_server::Lease for Lease {
                 node.check_lease(self.door.keyspace(), named(id), Action::Read, call.time_limit).await;
             checked.map_err(|problem| call.status(&problem))?;
         }
-        let shown = ask(&self.door, &call, LeaseQuery::Show { id: named(id) }).await?;
-        let (LeaseAnswer::Lease { lease, remaining_ms, keys, .. }, receipt) = shown else {
-            return Err(unexpected());
-        };
+        let (live, receipt) = ask(&self.door, &call, LeaseQuery::Show { id: named(id) }).await?;
         let header = Some(self.door.header(&receipt));
         let mut response = pb::LeaseTimeToLiveResponse { header, id, ttl: TTL_OF_NONE, ..Default::default() };
-        if let Some((lease, remaining_ms)) = lease.zip(remaining_ms) {
-            (response.ttl, response.granted_ttl) = (lease::left(remaining_ms), lease::seconds(lease.ttl_ms));
+        if let Some(LiveLease { ttl_ms, remaining_ms, keys }) = live {
+            (response.ttl, response.granted_ttl) = (lease::left(remaining_ms), lease::seconds(ttl_ms));
             if with_keys {
                 response.keys = keys.into_iter().map(Into::into).collect();
             }
@@ -139,17 +135,16 @@ impl lease_server::Lease for Lease {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let call = Call::of(&request)?;
-        let shards = shards(&self.door, &call).await?;
+        let (node, scope) = self.door.target(&call)?;
+        let (keyspace, _) = node.keyspace(scope.clone()).await.map_err(|problem| call.status(&problem))?;
         let (mut leases, mut shard, mut after) = (Vec::new(), 0, None);
         loop {
-            let listed = ask(&self.door, &call, lease::list(shard, after)).await?;
-            let (LeaseAnswer::List { leases: page, more, .. }, receipt) = listed else {
-                return Err(unexpected());
-            };
-            after = page.last().map(|(id, _)| *id).filter(|_| more);
-            leases.extend(page.into_iter().map(|(id, _)| pb::LeaseStatus { id: lease_shown(id) }));
+            let listed = node.leases(scope.clone(), lease::list(shard, after)).await;
+            let (page, receipt) = listed.map_err(|problem| call.status(&problem))?;
+            after = page.next;
+            leases.extend(page.leases.into_iter().map(|(id, _)| pb::LeaseStatus { id: lease_shown(id) }));
             shard += u32::from(after.is_none());
-            if shard == shards {
+            if shard == keyspace.contract.shards {
                 let header = Some(self.door.header(&receipt));
                 return Ok(answer(pb::LeaseLeasesResponse { header, leases }, receipt));
             }
@@ -162,19 +157,10 @@ fn named(number: i64) -> LeaseId {
     lease(number).unwrap_or(LeaseId(0))
 }
 
-/// Number of shards of the keyspace. Each has its own leases.
-async fn shards(door: &Door, call: &Call) -> Result<u32, Status> {
-    match door.ask(call, Op::Catalog(CatalogOp::Show)).await?.body {
-        ReplyBody::Catalog(CatalogAnswer::Shown(keyspace)) => Ok(keyspace.contract.shards),
-        _ => Err(unexpected()),
-    }
-}
-
 async fn keep_alive(door: &Door, call: &Call, number: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
-    let (answered, receipt) = ask(door, call, LeaseQuery::KeepAlive { id: named(number) }).await?;
-    let LeaseAnswer::Lease { lease, remaining_ms, .. } = answered else { return Err(unexpected()) };
+    let (live, receipt) = ask(door, call, LeaseQuery::KeepAlive { id: named(number) }).await?;
     // A lease that does not exist has a TTL of 0, which is not an error.
-    let ttl = lease.zip(remaining_ms).map_or(0, |(lease, _)| lease::seconds(lease.ttl_ms));
+    let ttl = live.map_or(0, |lease| lease::seconds(lease.ttl_ms));
     Ok(pb::LeaseKeepAliveResponse { header: Some(door.header(&receipt)), id: number, ttl })
 }
 
@@ -204,27 +190,17 @@ pub(super) async fn change(
     call: &Call,
     command: LeaseCommand,
 ) -> Result<(Outcome, Receipt), Status> {
-    let reply = door.ask(call, call.command(Command::Lease(command))).await?;
-    match reply.body {
-        ReplyBody::Outcome(outcome) => Ok((outcome, reply.receipt)),
-        _ => Err(unexpected()),
-    }
+    let ((node, scope), proposal) = (door.target(call)?, door.proposal());
+    node.command(scope, Command::Lease(command)).await.map_err(|problem| proposal.failed(call, &problem))
 }
 
-/// Queries leases or a lock.
-pub(super) async fn ask(
-    door: &Door,
-    call: &Call,
-    query: LeaseQuery,
-) -> Result<(LeaseAnswer, Receipt), Status> {
-    let reply = door.ask(call, Op::Query(Query::Lease(query))).await?;
-    match reply.body {
-        ReplyBody::Answer(QueryAnswer::Lease(answer)) => Ok((answer, reply.receipt)),
-        _ => Err(unexpected()),
-    }
+/// Shows or renews a lease.
+async fn ask(door: &Door, call: &Call, query: LeaseQuery) -> Result<(Option<LiveLease>, Receipt), Status> {
+    let (node, scope) = door.target(call)?;
+    node.lease(scope, query).await.map_err(|problem| call.status(&problem))
 }
 
 /// Error for a change of leases or locks that was not made.
 pub(super) fn refusal(outcome: &Outcome) -> Status {
-    outcome::refusal(outcome).map_or_else(unexpected, refused)
+    outcome::refusal(outcome).map_or_else(mismatch, refused)
 }

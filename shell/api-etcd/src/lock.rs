@@ -49,7 +49,7 @@ impl lock_server::Lock for Lock {
         let key = &request.get_ref().key[..];
         let call = self.door.admit(call, &[Action::Write], Span::One(key.into())).await?;
         let command = lock::unlock(key).map_err(|refusal| of_recipe(refused(refusal)))?;
-        let receipt = self.door.ask(&call, Op::Command(command)).await.map_err(of_recipe)?.receipt;
+        let receipt = self.door.ask(&call, Op::Command(command), 0).await.map_err(of_recipe)?.receipt;
         Ok(answer(pb::UnlockResponse { header: Some(self.door.header(&receipt)) }, receipt))
     }
 }

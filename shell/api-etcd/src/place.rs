@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use access::{Need, Span};
 use etcd::{error, lease as leases, lock};
-use gateway::{access::SentCredential, connections::Stopped};
-use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer};
-use node::{Op, ReplyBody, Request};
+use gateway::{LockState, Scope, access::SentCredential, connections::Stopped};
+use keyspace::{Command, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome};
+use node::Op;
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
@@ -22,7 +22,7 @@ use types::{ErrorCode, LeaseId, Receipt};
 
 use super::{
     call::Call,
-    door::{Door, is_denial, refused, unexpected},
+    door::{Door, is_denial, mismatch, refused},
     lease,
 };
 
@@ -89,14 +89,10 @@ pub(super) async fn wait(
     door: &Door,
     call: &Call,
     query: LeaseQuery,
-) -> Result<Option<(LeaseAnswer, Receipt)>, Status> {
-    let op = Op::Query(Query::Lease(query));
-    let request = Request { keyspace: door.keyspace().to_owned(), op, options: call.options.clone() };
-    match door.handle(call)?.request(request, WAIT).await {
-        Ok(reply) => match reply.body {
-            ReplyBody::Answer(QueryAnswer::Lease(answer)) => Ok(Some((answer, reply.receipt))),
-            _ => Err(unexpected()),
-        },
+) -> Result<Option<(LockState, Receipt)>, Status> {
+    let scope = Scope::new(door.keyspace(), WAIT).with(call.options.clone());
+    match door.handle(call)?.lock_state(scope, query).await {
+        Ok(found) => Ok(Some(found)),
         Err(problem) => match problem.code {
             ErrorCode::DeadlineExceeded => Ok(None),
             ErrorCode::NoQuorum | ErrorCode::NotLeader | ErrorCode::Unavailable => {
@@ -174,12 +170,11 @@ impl Acquisition {
 
     /// Waits for the turn of a place in the queue.
     async fn turn(&self) -> Result<AcquiredLock, Status> {
-        let Some((lease, token)) = self.lease.zip(self.token) else { return Err(unexpected()) };
+        let Some((lease, token)) = self.lease.zip(self.token) else { return Err(mismatch()) };
         loop {
             let query = lock::turn(&self.wanted.name, token);
-            let Some((answer, receipt)) = wait(&self.door, &self.call, query).await? else { continue };
-            let LeaseAnswer::Lock { holder, .. } = answer else { return Err(unexpected()) };
-            return match holder {
+            let Some((state, receipt)) = wait(&self.door, &self.call, query).await? else { continue };
+            return match state.holder {
                 Some(holder) if holder.token == token => Ok(AcquiredLock { lease, token, receipt }),
                 _ => Err(refused(lock::SESSION_EXPIRED)),
             };
@@ -206,7 +201,7 @@ impl Acquisition {
             call.caller =
                 self.door.gateway().log_in(&nobody, SentCredential::Nothing).await.unwrap_or(nobody);
         }
-        if let Err(status) = self.door.ask(&call, Op::Command(command)).await {
+        if let Err(status) = self.door.ask(&call, Op::Command(command), 0).await {
             tracing::debug!(%status, %lease, "a place in a lock's queue stays until its lease ends");
         }
     }

@@ -8,7 +8,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header, request::Parts},
     response::Response,
 };
-use gateway::{NodeHandle, unexpected};
+use gateway::{NodeHandle, Scope, unexpected};
 use keyspace::{Command, IdempotencyKey, Outcome, Query, QueryAnswer, lease::refusal};
 use node::{Op, Options, Reply, ReplyBody, Request, degrade, is_unconditional};
 use quorate_api::keys::{AcceptedAnswer, DeleteAnswer, ProvisionalAck, PutAnswer};
@@ -98,11 +98,10 @@ async fn get(state: RequestState, request: extract::Request) -> Result<Response,
     let options = options::of_read_of_key(&mut query, &headers)?;
     let revision = query.revision("revision")?;
     query.end("read, copies, revision; a '?' that belongs to the key is %3F")?;
-    let op = past::op(revision, Query::Get { key });
-    let request = Request { keyspace, op, options };
-    let Reply { body, receipt } = state.node()?.request(request, time_limit).await?;
-    past::check(&body, &receipt)?;
-    let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else { return Err(unexpected().into()) };
+    let scope = Scope::new(keyspace, time_limit).with(options);
+    let (answer, receipt) = state.node()?.query(scope, past::at(revision, Query::Get { key })).await?;
+    past::check(&answer, &receipt)?;
+    let QueryAnswer::Get { row, .. } = answer else { return Err(unexpected().into()) };
     let Some(row) = row else { return Err(missing(&path::encode(&path::key(&uri)?.1), receipt)) };
     let mut response = if known.has(row.mod_revision) {
         receipt::response(StatusCode::NOT_MODIFIED, Body::empty(), &receipt)

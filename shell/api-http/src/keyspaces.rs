@@ -7,8 +7,8 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
-use gateway::unexpected;
-use node::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, Reply, ReplyBody, Request};
+use gateway::{Scope, unexpected};
+use node::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo};
 use quorate_api::keyspaces::{
     self as api, Keyspace, KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails, Keyspaces,
 };
@@ -82,7 +82,8 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `GET /v1/keyspaces`.
 async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
-    let (answer, receipt) = read(&state, String::new(), CatalogOp::List, &uri, &headers).await?;
+    let scope = read_scope(String::new(), &uri, &headers)?;
+    let (answer, receipt) = state.node()?.catalog(scope, CatalogOp::List).await?;
     let CatalogAnswer::Listed(found) = answer else { return Err(unexpected().into()) };
     let keyspaces = found.into_iter().map(described).collect();
     let body = Keyspaces { keyspaces, receipt: receipt::in_body(&receipt) };
@@ -91,9 +92,8 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
 
 /// `GET /v1/keyspaces/{keyspace}`.
 async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
-    let (answer, receipt) =
-        read(&state, path::keyspace_alone(&uri)?, CatalogOp::Show, &uri, &headers).await?;
-    let CatalogAnswer::Shown(found) = answer else { return Err(unexpected().into()) };
+    let scope = read_scope(path::keyspace_alone(&uri)?, &uri, &headers)?;
+    let (found, receipt) = state.node()?.keyspace(scope).await?;
     let explanation = explained(planner::explain(&found.contract, receipt.acks.of));
     let body =
         KeyspaceDetails { keyspace: described(found), explanation, receipt: receipt::in_body(&receipt) };
@@ -191,20 +191,12 @@ fn parse_changes(bytes: &[u8]) -> Result<Changes, HttpProblem> {
     })
 }
 
-/// Reads the catalog, at the level that the request names.
-async fn read(
-    state: &RequestState,
-    keyspace: String,
-    op: CatalogOp,
-    uri: &Uri,
-    headers: &HeaderMap,
-) -> Result<(CatalogAnswer, Receipt), HttpProblem> {
+/// A read of the catalog, at the level that the request names.
+fn read_scope(keyspace: String, uri: &Uri, headers: &HeaderMap) -> Result<Scope, HttpProblem> {
     let mut query = params::Query::of(uri)?;
     let options = options::of_read(&mut query, headers)?;
     query.end("read")?;
-    let (request, time_limit) =
-        (Request { keyspace, op: node::Op::Catalog(op), options }, params::time_limit(headers)?);
-    catalog_answer(state.node()?.request(request, time_limit).await?)
+    Ok(Scope::new(keyspace, params::time_limit(headers)?).with(options))
 }
 
 /// Changes the catalog.
@@ -216,8 +208,7 @@ async fn ask(
 ) -> Result<(CatalogAnswer, Receipt), HttpProblem> {
     let conditional =
         matches!(op, CatalogOp::Alter { version: Some(_), .. } | CatalogOp::Delete { version: Some(_) });
-    let request = Request::new(keyspace, node::Op::Catalog(op));
-    let reply = state.node()?.request(request, time_limit).await.map_err(|problem| {
+    state.node()?.catalog(Scope::new(keyspace, time_limit), op).await.map_err(|problem| {
         // The request is well formed, but the contract is impossible, or contradicts the existing one.
         let status = match problem.code {
             ErrorCode::Conflict if !conditional => Some(StatusCode::CONFLICT),
@@ -229,15 +220,7 @@ async fn ask(
             Some(status) => problem.with_status(status),
             None => problem,
         }
-    })?;
-    catalog_answer(reply)
-}
-
-fn catalog_answer(Reply { body, receipt }: Reply) -> Result<(CatalogAnswer, Receipt), HttpProblem> {
-    match body {
-        ReplyBody::Catalog(answer) => Ok((answer, receipt)),
-        _ => Err(unexpected().into()),
-    }
+    })
 }
 
 fn described(KeyspaceInfo { name, group, version, contract, .. }: KeyspaceInfo) -> Keyspace {

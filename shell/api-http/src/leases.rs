@@ -5,12 +5,11 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
-use gateway::unexpected;
+use gateway::{LeasePage, LiveLease, Scope};
 use keyspace::{
-    Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, Outcome, Query, QueryAnswer,
-    lease::lease_not_found,
+    Command, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, Outcome, lease::lease_not_found,
 };
-use node::{Op, Options, Reply, ReplyBody, Request};
+use node::{Options, Reply, ReplyBody};
 use quorate_api::leases::{
     self as api, LeaseDetails, LeaseGrant, LeaseGranted, LeaseRenewal, LeaseRevoked, LeaseSummary, LeasedKey,
     Leases,
@@ -103,8 +102,8 @@ async fn keep_alive(state: RequestState, uri: Uri, headers: HeaderMap) -> Result
     idempotency::none(&headers, "keeping alive is idempotent by itself", "omit the header")?;
     let (keyspace, id) = lease(&uri, "/keepalive")?;
     params::Query::of(&uri)?.end("none")?;
-    let LiveLease { ttl_ms, remaining_ms, receipt, .. } =
-        ask(&state, &headers, keyspace, LeaseQuery::KeepAlive { id }).await?;
+    let (LiveLease { ttl_ms, remaining_ms, .. }, receipt) =
+        ask(&state, &headers, keyspace, id, LeaseQuery::KeepAlive { id }).await?;
     let renewal = LeaseRenewal { id: in_body(id), ttl_ms, remaining_ms, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, renewal, &receipt))
 }
@@ -115,8 +114,8 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let mut query = params::Query::of(&uri)?;
     let limit = query.optional_limit()?.unwrap_or(usize::MAX);
     query.end("limit")?;
-    let LiveLease { ttl_ms, remaining_ms, keys, receipt } =
-        ask(&state, &headers, keyspace, LeaseQuery::Show { id }).await?;
+    let (LiveLease { ttl_ms, remaining_ms, keys }, receipt) =
+        ask(&state, &headers, keyspace, id, LeaseQuery::Show { id }).await?;
     let key = |key: Vec<u8>| LeasedKey { key_encoded: path::encode(&key), key: key.into() };
     let keys = keys.into_iter().take(limit).map(key).collect();
     let details =
@@ -148,14 +147,10 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let after = parsed(&mut query, "after")?;
     let options = options::of_read(&mut query, &headers)?;
     query.end("shard, after, limit, read")?;
-    let op = Op::Query(Query::Lease(LeaseQuery::List { shard, after, limit }));
-    let time_limit = params::time_limit(&headers)?;
-    let request = Request { keyspace, op, options };
-    let Reply { body, receipt } = state.node()?.request(request, time_limit).await?;
-    let ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::List { leases, more, .. })) = body else {
-        return Err(unexpected().into());
-    };
-    let next = leases.last().map(|(id, _)| in_body(*id)).filter(|_| more);
+    let scope = Scope::new(keyspace, params::time_limit(&headers)?).with(options);
+    let (LeasePage { leases, next }, receipt) =
+        state.node()?.leases(scope, LeaseQuery::List { shard, after, limit }).await?;
+    let next = next.map(in_body);
     let listed = |(id, lease): (LeaseId, LeaseRecord)| LeaseSummary {
         id: in_body(id),
         ttl_ms: lease.ttl_ms,
@@ -165,35 +160,19 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     Ok(receipt::json(StatusCode::OK, Leases { leases, next, receipt: receipt::in_body(&receipt) }, &receipt))
 }
 
-/// The leader's response about a lease that exists.
-struct LiveLease {
-    ttl_ms: u64,
-    remaining_ms: u64,
-    keys: Vec<Vec<u8>>,
-    receipt: Receipt,
-}
-
 /// Sends the leader a request about a lease that must exist.
 async fn ask(
     state: &RequestState,
     headers: &HeaderMap,
     keyspace: String,
+    id: LeaseId,
     query: LeaseQuery,
-) -> Result<LiveLease, HttpProblem> {
+) -> Result<(LiveLease, Receipt), HttpProblem> {
     let time_limit = params::time_limit(headers)?;
     let options = Options { session: options::session(headers)?, ..Options::default() };
-    let request = Request { keyspace, op: Op::Query(Query::Lease(query)), options };
-    let Reply { body, receipt } = state.node()?.request(request, time_limit).await?;
-    match body {
-        ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease {
-            id, lease, remaining_ms, keys, ..
-        })) => match lease.zip(remaining_ms) {
-            Some((lease, remaining_ms)) => {
-                Ok(LiveLease { ttl_ms: lease.ttl_ms, remaining_ms, keys, receipt })
-            }
-            None => Err(HttpProblem::from(lease_not_found(id)).with_receipt(receipt)),
-        },
-        _ => Err(unexpected().into()),
+    match state.node()?.lease(Scope::new(keyspace, time_limit).with(options), query).await? {
+        (Some(lease), receipt) => Ok((lease, receipt)),
+        (None, receipt) => Err(HttpProblem::from(lease_not_found(id)).with_receipt(receipt)),
     }
 }
 

@@ -8,9 +8,9 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
-use gateway::{NodeHandle, unexpected};
+use gateway::{NodeHandle, Scope, unexpected};
 use keyspace::{Item, KeyRange, Query, QueryAnswer};
-use node::{Options, Reply, ReplyBody, Request};
+use node::Options;
 use quorate_api::keys::{self as api, Page};
 use types::{
     Receipt,
@@ -102,12 +102,11 @@ struct Listing {
 impl RangeReader {
     /// Reads the first keys of a range with one request to the node.
     async fn read(&self, range: KeyRange, limit: u32, time_limit: Duration) -> Result<Listing, HttpProblem> {
-        let op = past::op(self.revision, Query::Range { range, limit, keys_only: !self.values });
-        let request = Request { keyspace: self.keyspace.clone(), op, options: self.options.clone() };
-        let Reply { body, receipt } =
-            self.node.request_with_room(request, RANGE_BYTES_MAX, time_limit).await?;
-        past::check(&body, &receipt)?;
-        let ReplyBody::Answer(QueryAnswer::Range { items, next, .. }) = body else {
+        let query = past::at(self.revision, Query::Range { range, limit, keys_only: !self.values });
+        let scope = Scope::new(&self.keyspace, time_limit).with(self.options.clone());
+        let (answer, receipt) = self.node.query(scope.reserving(RANGE_BYTES_MAX), query).await?;
+        past::check(&answer, &receipt)?;
+        let QueryAnswer::Range { items, next, .. } = answer else {
             return Err(unexpected().into());
         };
         Ok(Listing { items, folders: Vec::new(), next, receipt })

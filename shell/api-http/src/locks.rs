@@ -10,8 +10,8 @@ use axum::{
     response::Response,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use gateway::{NodeHandle, connections::Stopped, unexpected};
-use keyspace::{LeaseAnswer, LeaseQuery, LockWait, Outcome, Query, QueryAnswer, Txn, TxnOutcome};
+use gateway::{NodeHandle, Scope, connections::Stopped};
+use keyspace::{LeaseQuery, LockWait, Outcome, Txn, TxnOutcome};
 use node::{Acquire, HeldLock, LockLease, Op, Options, Reply, ReplyBody, Request, leave, proclaim};
 use quorate_api::locks::{LockAcquire, LockGrant, LockHolder, LockReleased, LockState, Proclaim, Proclaimed};
 use serde_json::{Value, json};
@@ -236,11 +236,8 @@ async fn look(
 ) -> Result<Response, HttpProblem> {
     let (keyspace, name) = path::lock(uri)?;
     let query = LeaseQuery::Lock { name: name.clone(), wait };
-    let request = Request { keyspace, op: Op::Query(Query::Lease(query)), options };
-    let Reply { body, receipt } = state.node()?.request(request, params::time_limit(headers)?).await?;
-    let ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock { holder, waiters, .. })) = body else {
-        return Err(unexpected().into());
-    };
+    let (node, scope) = (state.node()?, Scope::new(keyspace, params::time_limit(headers)?).with(options));
+    let (gateway::LockState { holder, waiters, .. }, receipt) = node.lock_state(scope, query).await?;
     let holder = holder.map(|holder| LockHolder {
         lease: leases::in_body(holder.lease),
         token: holder.token,

@@ -21,16 +21,16 @@ use crate::route::{
 const DOCUMENT_BYTES_MAX: usize = 1_024;
 
 /// A query of the current data, or of those at a revision.
-pub(super) fn op(revision: Option<u64>, query: Query) -> Op {
-    Op::Query(match revision {
+pub(super) fn at(revision: Option<u64>, query: Query) -> Query {
+    match revision {
         Some(revision) => Query::At { revision, query: Box::new(query) },
         None => query,
-    })
+    }
 }
 
 /// Returns an error if the response says that the revision cannot be read.
-pub(super) fn check(body: &ReplyBody, receipt: &Receipt) -> Result<(), HttpProblem> {
-    let ReplyBody::Answer(QueryAnswer::NotReadable(refused)) = body else { return Ok(()) };
+pub(super) fn check(answer: &QueryAnswer, receipt: &Receipt) -> Result<(), HttpProblem> {
+    let QueryAnswer::NotReadable(refused) = answer else { return Ok(()) };
     Err(not_readable(*refused).with_receipt(receipt.clone()))
 }
 

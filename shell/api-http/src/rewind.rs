@@ -7,7 +7,7 @@ use axum::{
     http::{HeaderMap, Method, Uri},
     response::Response,
 };
-use gateway::unexpected;
+use gateway::{Scope, unexpected};
 use keyspace::{
     Command, Outcome, Query, QueryAnswer, TxnOutcome, TxnRefusal, TxnResult,
     rewind::{self, Rewind, RewindAnswer, RewindQuery},
@@ -162,15 +162,12 @@ async fn ask(
 ) -> Result<(RewindAnswer, Receipt), HttpProblem> {
     let options =
         Options { read: Some(Read::Strong), session: options::session(headers)?, ..Options::default() };
-    let request = Request { keyspace: path::keyspace(uri)?, op: Op::Query(Query::Rewind(query)), options };
-    let time_limit = params::time_limit(headers)?;
-    let Reply { body, receipt } =
-        state.node()?.request_with_room(request, RANGE_BYTES_MAX, time_limit).await?;
-    past::check(&body, &receipt)?;
-    match body {
-        ReplyBody::Answer(QueryAnswer::Rewind(answer)) => Ok((answer, receipt)),
-        _ => Err(unexpected().into()),
-    }
+    let scope = Scope::new(path::keyspace(uri)?, params::time_limit(headers)?).with(options);
+    let (answer, receipt) =
+        state.node()?.query(scope.reserving(RANGE_BYTES_MAX), Query::Rewind(query)).await?;
+    past::check(&answer, &receipt)?;
+    let QueryAnswer::Rewind(answer) = answer else { return Err(unexpected().into()) };
+    Ok((answer, receipt))
 }
 
 fn required(query: &mut params::Query, name: &str) -> Result<u64, HttpProblem> {

@@ -5,6 +5,7 @@ use std::{
     time::UNIX_EPOCH,
 };
 
+use gateway::unexpected;
 use kafka::{
     Code, Failure, Role, Topics,
     codec::Topic,
@@ -99,7 +100,7 @@ async fn list(
     loop {
         let Answer::Transactions { transactions, more } = leader.query(Query::Transactions { after }).await?
         else {
-            return Err(Failure::unexpected());
+            return Err(unexpected().into());
         };
         after = transactions.last().filter(|_| more).map(|last| last.id.clone());
         listed.extend(transactions.into_iter().filter(is_wanted).map(|info| ListedTransaction {
@@ -153,7 +154,7 @@ pub(super) async fn transaction(
 ) -> Result<Option<(TransactionInfo, Vec<Partition>)>, Failure> {
     match leader.query(Query::Transaction { id: id.to_owned() }).await? {
         Answer::Transaction(found) => Ok(found),
-        _ => Err(Failure::unexpected()),
+        _ => Err(unexpected().into()),
     }
 }
 
@@ -169,7 +170,7 @@ pub(super) async fn producer_of(call: &Call, id: &str) -> Result<i64, Failure> {
     {
         Answer::Transaction(Some((info, _))) => Ok(info.producer.id),
         Answer::Transaction(None) => Err(Refusal::UnknownProducer.into()),
-        _ => Err(Failure::unexpected()),
+        _ => Err(unexpected().into()),
     }
 }
 
@@ -249,7 +250,7 @@ async fn producers(
         let page = Query::Producers { partitions: partitions.clone(), after };
         let Answer::Producers { producers, next } = keyspace.query_prechecked(page, Read::Strong).await?
         else {
-            return Err(Failure::unexpected());
+            return Err(unexpected().into());
         };
         count += producers.len();
         if count > PRODUCERS_MAX {

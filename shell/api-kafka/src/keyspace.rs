@@ -6,9 +6,9 @@ use std::{
 };
 
 use access::Need;
-use gateway::{Caller, Gateway, Lead, LogLimit, NodeHandle, connections::Stopped};
+use gateway::{Caller, Gateway, Lead, LogLimit, NodeHandle, Scope, connections::Stopped, unexpected};
 use kafka::{Failure, Topics};
-use keyspace::{Outcome, QueryAnswer};
+use keyspace::Outcome;
 use node::{Op, Options, ReplyBody, Request};
 use stream::{Answer, Change, ChangeResult, Command, Fetch, LocatedBlocks, Query, Refusal};
 use types::{ClusterId, ErrorCode, GroupId, NodeId, Problem, contract::Read};
@@ -135,7 +135,7 @@ impl Keyspace {
         async {
             match submitted?.await?.body {
                 ReplyBody::Outcome(Outcome::Stream { result, .. }) => Ok(result?),
-                _ => Err(Failure::unexpected()),
+                _ => Err(unexpected().into()),
             }
         }
     }
@@ -156,37 +156,21 @@ impl Keyspace {
 
     async fn query_through(&self, node: &NodeHandle, query: Query, read: Read) -> Result<Answer, Failure> {
         let time_limit = if read == Read::Strong { CONFIRM_TIMEOUT } else { TIME_LIMIT };
-        let (op, options) =
-            (Op::Query(keyspace::Query::Stream(query)), Options { read: Some(read), ..Options::default() });
-        match node
-            .request(Request { keyspace: self.shared.name.clone(), op, options }, time_limit)
-            .await?
-            .body
-        {
-            ReplyBody::Answer(QueryAnswer::Stream { result, .. }) => Ok(result?),
-            _ => Err(Failure::unexpected()),
-        }
+        let options = Options { read: Some(read), ..Options::default() };
+        Ok(node.query_streams(Scope::new(&self.shared.name, time_limit).with(options), query).await?.0?)
     }
 
     /// Finds batches in the local replica.
     pub(super) async fn locate(&self, fetch: Fetch) -> Result<LocatedBlocks, Failure> {
         let time_limit = TIME_LIMIT + Duration::from_millis(fetch.wait_ms);
-        match self
-            .paced
-            .request(Request::new(self.shared.name.clone(), Op::Fetch(fetch)), time_limit)
-            .await?
-            .body
-        {
-            ReplyBody::Records(located) => Ok(located),
-            _ => Err(Failure::unexpected()),
-        }
+        Ok(self.paced.locate(Scope::new(&self.shared.name, time_limit), fetch).await?.0)
     }
 
     /// All topics at a read level, also those that the caller may not see.
     pub(super) async fn topics(&self, read: Read) -> Result<Arc<Topics>, Failure> {
         let answer =
             self.query_prechecked(Query::Version, read).await.inspect_err(|failure| self.log(failure))?;
-        let Answer::Version(version) = answer else { return Err(Failure::unexpected()) };
+        let Answer::Version(version) = answer else { return Err(unexpected().into()) };
         let group = self.lead().ok_or(Refusal::OtherTerm)?.group;
         if let Some(topics) = self.cached(group, version) {
             return Ok(topics);
@@ -201,7 +185,7 @@ impl Keyspace {
         loop {
             let page = Query::Streams { after: all.last().map(|last| last.name.clone()) };
             let Answer::Streams { streams, more } = self.query_prechecked(page, read).await? else {
-                return Err(Failure::unexpected());
+                return Err(unexpected().into());
             };
             all.extend(streams);
             if !more {

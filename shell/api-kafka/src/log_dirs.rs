@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use access::{Action, Need};
-use gateway::streams::off_runtime;
+use gateway::{streams::off_runtime, unexpected};
 use kafka::{
     Code, Failure,
     codec::Topic,
@@ -60,7 +60,7 @@ async fn sizes(call: &Call, wanted: Option<&[Topic<i32>]>) -> Result<Vec<Topic<S
             .await
         {
             Ok(Answer::Stream { partitions, .. }) => partitions,
-            Ok(_) => return Err(Failure::unexpected()),
+            Ok(_) => return Err(unexpected().into()),
             Err(Failure::Refused(Refusal::NoStream(_))) => continue,
             Err(failure) => return Err(failure),
         };

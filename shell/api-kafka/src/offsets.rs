@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use gateway::streams::NodeStreams;
+use gateway::{streams::NodeStreams, unexpected};
 use kafka::{
     Code, Failure, Role, Topics,
     codec::Topic,
@@ -178,7 +178,7 @@ impl Log<'_> {
             Answer::EpochEnd(end) => {
                 Ok(EpochEnd { leader_epoch: epoch, end_offset: end.cast_signed(), ..Default::default() })
             }
-            _ => Err(code(Failure::unexpected())),
+            _ => Err(code(unexpected())),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use gateway::unexpected;
 use kafka::{
     Code, Failure, Role, Topics,
     messages::{ProduceRequest, ProduceResponse, ProducedPartition, RecordError},
@@ -87,7 +88,7 @@ pub(super) async fn submit(
                     outcomes.extend(each.into_iter().map(|outcome| outcome.map_err(explained)));
                 }
                 other => outcomes
-                    .extend(iter::repeat_n(Err(other.err().unwrap_or_else(Failure::unexpected)), count)),
+                    .extend(iter::repeat_n(Err(other.err().unwrap_or_else(|| unexpected().into())), count)),
             }
         }
         let mut outcomes = outcomes.into_iter();

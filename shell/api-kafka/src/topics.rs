@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream::iter};
+use gateway::unexpected;
 use kafka::{
     Code, Failure, Role, Topics,
     codec::Topic,
@@ -143,7 +144,7 @@ impl Admin<'_> {
             .await?
         {
             ChangeResult::Stream(stream) => Ok(CreatedTopic { topic_id: topics.id(&stream), ..created }),
-            _ => Err(Failure::unexpected()),
+            _ => Err(unexpected().into()),
         }
     }
 
@@ -176,7 +177,7 @@ impl Admin<'_> {
         let before = (part.offset != -1).then_some(part.offset.cast_unsigned());
         match self.door.keyspace().change(Change::Trim { at, before }).await? {
             ChangeResult::Trimmed { start } => Ok(start),
-            _ => Err(Failure::unexpected()),
+            _ => Err(unexpected().into()),
         }
     }
 
@@ -201,7 +202,7 @@ impl Admin<'_> {
             }
             current = match keyspace.query_prechecked(Query::Stream { stream: name }, Read::Strong).await? {
                 Answer::Stream { stream, .. } => *stream,
-                _ => return Err(Failure::unexpected()),
+                _ => return Err(unexpected().into()),
             };
         }
         Err(Code::REQUEST_TIMED_OUT

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stream::{ChangeResult, Commit, CommittedOffset, GroupOffset, Partition, limits::METADATA_BYTES_MAX};
+use stream::{Commit, CommittedOffset, GroupOffset, Partition, Refusal, limits::METADATA_BYTES_MAX};
 
 use super::messages::{FetchedOffset, FetchedOffsets, NewOffset, PartitionCode, WantedOffsets};
 use crate::{Code, Failure, Role, Topics, codec::Topic};
@@ -25,16 +25,14 @@ impl Verdicts {
         self.topics.insert(name.to_owned(), code);
     }
 
-    /// Records the outcome of a change of these partitions.
-    pub fn record(&mut self, partitions: Vec<Partition>, outcome: ChangeResult) -> Result<(), Failure> {
-        let ChangeResult::Each(results) = outcome else { return Err(Failure::unexpected()) };
+    /// Records the results of a change of these partitions.
+    pub fn record(&mut self, partitions: Vec<Partition>, results: Vec<Result<(), Refusal>>) {
         for (at, result) in partitions.into_iter().zip(results) {
             let code = self.partitions.entry(at).or_default();
             if let Err(refusal) = result {
                 *code = Failure::from(refusal).code(Role::Coordinator);
             }
         }
-        Ok(())
     }
 
     /// The offsets to commit, and the partitions with a negative offset, which stands for none.

@@ -20,7 +20,6 @@ use etcd::{
 use etcd_rpc::etcdserverpb::auth_server;
 use gateway::{access::SentCredential, kafka_users::entropy};
 use keyspace::Query;
-use node::Op;
 use tonic::{Request, Response, Status};
 use types::ErrorCode;
 
@@ -56,8 +55,8 @@ impl Auth {
     /// Header of a response about users and roles, with the keyspace's revision as in etcd.
     async fn header(&self, call: &Call) -> Option<pb::ResponseHeader> {
         let call = call.clone().serializable().under(Need::Known);
-        Some(match self.door.ask(&call, Op::Query(Query::Get { key: b"auth".to_vec() })).await {
-            Ok(reply) => self.door.header(&reply.receipt),
+        Some(match self.door.query(&call, Query::Get { key: b"auth".to_vec() }).await {
+            Ok((_, receipt)) => self.door.header(&receipt),
             Err(_) => self.door.plain_header(),
         })
     }

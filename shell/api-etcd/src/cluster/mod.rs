@@ -9,7 +9,7 @@ use etcd::{error, pb::etcdserverpb as pb};
 use etcd_rpc::etcdserverpb::cluster_server;
 use gateway::kafka_users::entropy;
 use keyspace::{Query, Txn};
-use node::{Op, TopologyAnswer};
+use node::TopologyAnswer;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status, metadata::AsciiMetadataValue};
 use types::{
@@ -19,7 +19,7 @@ use types::{
 
 use super::{
     call::Call,
-    door::{Door, refused, status, unexpected},
+    door::{Door, mismatch, refused, status},
     receipt::answer,
 };
 use crate::member_id::{member_id, node_of};
@@ -137,10 +137,10 @@ impl cluster_server::Cluster for Cluster {
             return Ok(Response::new(pb::MemberListResponse { header, members }));
         }
         // The header has the keyspace's revision, and the members come from the meta group.
-        let revision = self.door.ask(&call, Op::Query(Query::Txn(Txn::default())));
-        let (reply, newest) = tokio::try_join!(revision, self.newest(&call))?;
-        let (header, members) = (Some(self.door.header(&reply.receipt)), self.members(&newest.topology));
-        Ok(answer(pb::MemberListResponse { header, members }, reply.receipt))
+        let revision = self.door.query(&call, Query::Txn(Txn::default()));
+        let ((_, receipt), newest) = tokio::try_join!(revision, self.newest(&call))?;
+        let (header, members) = (Some(self.door.header(&receipt)), self.members(&newest.topology));
+        Ok(answer(pb::MemberListResponse { header, members }, receipt))
     }
 
     async fn member_add(
@@ -155,10 +155,10 @@ impl cluster_server::Cluster for Cluster {
         let (topology, receipt) =
             call.submit(TopologyChange::AddNext { addresses, is_learner, invitation }).await?;
         let (node, _) =
-            topology.invitations.iter().find(|(_, open)| open.id == invitation).ok_or_else(unexpected)?;
+            topology.invitations.iter().find(|(_, open)| open.id == invitation).ok_or_else(mismatch)?;
         let token = self.door.gateway().join_token(&call.call.caller, *node, &topology).await;
         let token = token.map_err(|problem| call.call.status(&problem))?;
-        let mut token = AsciiMetadataValue::try_from(token.to_text().trim()).map_err(|_| unexpected())?;
+        let mut token = AsciiMetadataValue::try_from(token.to_text().trim()).map_err(|_| mismatch())?;
         token.set_sensitive(true);
         let members = self.members(&topology);
         let member = members.iter().find(|member| member.id == member_id(*node)).cloned();

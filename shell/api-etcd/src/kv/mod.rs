@@ -19,7 +19,7 @@ use etcd::{
 };
 use etcd_rpc::etcdserverpb::kv_server;
 use futures_util::future::BoxFuture;
-use keyspace::{Item, Keys, Outcome, Query, QueryAnswer, TxnOutcome};
+use keyspace::{Item, Keys, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Reply, ReplyBody};
 use prost::Message;
 use tonic::{Request, Response, Status};
@@ -29,7 +29,7 @@ pub(super) use self::memory::MemoryReservation;
 use self::{long::KEPT_BYTES, memory::ResponseMemory, reading::RangeReader, stream::Pieces};
 use super::{
     call::Call,
-    door::{Door, is_denial, refused},
+    door::{Door, is_denial, mismatch, refused},
     receipt::{ResponseExtras, answer},
 };
 
@@ -81,12 +81,12 @@ impl Kv {
 
     /// Sends a change to the node. `bytes` is the length of its message.
     async fn change(&self, call: &Call, op: Op, bytes: usize) -> Result<(CommandOutcome, Receipt), Status> {
-        let Reply { body, receipt } = self.door.ask_with_room(call, op, bytes).await?;
+        let Reply { body, receipt } = self.door.ask(call, op, bytes).await?;
         let outcome = match body {
             ReplyBody::Accepted => return Ok((None, receipt)),
             ReplyBody::Outcome(outcome) => outcome,
             ReplyBody::Answer(QueryAnswer::Txn(outcome)) => Outcome::Txn(outcome),
-            other => return Err(unexpected(&other)),
+            _ => return Err(mismatch()),
         };
         match outcome::refusal(&outcome) {
             Some(refusal) => Err(refused(refusal)),
@@ -101,8 +101,8 @@ impl Kv {
             return Box::pin(self.read_pages(call, range)).await;
         };
         let call = if range.serializable() { call.serializable() } else { call };
-        let Reply { body, receipt } = self.door.ask(&call, Op::Query(Query::Get { key })).await?;
-        let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else { return Err(unexpected(&body)) };
+        let (node, scope) = self.door.target(&call)?;
+        let (row, receipt) = node.get(scope, key).await.map_err(|problem| call.status(&problem))?;
         let (count, mut filling, mut room) =
             (row.is_some().into(), ResponseBuilder::new(range), self.rooms.open());
         filling.take(row.map(|row| Item {
@@ -262,13 +262,4 @@ fn fill(
 ) -> Result<(), Status> {
     filling.take(reading.take_page());
     room.fit(filling.keys(), filling.bytes())
-}
-
-fn unexpected(body: &ReplyBody) -> Status {
-    tracing::error!(?body, "the node's response does not match the request");
-    mismatch()
-}
-
-fn mismatch() -> Status {
-    Status::internal("quorate: the node's response does not match the request; please report this")
 }

@@ -10,7 +10,6 @@ use etcd::{
     revision,
 };
 use keyspace::{Item, KeyRange, Keys, Query, QueryAnswer, Txn, count_limit, history::NotReadable};
-use node::{Op, ReplyBody};
 use tonic::Status;
 use types::{
     Receipt,
@@ -20,7 +19,7 @@ use types::{
 
 use super::super::{
     call::Call,
-    door::{Door, refused},
+    door::{Door, mismatch, refused},
 };
 
 /// A range that is being read.
@@ -59,14 +58,13 @@ impl RangeReader {
         };
         // This node's own replica serves the pages, so no request goes to the leader.
         let is_here = call.options.read == Some(Read::Eventual);
-        let reply = match query {
-            Query::Get { .. } | Query::Txn(_) => door.ask(&call, Op::Query(query)).await?,
-            _ if is_here => door.ask(&call, Op::Query(query)).await?,
-            _ => door.ask_with_room(&call, Op::Query(query), RANGE_BYTES_MAX).await?,
-        };
+        let is_short = matches!(query, Query::Get { .. } | Query::Txn(_));
+        let (node, scope) = door.target(&call)?;
+        let scope = scope.reserving(if is_here || is_short { 0 } else { RANGE_BYTES_MAX });
+        let (answer, receipt) = node.query(scope, query).await.map_err(|problem| call.status(&problem))?;
         let mut following = call;
         following.options.read = Some(Read::Causal);
-        following.options.session = reply.receipt.session.clone();
+        following.options.session = receipt.session.clone();
         let mut reading = RangeReader {
             door: door.clone(),
             call: following,
@@ -74,10 +72,9 @@ impl RangeReader {
             next: None,
             read: 0,
             revision: 0,
-            receipt: reply.receipt,
+            receipt,
             range,
         };
-        let ReplyBody::Answer(answer) = reply.body else { return Err(unexpected()) };
         match reading.range.revision() {
             Some(at) => reading.first_at(at, answer.revision()).await?,
             None => reading.take_answer(answer)?,
@@ -122,7 +119,7 @@ impl RangeReader {
                 Ok(())
             }
             QueryAnswer::NotReadable(not_readable) => Err(self.gone(&not_readable)),
-            _ => Err(unexpected()),
+            _ => Err(mismatch()),
         }
     }
 
@@ -177,10 +174,8 @@ impl RangeReader {
 
     async fn read_at_revision(&mut self, query: Query) -> Result<(), Status> {
         let query = Query::At { revision: self.revision, query: Box::new(query) };
-        match self.door.ask(&self.call, Op::Query(query)).await?.body {
-            ReplyBody::Answer(answer) => self.take_answer(answer),
-            _ => Err(unexpected()),
-        }
+        let (answer, _) = self.door.query(&self.call, query).await?;
+        self.take_answer(answer)
     }
 
     fn gone(&self, not_readable: &NotReadable) -> Status {
@@ -199,8 +194,4 @@ impl RangeReader {
 fn page_limit(range: &Range, read: u64) -> u32 {
     let left = range.keys_max().map_or(u64::MAX, |most| (most as u64).saturating_sub(read));
     u32::try_from(left).unwrap_or(u32::MAX).clamp(1, RANGE_ITEMS_MAX)
-}
-
-fn unexpected() -> Status {
-    Status::internal("quorate: the node's response does not match the range request; please report this")
 }

@@ -13,8 +13,7 @@ use etcd::{
     revision,
     snapshot::{Builder, Lease, disk_bytes},
 };
-use keyspace::{LeaseAnswer, LeaseQuery, Query, QueryAnswer, lease::LeaseRecord};
-use node::{Op, ReplyBody};
+use keyspace::{LeaseQuery, lease::LeaseRecord};
 use ring::digest;
 use storage::{DiskError, File, StoreError};
 use tokio::{
@@ -179,17 +178,11 @@ async fn leases(door: &Door, call: &Call) -> Result<BTreeMap<LeaseId, Lease>, St
     let mut found = BTreeMap::new();
     loop {
         let after = found.last_key_value().map(|(id, _)| *id);
-        let query = Query::Lease(LeaseQuery::List { shard: 0, after, limit: RANGE_ITEMS_MAX });
-        let answer = match door.ask(&call, Op::Query(query)).await?.body {
-            ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::List { leases, more, .. })) => (leases, more),
-            other => {
-                return Err(Status::internal(format!(
-                    "quorate: a list of leases was answered with {other:?}"
-                )));
-            }
-        };
-        found.extend(answer.0.into_iter().map(|(id, record)| (id, of_record(id, record))));
-        if !answer.1 {
+        let (node, scope) = door.target(&call)?;
+        let query = LeaseQuery::List { shard: 0, after, limit: RANGE_ITEMS_MAX };
+        let (page, _) = node.leases(scope, query).await.map_err(|problem| call.status(&problem))?;
+        found.extend(page.leases.into_iter().map(|(id, record)| (id, of_record(id, record))));
+        if page.next.is_none() {
             return Ok(found);
         }
     }

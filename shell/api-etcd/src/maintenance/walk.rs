@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd::{error, revision};
 use keyspace::{Item, KeyRange, Query, QueryAnswer, Txn, history::NotReadable};
-use node::{Op, ReplyBody, backup::ShardView};
+use node::backup::ShardView;
 use storage::ReadRows;
 use tokio::time::Instant;
 use tonic::Status;
@@ -13,7 +13,7 @@ use types::{contract::Read, limits::RANGE_ITEMS_MAX};
 
 use super::super::{
     call::Call,
-    door::{Door, refused},
+    door::{Door, mismatch, refused},
 };
 
 /// Time in which this member has to catch up and write a checkpoint.
@@ -33,11 +33,11 @@ impl Walk {
     pub async fn newest(door: &Door, call: &Call) -> Result<(Walk, Box<ShardView>), Status> {
         let mut call = call.clone();
         call.options.read = Some(Read::Strong);
-        let reply = door.ask(&call, Op::Query(Query::Txn(Txn::default()))).await?;
+        let (_, receipt) = door.query(&call, Query::Txn(Txn::default())).await?;
         call.options.read = Some(Read::Causal);
-        call.options.session = reply.receipt.session.clone();
+        call.options.session = receipt.session.clone();
         let (node, deadline) = (door.handle(&call)?, Instant::now() + CHECKPOINT_TIMEOUT);
-        let view = node.checkpointed(door.keyspace(), 0, reply.receipt.session.clone(), deadline).await;
+        let view = node.checkpointed(door.keyspace(), 0, receipt.session, deadline).await;
         let view = view.map_err(|problem| call.status(&problem))?;
         let revision = view.rows.state(view.group).revision;
         Ok((Walk { door: door.clone(), call, revision, next: Some(Vec::new()) }, view))
@@ -61,13 +61,13 @@ impl Walk {
         let range = KeyRange { start, end: None };
         let query = Query::Range { range, limit: RANGE_ITEMS_MAX, keys_only: false };
         let query = Query::At { revision: self.revision, query: Box::new(query) };
-        match self.door.ask(&self.call, Op::Query(query)).await?.body {
-            ReplyBody::Answer(QueryAnswer::Range { items, next, .. }) => {
+        match self.door.query(&self.call, query).await?.0 {
+            QueryAnswer::Range { items, next, .. } => {
                 self.next = next;
                 Ok(Some(items))
             }
-            ReplyBody::Answer(QueryAnswer::NotReadable(refusal)) => Err(not_readable(refusal)),
-            other => Err(unexpected(&other)),
+            QueryAnswer::NotReadable(refusal) => Err(not_readable(refusal)),
+            _ => Err(mismatch()),
         }
     }
 
@@ -77,9 +77,9 @@ impl Walk {
         // No group ever reaches the highest revision, so the rejected read at it returns the oldest readable one.
         let query = Query::Count { range, limit: 1 };
         let query = Query::At { revision: u64::MAX, query: Box::new(query) };
-        match self.door.ask(&self.call, Op::Query(query)).await?.body {
-            ReplyBody::Answer(QueryAnswer::NotReadable(refusal)) => Ok(refusal.floor),
-            other => Err(unexpected(&other)),
+        match self.door.query(&self.call, query).await?.0 {
+            QueryAnswer::NotReadable(refusal) => Ok(refusal.floor),
+            _ => Err(mismatch()),
         }
     }
 }
@@ -89,8 +89,4 @@ fn not_readable(refusal: NotReadable) -> Status {
         Err(future) => refused(future),
         Ok(()) => refused(error::COMPACTED),
     }
-}
-
-fn unexpected(body: &ReplyBody) -> Status {
-    Status::internal(format!("quorate: a read of the history was answered with {body:?}"))
 }

@@ -20,7 +20,7 @@ use etcd::{
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
 use gateway::{WatchSet, connections::Stopped, seldom::Seldom};
 use keyspace::{Query, history::Revision};
-use node::{Op, WatchEvent};
+use node::WatchEvent;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::{Code, Status, Streaming};
 use types::{ErrorCode, Problem, Receipt, limits::ETCD_REQUEST_BYTES_MAX};
@@ -439,7 +439,7 @@ impl Session {
             if call.caller.user().is_none() && door.gateway().is_enforced() {
                 call = login.log_in(&door, call).await.ok()?;
             }
-            Some(door.ask(&call, Op::Query(Query::Get { key: vec![0] })).await.ok()?.receipt)
+            Some(door.query(&call, Query::Get { key: vec![0] }).await.ok()?.1)
         };
         self.reading = Some((read.boxed(), after));
     }

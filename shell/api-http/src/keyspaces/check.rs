@@ -8,8 +8,8 @@ use axum::{
     body::Body,
     http::{HeaderMap, Method, Uri},
 };
-use gateway::unexpected;
-use node::{CatalogAnswer, CatalogOp, Op, Options, Request};
+use gateway::Scope;
+use node::Options;
 use quorate_api::keyspaces::{self as api, ContractChecked, ContractRefusal};
 use tokio::time::Instant;
 use types::{
@@ -17,7 +17,7 @@ use types::{
     contract::{Ack, Collections, OnPartition, Read, Reconcile, Replication, Values, check_name},
 };
 
-use super::{CONTRACT_BYTES_MAX, catalog_answer, explained, parse_changes, settings};
+use super::{CONTRACT_BYTES_MAX, explained, parse_changes, settings};
 use crate::{
     HttpProblem, RequestState, body, params,
     route::{
@@ -68,9 +68,7 @@ async fn check(
     let mut existing = None;
     if let Some(keyspace) = name.clone().filter(|_| is_change && bad_name.is_none()) {
         let options = Options { read: Some(Read::Eventual), ..Options::default() };
-        let request = Request { keyspace, op: Op::Catalog(CatalogOp::Show), options };
-        let (answer, _) = catalog_answer(node.request(request, time_left()).await?)?;
-        let CatalogAnswer::Shown(found) = answer else { return Err(unexpected().into()) };
+        let (found, _) = node.keyspace(Scope::new(keyspace, time_left()).with(options)).await?;
         existing = Some(found.contract);
     }
     let nodes = node.show_nodes(true, time_left()).await?.0.topology.size();

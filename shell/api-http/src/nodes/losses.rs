@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use access::{Action, Need};
-use gateway::{NodeHandle, unexpected};
-use node::{
-    Op, ReplyBody, Request,
-    degrade::{Lookup, LookupAnswer},
-};
+use gateway::{NodeHandle, Scope, unexpected};
+use node::degrade::{Lookup, LookupAnswer};
 use quorate_api::{binary::Text, nodes::LostReservation};
 use types::{NodeId, Problem, contract::OnPartition};
 
@@ -31,10 +28,9 @@ pub(super) async fn reservations(
         for shard in 0..contract.map_or(0, |contract| contract.shards) {
             let mut next = Some(Vec::new());
             while let Some(from) = next {
-                let lookup = Op::Provisional(Lookup::ReservationsOf { shard, node: holder, from });
-                let reply = operator.request(Request::new(keyspace.as_str(), lookup), time_limit).await?;
-                let ReplyBody::Lookup(answer) = reply.body else { return Err(unexpected()) };
-                let LookupAnswer::ReservationsOf(page) = *answer else { return Err(unexpected()) };
+                let lookup = Lookup::ReservationsOf { shard, node: holder, from };
+                let (answer, _) = operator.look_up(Scope::new(keyspace.as_str(), time_limit), lookup).await?;
+                let LookupAnswer::ReservationsOf(page) = answer else { return Err(unexpected()) };
                 count += page.reservations.len() as u64;
                 let room = if may_read { LISTED_MAX - listed.len() } else { 0 };
                 for (key, reservation) in page.reservations.into_iter().take(room) {

@@ -10,9 +10,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::{StreamExt, stream};
-use gateway::{NodeHandle, unexpected};
-use keyspace::{Item, Query, QueryAnswer};
-use node::{Op, Options, Reply, ReplyBody, Request};
+use gateway::{NodeHandle, Scope};
+use keyspace::Item;
+use node::Options;
 use quorate_api::pipeline::{KEYS_MAX, Pipeline, PipelineAnswer, PipelineRead};
 use storage::Row;
 use tokio::time::Instant;
@@ -115,13 +115,8 @@ async fn read(
     bytes_max: usize,
 ) -> Result<Option<Vec<KeyRead>>, HttpProblem> {
     let one = async |key: &Vec<u8>| {
-        let op = Op::Query(Query::Get { key: key.clone() });
-        let request = Request { keyspace: keyspace.to_owned(), op, options: options.clone() };
-        let left = deadline.saturating_duration_since(Instant::now());
-        let Reply { body, receipt } = node.request(request, left).await?;
-        let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else {
-            return Err(unexpected().into());
-        };
+        let scope = Scope::new(keyspace, deadline.saturating_duration_since(Instant::now()));
+        let (row, receipt) = node.get(scope.with(options.clone()), key.clone()).await?;
         let exists = row.is_some();
         let row = row.unwrap_or_else(absent);
         let value_bytes = row.value.len() as u64;

@@ -7,17 +7,18 @@ use axum::{
     body::Body,
     http::{HeaderMap, StatusCode, Uri},
 };
-use gateway::{NodeHandle, unexpected};
+use gateway::{NodeHandle, Scope, unexpected};
 use keyspace::{
     Command, IdempotencyKey,
     provisional::{ProvisionalCommand, ProvisionalId},
 };
 use node::{
-    Op, Options, Reply, ReplyBody, Request,
+    Options, Reply,
     degrade::{Lookup, LookupAnswer, WriteState},
 };
 use quorate_api::strict::Object;
 use serde::de::DeserializeOwned;
+use storage::Row;
 use tokio::time::Instant;
 use types::{Contract, ErrorCode, Problem, Receipt};
 
@@ -79,26 +80,23 @@ impl Call {
                 return Ok(contract);
             }
             // The lookup fails unless the node learns of the keyspace in time.
-            let lookup = Op::Provisional(Lookup::Decisions { shard: 0, after: u64::MAX });
-            self.read_as(&self.node.under(needs.clone()), lookup).await?;
+            let lookup = Lookup::Decisions { shard: 0, after: u64::MAX };
+            self.node.under(needs.clone()).look_up(self.read_scope(), lookup).await?;
         }
     }
 
-    /// Sends a read that includes the effects of this call's commands.
-    pub(super) async fn read(&self, op: Op) -> Result<Reply, Problem> {
-        self.read_as(&self.node, op).await
+    /// A read that includes the effects of this call's commands.
+    fn read_scope(&self) -> Scope {
+        let options = Options { session: self.options.session.clone(), ..Options::default() };
+        Scope::new(&self.keyspace, self.time_left()).with(options)
     }
 
-    async fn read_as(&self, node: &NodeHandle, op: Op) -> Result<Reply, Problem> {
-        let options = Options { session: self.options.session.clone(), ..Options::default() };
-        node.request(Request { keyspace: self.keyspace.clone(), op, options }, self.time_left()).await
+    pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Row>, Problem> {
+        Ok(self.node.get(self.read_scope(), key.to_vec()).await?.0)
     }
 
     pub(super) async fn look_up(&self, lookup: Lookup) -> Result<(LookupAnswer, Receipt), Problem> {
-        match self.read(Op::Provisional(lookup)).await? {
-            Reply { body: ReplyBody::Lookup(answer), receipt } => Ok((*answer, receipt)),
-            _ => Err(unexpected()),
-        }
+        self.node.look_up(self.read_scope(), lookup).await
     }
 
     /// The state of a write in this node's replica.

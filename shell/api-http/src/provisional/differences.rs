@@ -6,11 +6,11 @@ use axum::{
 };
 use gateway::unexpected;
 use keyspace::{
-    Outcome, Query, QueryAnswer,
+    Outcome,
     provisional::{Difference, PriorVersion, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Verdict},
 };
 use node::{
-    Op, Reply, ReplyBody,
+    Reply, ReplyBody,
     degrade::{Lookup, LookupAnswer, WriteState},
 };
 use quorate_api::{
@@ -254,8 +254,7 @@ async fn undo(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
 /// Error for an undo whose key has changed since reconciliation. It shows all three values.
 async fn changed(call: &Call, difference: &Difference, receipt: Receipt) -> Result<HttpProblem, Problem> {
     let kind = call.contract().await?.values;
-    let reply = call.read(Op::Query(Query::Get { key: difference.write.key().to_vec() })).await?;
-    let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = reply.body else { return Err(unexpected()) };
+    let row = call.get(difference.write.key()).await?;
     let revision = row.as_ref().map_or(0, |row| row.mod_revision);
     let current = row.map(|row| PriorVersion {
         revision,

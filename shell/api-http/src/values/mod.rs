@@ -11,9 +11,9 @@ use axum::{
     http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header},
     response::Response,
 };
-use gateway::unexpected;
+use gateway::{Scope, unexpected};
 use keyspace::{Command, Outcome, Query, QueryAnswer};
-use node::{Op, Reply, ReplyBody, Request};
+use node::{Reply, ReplyBody};
 use quorate_api::{
     keys::AcceptedAnswer,
     values::{OperatedAnswer, Operations, ValueAnswer},
@@ -125,10 +125,9 @@ async fn get(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respon
     let options = options::of_read_of_key(&mut query, &headers)?;
     query.end(part::PARAMETERS)?;
     let named = path::encode(&key);
-    let request = Request { keyspace, op: Op::Query(Query::Value { key, part }), options };
-    let Reply { body, receipt } =
-        state.node()?.request_with_room(request, VALUE_BYTES_MAX, time_limit).await?;
-    let ReplyBody::Answer(QueryAnswer::Value { row, .. }) = body else {
+    let scope = Scope::new(keyspace, time_limit).with(options).reserving(VALUE_BYTES_MAX);
+    let (answer, receipt) = state.node()?.query(scope, Query::Value { key, part }).await?;
+    let QueryAnswer::Value { row, .. } = answer else {
         return Err(unexpected().into());
     };
     let Some(row) = row else { return Err(keys::missing(&named, receipt)) };

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use gateway::unexpected;
 use kafka::{
     Code, Failure, Role,
     codec::Topic,
@@ -106,10 +107,10 @@ async fn try_commit(term: LedTerm, call: &Call, request: &OffsetCommitRequest) -
         let Some((partitions, outcome)) = submitted else { continue };
         let outcome = match outcome.await {
             // A group that does not exist has no offsets to clear.
-            Err(Failure::Refused(Refusal::NoGroup(_))) => ChangeResult::Each(vec![Ok(()); partitions.len()]),
-            outcome => outcome?,
+            Err(Failure::Refused(Refusal::NoGroup(_))) => vec![Ok(()); partitions.len()],
+            outcome => results(outcome?)?,
         };
-        verdicts.record(partitions, outcome)?;
+        verdicts.record(partitions, outcome);
     }
     Ok(verdicts)
 }
@@ -166,7 +167,7 @@ async fn try_stage(
         false => Change::Stage { by, group, offsets, joins },
     };
     let outcome = admitted(term, &request.group_id, member, || term.submit(change)).await?;
-    verdicts.record(staged, outcome.await?)?;
+    verdicts.record(staged, results(outcome.await?)?);
     Ok(verdicts)
 }
 
@@ -260,7 +261,7 @@ async fn read(call: &Call, wanted: &WantedOffsets) -> Result<Vec<GroupOffset>, F
         let Answer::Offsets { offsets, next } =
             call.door().keyspace().query_prechecked(query, Read::Strong).await?
         else {
-            return Err(Failure::unexpected());
+            return Err(unexpected().into());
         };
         all.extend(offsets.into_iter().filter(|offset| call.topics().allows(&offset.at.stream)));
         queries.extend(next.map(|after| page(Some(after))));
@@ -300,9 +301,15 @@ async fn try_delete(term: LedTerm, call: &Call, request: &OffsetDeleteRequest) -
     };
     let (busy, free, outcome) =
         term.slot(&request.group_id)?.with(submit).await?.ok_or(Refusal::GroupBusy)?;
-    verdicts.record(free, outcome.await?)?;
+    verdicts.record(free, results(outcome.await?)?);
     for at in busy {
         verdicts.refuse(at, Code::GROUP_SUBSCRIBED_TO_TOPIC);
     }
     Ok(verdicts)
+}
+
+/// The result for each partition of a change.
+fn results(outcome: ChangeResult) -> Result<Vec<Result<(), Refusal>>, Failure> {
+    let ChangeResult::Each(results) = outcome else { return Err(unexpected().into()) };
+    Ok(results)
 }

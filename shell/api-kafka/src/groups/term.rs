@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::maybe_done};
-use gateway::LogLimit;
+use gateway::{LogLimit, unexpected};
 use kafka::{Code, Failure, groups::Group};
 use stream::{
     Answer, Change, ChangeResult, GroupSummary, Query, Refusal,
@@ -108,7 +108,7 @@ impl Term {
     pub(super) async fn read(&self, name: &str) -> Result<Option<Group>, Failure> {
         match self.leader.query(Query::Group { group: name.to_owned() }).await {
             Ok(Answer::Group { membership, .. }) => self.group(&membership).map(Some),
-            Ok(_) => Err(Failure::unexpected()),
+            Ok(_) => Err(unexpected().into()),
             Err(Failure::Refused(Refusal::NoGroup(_))) => Ok(None),
             Err(failure) => Err(failure),
         }
@@ -178,7 +178,7 @@ pub(super) async fn summaries(leader: &Leader) -> Result<Vec<(String, GroupSumma
     loop {
         let after = all.last().map(|(name, _)| name.clone());
         let Answer::Groups { groups, more } = leader.query(Query::Groups { after }).await? else {
-            return Err(Failure::unexpected());
+            return Err(unexpected().into());
         };
         all.extend(groups);
         if !more {

@@ -1,6 +1,6 @@
 //! Answers to commits and fetches of offsets.
 
-use stream::{ChangeResult, CommittedOffset, GroupOffset, Partition, Refusal, limits::METADATA_BYTES_MAX};
+use stream::{CommittedOffset, GroupOffset, Partition, Refusal, limits::METADATA_BYTES_MAX};
 
 use super::*;
 use crate::groups::offsets::{Verdicts, answer, fetched};
@@ -19,7 +19,7 @@ fn each_partition_of_a_commit_has_its_own_code() {
     let (commits, cleared) = verdicts.sort(&request, &topics(1, [4, 0, 0]));
     assert_eq!(cleared, [Partition::new("a", 2)]);
     let sent = commits.into_iter().map(|commit| commit.at).chain(cleared).collect();
-    verdicts.record(sent, ChangeResult::Each(vec![Ok(()), Err(Refusal::NeedsTransaction), Ok(())])).unwrap();
+    verdicts.record(sent, vec![Ok(()), Err(Refusal::NeedsTransaction), Ok(())]);
     let answered = answer(&request, |new| new.partition_index, &Ok(verdicts)).remove(0);
     assert_eq!(
         answered.map(|partition| partition.error_code).partitions,
