@@ -58,7 +58,7 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
             metrics,
         });
         let door = Door { api, keyspace };
-        tokio::spawn(coordinate(door.clone(), stopped));
+        gateway::tasks::spawn(coordinate(door.clone(), stopped));
         door
     })
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use node::backup::{ShardView, ViewOutcome, no_checkpoint};
 use tokio::time::{Instant, sleep};
 use types::{Problem, SessionToken};
@@ -16,21 +17,23 @@ impl NodeHandle {
     ///
     /// # Errors
     /// If the caller may not copy the shard, this node has no replica of it, or the deadline passes.
-    pub async fn checkpointed(
-        &self,
-        keyspace: &str,
+    pub fn checkpointed<'a>(
+        &'a self,
+        keyspace: &'a str,
         shard: u32,
         session: SessionToken,
         deadline: Instant,
-    ) -> Result<Box<ShardView>, Problem> {
-        let mut index = None;
-        loop {
-            match self.view_shard(keyspace.to_owned(), shard, session.clone(), index).await? {
-                ViewOutcome::Now(view) => return Ok(view),
-                ViewOutcome::Later(_) if Instant::now() >= deadline => return Err(no_checkpoint()),
-                ViewOutcome::Later(entry) => index = Some(entry),
+    ) -> BoxFuture<'a, Result<Box<ShardView>, Problem>> {
+        Box::pin(async move {
+            let mut index = None;
+            loop {
+                match self.view_shard(keyspace.to_owned(), shard, session.clone(), index).await? {
+                    ViewOutcome::Now(view) => return Ok(view),
+                    ViewOutcome::Later(_) if Instant::now() >= deadline => return Err(no_checkpoint()),
+                    ViewOutcome::Later(entry) => index = Some(entry),
+                }
+                sleep(LOOK_EVERY).await;
             }
-            sleep(LOOK_EVERY).await;
-        }
+        })
     }
 }

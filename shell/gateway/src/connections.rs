@@ -5,12 +5,13 @@ use std::{
     future::{Future, pending},
     io::ErrorKind,
     net::SocketAddr,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use access::Api;
 use axum::http::Extensions;
-use futures_util::stream;
+use futures_util::{future::BoxFuture, stream};
 use host::log_limit::LogLimit;
 use rustix::net::sockopt;
 use rustls_pki_types::CertificateDer;
@@ -45,7 +46,7 @@ pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
 /// Protocol of a client API.
-pub trait Protocol: Clone + Send + 'static {
+pub trait Protocol: Clone + Send + Sync + 'static {
     /// The API.
     const API: Api;
     /// Time in which a client has to acknowledge the data sent to it.
@@ -58,6 +59,16 @@ pub trait Protocol: Clone + Send + 'static {
         client: Client,
         stopped: Stopped,
     ) -> impl Future<Output = ()> + Send;
+}
+
+type Speak = dyn Fn(Box<dyn Socket>, Client, Stopped) -> BoxFuture<'static, ()> + Send + Sync;
+
+/// Any [`Protocol`], so that accepting connections is compiled only once.
+#[derive(Clone)]
+struct Speaker {
+    api: Api,
+    write_timeout_ms: u32,
+    speak: Arc<Speak>,
 }
 
 /// The client of a connection.
@@ -107,7 +118,7 @@ impl Port {
 
 /// A running API, which serves until it is stopped or dropped.
 pub struct Server {
-    door: &'static str,
+    api: &'static str,
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
 }
@@ -117,16 +128,19 @@ impl Server {
     pub fn start<P: Protocol>(port: Port, speaker: impl FnOnce(Stopped) -> P) -> Server {
         let (stop, stopped) = watch::channel(false);
         let stopped = Stopped(Some(stopped));
-        let mut tasks = JoinSet::new();
-        tasks.spawn(accept(port, speaker(stopped.clone()), stopped));
-        Server { door: title(P::API), stop, tasks }
+        let protocol = speaker(stopped.clone());
+        let speak: Arc<Speak> = Arc::new(move |stream, client, stopped| {
+            Box::pin(protocol.clone().speak(stream, client, stopped))
+        });
+        let speaker = Speaker { api: P::API, write_timeout_ms: P::WRITE_TIMEOUT_MS, speak };
+        Server { api: title(speaker.api), stop, tasks: start_accepting(port, speaker, stopped) }
     }
 
     /// Accepts no more connections, waits for running requests, then closes the remaining connections.
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
         if timeout(STOP_TIMEOUT, self.tasks.join_next()).await.is_err() {
-            tracing::info!("some requests to the {} API did not end in time and are aborted", self.door);
+            tracing::info!("some requests to the {} API did not end in time and are aborted", self.api);
         }
         self.tasks.shutdown().await;
     }
@@ -157,7 +171,11 @@ impl Stopped {
     }
 }
 
-async fn accept<P: Protocol>(port: Port, speaker: P, mut stopped: Stopped) {
+fn start_accepting(port: Port, speaker: Speaker, stopped: Stopped) -> JoinSet<()> {
+    JoinSet::from_iter([accept(port, speaker, stopped)])
+}
+
+async fn accept(port: Port, speaker: Speaker, mut stopped: Stopped) {
     let Port { listener, tls, slots, .. } = port;
     let (failures_logged, waits_logged) = (LogLimit::default(), LogLimit::default());
     let mut connections = JoinSet::new();
@@ -165,7 +183,7 @@ async fn accept<P: Protocol>(port: Port, speaker: P, mut stopped: Stopped) {
         if slots.are_taken() && waits_logged.admit(Instant::now()).is_some() {
             tracing::warn!(
                 "new connections to the {} API wait: it has reached `http_connections_max` or the limit of open files",
-                title(P::API)
+                title(speaker.api)
             );
         }
         let next = async { (slots.acquire().await, listener.accept().await) };
@@ -184,7 +202,7 @@ async fn accept<P: Protocol>(port: Port, speaker: P, mut stopped: Stopped) {
             }
             Err(error) => {
                 if let Some(left_out) = failures_logged.admit(Instant::now()) {
-                    tracing::warn!(%error, left_out, "could not accept a connection to the {} API", title(P::API));
+                    tracing::warn!(%error, left_out, "could not accept a connection to the {} API", title(speaker.api));
                 }
                 sleep(ACCEPT_PAUSE).await;
             }
@@ -195,18 +213,20 @@ async fn accept<P: Protocol>(port: Port, speaker: P, mut stopped: Stopped) {
 }
 
 /// Accepts a connection, after a TLS handshake if the API uses TLS.
-async fn admit<P: Protocol>(
+async fn admit(
     stream: TcpStream,
     address: SocketAddr,
     tls: Option<DoorTls>,
-    speaker: P,
+    speaker: Speaker,
     stopped: Stopped,
 ) {
-    if let Err(error) = prepare(&stream, P::WRITE_TIMEOUT_MS) {
-        tracing::debug!(%error, "could not prepare a connection to the {} API", title(P::API));
+    if let Err(error) = prepare(&stream, speaker.write_timeout_ms) {
+        tracing::debug!(%error, "could not prepare a connection to the {} API", title(speaker.api));
     }
-    let Some((stream, certificate)) = handshake(stream, address, tls, title(P::API)).await else { return };
-    speaker.speak(stream, Client { api: P::API, address, certificate }, stopped).await;
+    let Some((stream, certificate)) = handshake(stream, address, tls, title(speaker.api)).await else {
+        return;
+    };
+    (speaker.speak)(stream, Client { api: speaker.api, address, certificate }, stopped).await;
 }
 
 /// Returns the socket and the client's certificate, or `None` if the TLS handshake fails.
@@ -214,7 +234,7 @@ async fn handshake(
     stream: TcpStream,
     address: SocketAddr,
     tls: Option<DoorTls>,
-    door: &str,
+    api: &str,
 ) -> Option<(Box<dyn Socket>, Option<CertificateDer<'static>>)> {
     let Some(tls) = tls else { return Some((Box::new(stream), None)) };
     // Boxed, since the task of a connection without TLS would otherwise reserve memory for the handshake too.
@@ -227,11 +247,11 @@ async fn handshake(
         // Other errors come from the network, and from health checks that only open a connection.
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
             if let Some(left_out) = tls.rejections_logged().admit(Instant::now()) {
-                tracing::warn!(%address, %error, left_out, "a client's TLS handshake with the {door} API failed");
+                tracing::warn!(%address, %error, left_out, "a client's TLS handshake with the {api} API failed");
             }
         }
-        Ok(Err(error)) => tracing::debug!(%error, "a client's TLS handshake with the {door} API failed"),
-        Err(_) => tracing::debug!("a client's TLS handshake with the {door} API timed out"),
+        Ok(Err(error)) => tracing::debug!(%error, "a client's TLS handshake with the {api} API failed"),
+        Err(_) => tracing::debug!("a client's TLS handshake with the {api} API timed out"),
     }
     None
 }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use access::{Action, Kind, Need};
-use futures_util::{FutureExt, future::Either};
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, Either},
+};
 use host::{
     admission::QueueKey,
     metrics::Metrics,
@@ -252,21 +255,37 @@ impl NodeHandle {
 
     async fn answer(
         &self,
-        mut request: Box<Request>,
+        request: Box<Request>,
         bytes: usize,
         time_limit: Duration,
     ) -> Result<Reply, Problem> {
         if self.pass.is_plain(&request) {
             return self.send(request, bytes, time_limit).await;
         }
-        // Boxed, so that the future of plain requests stays small.
+        self.clear_and_send(request, bytes, time_limit).await
+    }
+
+    /// Boxed, so that the future of plain requests stays small.
+    fn clear_and_send(
+        &self,
+        mut request: Box<Request>,
+        bytes: usize,
+        time_limit: Duration,
+    ) -> BoxFuture<'_, Result<Reply, Problem>> {
         Box::pin(async move {
             let deadline = Instant::now() + time_limit;
             let clearance = self.clear(&mut request, deadline).await?;
             let time_left = deadline.saturating_duration_since(Instant::now());
             clearance.attend(self.send(request, bytes, time_left)).await
         })
-        .await
+    }
+
+    fn clear_boxed<'a>(
+        &'a self,
+        request: &'a mut Request,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Clearance, Problem>> {
+        Box::pin(self.clear(request, deadline))
     }
 
     async fn clear(&self, request: &mut Request, deadline: Instant) -> Result<Clearance, Problem> {
@@ -307,10 +326,22 @@ impl NodeHandle {
         let deadline = Instant::now() + time_limit;
         let clearance = match self.pass.is_plain(&request) {
             true => None,
-            false => Some(Box::new(Box::pin(self.clear(&mut request, deadline)).await?)),
+            false => Some(Box::new(self.clear_boxed(&mut request, deadline).await?)),
         };
         let traffic = self.count(&request.op);
         let key = self.admit(&request, time_limit).await;
+        self.enqueue(request, key, traffic, clearance, deadline)
+    }
+
+    /// Queues a request, or ends its count and its clearance if it was not admitted.
+    fn enqueue(
+        &self,
+        request: Box<Request>,
+        key: Result<QueueKey, Problem>,
+        traffic: Option<CountedRequest>,
+        clearance: Option<Box<Clearance>>,
+        deadline: Instant,
+    ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
         let response = match key.and_then(|key| self.node.link.submit(request, key, deadline)) {
             Ok(response) => Ok(counted(response, traffic)),
             Err(problem) => {
@@ -320,7 +351,7 @@ impl NodeHandle {
         };
         match (response, clearance) {
             (response, None) => response.map(Either::Left),
-            (Ok(response), Some(clearance)) => Ok(Either::Right(Box::pin(clearance.attend(response)))),
+            (Ok(response), Some(clearance)) => Ok(Either::Right(clearance.attend(response).boxed())),
             (Err(problem), Some(mut clearance)) => Err(clearance.failed(problem)),
         }
     }
@@ -385,9 +416,11 @@ impl NodeHandle {
     }
 
     /// Status of the node.
-    pub async fn status(&self) -> Result<NodeStatus, Problem> {
-        self.pass.check_own("read status", Need::Cluster(Action::Monitor)).await?;
-        self.node.link.status().await
+    pub fn status(&self) -> BoxFuture<'_, Result<NodeStatus, Problem>> {
+        Box::pin(async move {
+            self.pass.check_own("read status", Need::Cluster(Action::Monitor)).await?;
+            self.node.link.status().await
+        })
     }
 
     /// The data needed to verify a shard's checkpoint: see [`NodeLink::scrub`].
@@ -411,9 +444,12 @@ impl NodeHandle {
     }
 
     /// Returns unused space of the state file to the file system.
-    pub async fn shrink(&self) -> Result<ShrinkResult, Problem> {
-        let call = Administration { action: "shrink", resource: "state file".to_owned(), frees_space: true };
-        self.pass.administer(call, Need::Cluster(Action::Operate), self.node.link.shrink()).await
+    pub fn shrink(&self) -> BoxFuture<'_, Result<ShrinkResult, Problem>> {
+        Box::pin(async move {
+            let call =
+                Administration { action: "shrink", resource: "state file".to_owned(), frees_space: true };
+            self.pass.administer(call, Need::Cluster(Action::Operate), self.node.link.shrink()).await
+        })
     }
 
     /// A shard in a checkpoint: see [`node::Node::view_shard`].
@@ -430,11 +466,13 @@ impl NodeHandle {
     }
 
     /// Begins to transfer this node's leadership of a keyspace to another member.
-    pub async fn transfer_leadership(&self, keyspace: String, to: NodeId) -> Result<(), Problem> {
-        let resource = format!("keyspace {keyspace}, to node {to}");
-        // A node whose disk is full can still give up its leaderships.
-        let call = Administration { action: "transfer leadership", resource, frees_space: true };
-        let need = Need::AdminOrOperator(keyspace.clone().into());
-        self.pass.administer(call, need, self.node.link.transfer_leadership(keyspace, to)).await
+    pub fn transfer_leadership(&self, keyspace: String, to: NodeId) -> BoxFuture<'_, Result<(), Problem>> {
+        Box::pin(async move {
+            let resource = format!("keyspace {keyspace}, to node {to}");
+            // A node whose disk is full can still give up its leaderships.
+            let call = Administration { action: "transfer leadership", resource, frees_space: true };
+            let need = Need::AdminOrOperator(keyspace.clone().into());
+            self.pass.administer(call, need, self.node.link.transfer_leadership(keyspace, to)).await
+        })
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! An API reaches the node only through a [`NodeHandle`], and gets one only for a [`Caller`] ([`Gateway::node`]). So
 //! every request of every API passes one place that knows who asks, and that checks the permissions.
+//!
+//! An `async fn` is compiled again in each crate that awaits it. Functions that a plain get or put does not need
+//! therefore return boxed futures.
 
 pub mod access;
 mod admission;
@@ -29,6 +32,7 @@ pub mod seldom;
 pub mod sites;
 mod state;
 pub mod streams;
+pub mod tasks;
 pub mod tls;
 mod traffic;
 mod typed_calls;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use access::{Action, Need};
+use futures_util::future::BoxFuture;
 use keyspace::Query;
 use node::{NodeStatus, Op, Request};
 use serde_json::Value;
@@ -27,23 +28,25 @@ impl Gateway {
     ///
     /// # Errors
     /// If the caller lacks `monitor`, or if users are enforced and the node cannot check them yet.
-    pub async fn metrics_text(&self, caller: &Caller) -> Result<String, Problem> {
-        let node = match self.node(caller) {
-            Ok(node) => node,
-            Err(problem) if self.is_enforced() => return Err(problem),
-            Err(_) => return Ok(self.metrics().text(None)),
-        };
-        node.pass().check("read metrics", &[Need::Cluster(Action::Monitor)]).await?;
-        // The lags are part of the metrics, and their queries are no requests of the caller.
-        let node = node.on_behalf_of(Caller::server("metrics"));
-        let last_backup_ms = last_backup_ms(&node).unwrap_or(0);
-        self.metrics().last_backup_seconds.set((last_backup_ms / 1_000) as i64);
-        let status = node.status().await.ok();
-        if let Some(status) = &status {
-            let (lags, is_complete) = streams::lags(&node, self.fetch_budget(), status).await;
-            self.stream_metrics().set_lags(lags, is_complete);
-        }
-        Ok(self.metrics().text(status.as_ref()))
+    pub fn metrics_text<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Result<String, Problem>> {
+        Box::pin(async move {
+            let node = match self.node(caller) {
+                Ok(node) => node,
+                Err(problem) if self.is_enforced() => return Err(problem),
+                Err(_) => return Ok(self.metrics().text(None)),
+            };
+            node.pass().check("read metrics", &[Need::Cluster(Action::Monitor)]).await?;
+            // The lags are part of the metrics, and their queries are no requests of the caller.
+            let node = node.on_behalf_of(Caller::server("metrics"));
+            let last_backup_ms = last_backup_ms(&node).unwrap_or(0);
+            self.metrics().last_backup_seconds.set((last_backup_ms / 1_000) as i64);
+            let status = node.status().await.ok();
+            if let Some(status) = &status {
+                let (lags, is_complete) = streams::lags(&node, self.fetch_budget(), status).await;
+                self.stream_metrics().set_lags(lags, is_complete);
+            }
+            Ok(self.metrics().text(status.as_ref()))
+        })
     }
 
     /// The requests for data that this node has answered for its clients.
@@ -63,20 +66,22 @@ impl Gateway {
     }
 
     /// The node's status for a probe of its health. Nothing is checked, so the probe must show no details.
-    pub async fn probe_status(&self) -> Result<NodeStatus, Problem> {
-        self.running()?.link.status().await
+    pub fn probe_status(&self) -> BoxFuture<'_, Result<NodeStatus, Problem>> {
+        Box::pin(async move { self.running()?.link.status().await })
     }
 
     /// Reads a key of a keyspace for a probe of its health. Nothing is checked, and nothing of the key is returned.
-    pub async fn probe_read(
-        &self,
-        keyspace: &str,
+    pub fn probe_read<'a>(
+        &'a self,
+        keyspace: &'a str,
         read: Option<Read>,
         time_limit: Duration,
-    ) -> Result<(), Problem> {
-        let mut request = Request::new(keyspace, Op::Query(Query::Get { key: PROBE_KEY.to_vec() }));
-        request.options.read = read;
-        self.node(&Caller::server("probes"))?.unpaced().request(request, time_limit).await.map(drop)
+    ) -> BoxFuture<'a, Result<(), Problem>> {
+        Box::pin(async move {
+            let mut request = Request::new(keyspace, Op::Query(Query::Get { key: PROBE_KEY.to_vec() }));
+            request.options.read = read;
+            self.node(&Caller::server("probes"))?.unpaced().request(request, time_limit).await.map(drop)
+        })
     }
 }
 

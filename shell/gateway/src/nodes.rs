@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use access::{Action, Need};
+use futures_util::future::BoxFuture;
 use host::run::replace_disk;
 use node::{CatalogAnswer, CatalogOp, Options, TopologyAnswer, TopologyOp};
 use tokio::time::{sleep, timeout};
@@ -64,58 +65,64 @@ impl Gateway {
     ///
     /// # Errors
     /// If the caller lacks `operate`, the node has no invitation, or the file of the authorities cannot be read.
-    pub async fn join_token(
-        &self,
-        caller: &Caller,
+    pub fn join_token<'a>(
+        &'a self,
+        caller: &'a Caller,
         node: NodeId,
-        topology: &Topology,
-    ) -> Result<JoinToken, Problem> {
-        self.node(caller)?.pass().check("read join token", &[Need::Cluster(Action::Operate)]).await?;
-        let running = self.running()?;
-        let invitation = topology.invitations.get(&node).ok_or_else(|| {
-            let message = format!("node {node} has no invitation, so it has no token");
-            Problem::not_applied(
-                ErrorCode::Conflict,
-                message,
-                "`quorate node list` shows whether it has joined",
-            )
-        })?;
-        let path = self.options().peer_authority.as_ref().ok_or_else(no_peer_port)?;
-        let file = host::text_file::read(path).map_err(|error| {
-            let message = format!("node {node} is invited, but {} cannot be read: {error}", path.display());
-            Problem::unknown(ErrorCode::Unavailable, message, "repeat the command at another node")
-        })?;
-        let members = topology.node_ids().map(|member| (member, running.addresses(topology, member).peer));
-        let peers = members.chain([(node, invitation.addresses.peer.clone())]);
-        Ok(JoinToken {
-            cluster: self.cluster(),
-            node,
-            invitation: invitation.id,
-            revision: topology.revision,
-            peers: peers.filter_map(|(node, address)| Some((node, address?))).collect(),
-            timing: self.options().timing,
-            authority: certificates_in(&String::from_utf8_lossy(&file.bytes)),
-            certificate: None,
-            key: None,
+        topology: &'a Topology,
+    ) -> BoxFuture<'a, Result<JoinToken, Problem>> {
+        Box::pin(async move {
+            self.node(caller)?.pass().check("read join token", &[Need::Cluster(Action::Operate)]).await?;
+            let running = self.running()?;
+            let invitation = topology.invitations.get(&node).ok_or_else(|| {
+                let message = format!("node {node} has no invitation, so it has no token");
+                Problem::not_applied(
+                    ErrorCode::Conflict,
+                    message,
+                    "`quorate node list` shows whether it has joined",
+                )
+            })?;
+            let path = self.options().peer_authority.as_ref().ok_or_else(no_peer_port)?;
+            let file = host::text_file::read(path).map_err(|error| {
+                let message =
+                    format!("node {node} is invited, but {} cannot be read: {error}", path.display());
+                Problem::unknown(ErrorCode::Unavailable, message, "repeat the command at another node")
+            })?;
+            let members =
+                topology.node_ids().map(|member| (member, running.addresses(topology, member).peer));
+            let peers = members.chain([(node, invitation.addresses.peer.clone())]);
+            Ok(JoinToken {
+                cluster: self.cluster(),
+                node,
+                invitation: invitation.id,
+                revision: topology.revision,
+                peers: peers.filter_map(|(node, address)| Some((node, address?))).collect(),
+                timing: self.options().timing,
+                authority: certificates_in(&String::from_utf8_lossy(&file.bytes)),
+                certificate: None,
+                key: None,
+            })
         })
     }
 
     /// Records this node's client addresses and zone in the topology whenever they differ, until the future is dropped.
     /// A cluster whose nodes have never changed has no topology, and gets none by this.
-    pub async fn record_addresses(self, node: NodeHandle, own: NodeAddresses) {
-        let (id, own) = (self.node_id(), NodeAddresses { peer: None, ..own });
-        let differs = |topology: &Topology| {
-            let record = topology.nodes.get(&id).filter(|_| topology.revision > 0);
-            record.is_some_and(|record| own.clone().or(record.addresses.clone()) != record.addresses)
-        };
-        let mut topologies = node.topology().clone();
-        while topologies.wait_for(|topology| differs(topology)).await.is_ok() {
-            let change = TopologyChange::Update(id, own.clone());
-            if let Err(problem) = node.change_nodes(change, false, CHANGE_TIMEOUT).await {
-                tracing::debug!(reason = problem.message, "this node's addresses are not recorded yet");
+    pub fn record_addresses(self, node: NodeHandle, own: NodeAddresses) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (id, own) = (self.node_id(), NodeAddresses { peer: None, ..own });
+            let differs = |topology: &Topology| {
+                let record = topology.nodes.get(&id).filter(|_| topology.revision > 0);
+                record.is_some_and(|record| own.clone().or(record.addresses.clone()) != record.addresses)
+            };
+            let mut topologies = node.topology().clone();
+            while topologies.wait_for(|topology| differs(topology)).await.is_ok() {
+                let change = TopologyChange::Update(id, own.clone());
+                if let Err(problem) = node.change_nodes(change, false, CHANGE_TIMEOUT).await {
+                    tracing::debug!(reason = problem.message, "this node's addresses are not recorded yet");
+                }
+                sleep(RECORD_EVERY).await;
             }
-            sleep(RECORD_EVERY).await;
-        }
+        })
     }
 }
 
@@ -171,17 +178,19 @@ impl NodeHandle {
         Ok(start)
     }
 
-    async fn ask_topology(
+    fn ask_topology(
         &self,
         op: TopologyOp,
         read: Option<Read>,
         time_limit: Duration,
-    ) -> Result<(TopologyAnswer, Receipt), Problem> {
-        let scope = Scope::new("", time_limit).with(Options { read, ..Options::default() });
-        match self.catalog(scope, CatalogOp::Topology(Box::new(op))).await? {
-            (CatalogAnswer::Topology(answer), receipt) => Ok((*answer, receipt)),
-            _ => Err(unexpected()),
-        }
+    ) -> BoxFuture<'_, Result<(TopologyAnswer, Receipt), Problem>> {
+        Box::pin(async move {
+            let scope = Scope::new("", time_limit).with(Options { read, ..Options::default() });
+            match self.catalog(scope, CatalogOp::Topology(Box::new(op))).await? {
+                (CatalogAnswer::Topology(answer), receipt) => Ok((*answer, receipt)),
+                _ => Err(unexpected()),
+            }
+        })
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
     time::Instant,
 };
 
+use futures_util::future::BoxFuture;
 use host::{
     metrics::Metrics,
     peer::PeerTransport,
@@ -121,8 +122,10 @@ impl Gateway {
     }
 
     /// Compacts the streams of the keyspaces that this node leads, until the future is dropped.
-    pub async fn compact_streams(self, node: NodeHandle) {
-        streams::compact_forever(&node, &self.0.fetch_budget, &self.0.stream_metrics).await;
+    pub fn compact_streams(self, node: NodeHandle) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            streams::compact_forever(&node, &self.0.fetch_budget, &self.0.stream_metrics).await;
+        })
     }
 
     pub(crate) fn options(&self) -> &GatewayOptions {

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, tim
 use api_http::{ConsoleFiles, HttpOptions};
 use api_kafka::{KafkaMetrics, KafkaOptions};
 use api_redis::{Arrivals, Channels, RedisOptions};
+use futures_util::future::BoxFuture;
 use gateway::{
     Gateway, GatewayOptions,
     access::AccessOptions,
@@ -15,6 +16,7 @@ use gateway::{
     credentials::{self, Credentials},
     descriptors,
     sites::Sites,
+    tasks::spawn_blocking,
     tls::{DoorTls, NO_PROTOCOLS},
 };
 use host::{
@@ -25,7 +27,7 @@ use host::{
     tls::PeerTls,
 };
 use storage::{Identity, OwnDisk, PeerRecords};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use types::{ClusterId, NodeId};
 use wire::joining::InvitationClaim;
 
@@ -67,10 +69,27 @@ pub struct Ready {
 /// # Errors
 /// If the server cannot start. Each error names the next step. A node that is removed from its cluster, or cannot
 /// join it, stops in order and returns [`ServerError::Rejected`].
-pub async fn run(
+pub fn run(
     config: ServerConfig,
-    shutdown: impl Future<Output = ()>,
-    ready: impl FnOnce(Ready),
+    shutdown: impl Future<Output = ()> + Send + 'static,
+    ready: impl FnOnce(Ready) + Send + 'static,
+) -> BoxFuture<'static, Result<(), ServerError>> {
+    run_boxed(config, Box::pin(shutdown), Box::new(ready))
+}
+
+/// Neither generic nor `async`, so that the server is compiled in this crate, and not in a less optimized caller.
+fn run_boxed(
+    config: ServerConfig,
+    shutdown: BoxFuture<'static, ()>,
+    ready: Box<dyn FnOnce(Ready) + Send>,
+) -> BoxFuture<'static, Result<(), ServerError>> {
+    Box::pin(serve(config, shutdown, ready))
+}
+
+async fn serve(
+    config: ServerConfig,
+    shutdown: BoxFuture<'static, ()>,
+    ready: Box<dyn FnOnce(Ready) + Send>,
 ) -> Result<(), ServerError> {
     let config = config.completed()?;
     config.check()?;
@@ -307,42 +326,44 @@ fn host_options(
 ///
 /// # Errors
 /// The first mistake, with its key, file or address.
-pub async fn check(config: &ServerConfig) -> Result<(), ServerError> {
-    let config = &config.clone().completed()?;
-    config.check()?;
-    config.check_client_authorities(ClientCertificates::Required)?;
-    if config.data_dir.exists() && !config.data_dir.is_dir() {
-        let reason =
-            format!("{} is not a directory; name a directory, or a new path", config.data_dir.display());
-        return Err(ConfigError::Value { key: "data_dir", reason }.into());
-    }
-    // The first start writes the files of a token.
-    let is_unwritten =
-        config.tls.as_ref().is_some_and(|tls| *tls == config.token_files() && !tls.key.exists());
-    load_tls(config, config.has_peers() && !is_unwritten)?;
-    let redis = config.redis.as_ref();
-    config.tokens_file().iter().chain(&config.password_file()).try_for_each(SecretsFile::check)?;
-    let doors = [&config.http_tls, &config.etcd_tls, &redis.and_then(|redis| redis.tls.clone())];
-    for files in doors.into_iter().chain(config.kafka.iter().map(|kafka| &kafka.tls)).flatten() {
-        DoorTls::load(files, NO_PROTOCOLS)?;
-    }
-    let peer = config.peer_listen_address().filter(|_| config.has_peers());
-    let listens = [
-        ("http", Some(config.http.as_str())),
-        ("etcd", config.etcd.as_deref()),
-        ("redis.listen", redis.map(|redis| redis.listen.as_str())),
-        ("kafka.listen", config.kafka.as_ref().map(|kafka| kafka.listen.as_str())),
-        ("peer_listen", peer),
-    ];
-    let mut taken = BTreeMap::new();
-    for (key, address) in listens.into_iter().filter_map(|(key, address)| Some((key, address?))) {
-        let address = resolve(address).await?;
-        if let Some(other) = taken.insert(address, key).filter(|_| address.port() != 0) {
-            let reason = format!("`{other}` already uses {address}; choose another port");
-            return Err(ConfigError::Value { key, reason }.into());
+pub fn check(config: &ServerConfig) -> BoxFuture<'_, Result<(), ServerError>> {
+    Box::pin(async move {
+        let config = &config.clone().completed()?;
+        config.check()?;
+        config.check_client_authorities(ClientCertificates::Required)?;
+        if config.data_dir.exists() && !config.data_dir.is_dir() {
+            let reason =
+                format!("{} is not a directory; name a directory, or a new path", config.data_dir.display());
+            return Err(ConfigError::Value { key: "data_dir", reason }.into());
         }
-    }
-    Ok(())
+        // The first start writes the files of a token.
+        let is_unwritten =
+            config.tls.as_ref().is_some_and(|tls| *tls == config.token_files() && !tls.key.exists());
+        load_tls(config, config.has_peers() && !is_unwritten)?;
+        let redis = config.redis.as_ref();
+        config.tokens_file().iter().chain(&config.password_file()).try_for_each(SecretsFile::check)?;
+        let doors = [&config.http_tls, &config.etcd_tls, &redis.and_then(|redis| redis.tls.clone())];
+        for files in doors.into_iter().chain(config.kafka.iter().map(|kafka| &kafka.tls)).flatten() {
+            DoorTls::load(files, NO_PROTOCOLS)?;
+        }
+        let peer = config.peer_listen_address().filter(|_| config.has_peers());
+        let listens = [
+            ("http", Some(config.http.as_str())),
+            ("etcd", config.etcd.as_deref()),
+            ("redis.listen", redis.map(|redis| redis.listen.as_str())),
+            ("kafka.listen", config.kafka.as_ref().map(|kafka| kafka.listen.as_str())),
+            ("peer_listen", peer),
+        ];
+        let mut taken = BTreeMap::new();
+        for (key, address) in listens.into_iter().filter_map(|(key, address)| Some((key, address?))) {
+            let address = resolve(address).await?;
+            if let Some(other) = taken.insert(address, key).filter(|_| address.port() != 0) {
+                let reason = format!("`{other}` already uses {address}; choose another port");
+                return Err(ConfigError::Value { key, reason }.into());
+            }
+        }
+        Ok(())
+    })
 }
 
 fn load_tls(config: &ServerConfig, has_peers: bool) -> Result<Option<PeerTls>, ServerError> {

@@ -42,7 +42,7 @@ impl Slot {
         let loading = state.clone().try_lock_owned().expect("the lock is new");
         let slot = Arc::new(Slot { name: name.to_owned(), state, wake: Notify::new() });
         let own = slot.clone();
-        tokio::spawn(async move {
+        gateway::tasks::spawn(async move {
             tokio::select! {
                 _ = own.run(&term, loading) => return,
                 () = term.leader().lost() => {}

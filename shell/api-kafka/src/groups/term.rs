@@ -36,7 +36,7 @@ impl Term {
         let (slots, failures) = Default::default();
         let term = Arc::new(Term { leader, began: Instant::now(), initial_delay_ms, slots, failures });
         let own = term.clone();
-        tokio::spawn(async move {
+        gateway::tasks::spawn(async move {
             let loading = async {
                 while own.load_occupied().await.is_err() {
                     tokio::time::sleep(RETRY_PAUSE).await;

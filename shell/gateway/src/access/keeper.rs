@@ -10,6 +10,7 @@ use std::{
 };
 
 use access::{Credential, REVOCATION_WAIT_MS, Secret};
+use futures_util::future::BoxFuture;
 use host::{
     peer::PeerHandle,
     run::{Clock, NodeLink},
@@ -180,29 +181,38 @@ impl Keeper {
     }
 
     /// Reads or writes a fact at the leader of the meta group.
-    pub(crate) async fn ask(&self, name: &str, op: FactOp) -> Result<Fact, Problem> {
-        facts::ask(self.link.get().ok_or_else(starting)?, name, op, TIME_LIMIT).await
+    pub(crate) fn ask<'a>(&'a self, name: &'a str, op: FactOp) -> BoxFuture<'a, Result<Fact, Problem>> {
+        Box::pin(async move { facts::ask(self.link.get().ok_or_else(starting)?, name, op, TIME_LIMIT).await })
     }
 
     /// Waits until this node has a committed revision of a fact. After a revocation, it also waits until each other
     /// node has confirmed the revision, or has no valid proof from before it. Returns the nodes that did not confirm.
-    pub(crate) async fn confirm(&self, name: &str, revision: u64, is_revocation: bool) -> Vec<NodeId> {
-        let deadline = Instant::now() + Duration::from_millis(REVOCATION_WAIT_MS);
-        let mut changes = self.changed();
-        while !self.has_applied(name, revision) && timeout_at(deadline, changes.changed()).await.is_ok() {}
-        let has_it = self.has_applied(name, revision);
-        let mut unconfirmed = Vec::new();
-        if is_revocation {
-            unconfirmed = self.ask_peers(Question::Has { fact: name.to_owned(), revision }, deadline).await.1;
-        }
-        unconfirmed.extend((!has_it).then_some(self.node));
-        unconfirmed
+    pub(crate) fn confirm<'a>(
+        &'a self,
+        name: &'a str,
+        revision: u64,
+        is_revocation: bool,
+    ) -> BoxFuture<'a, Vec<NodeId>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + Duration::from_millis(REVOCATION_WAIT_MS);
+            let mut changes = self.changed();
+            while !self.has_applied(name, revision) && timeout_at(deadline, changes.changed()).await.is_ok() {
+            }
+            let has_it = self.has_applied(name, revision);
+            let mut unconfirmed = Vec::new();
+            if is_revocation {
+                unconfirmed =
+                    self.ask_peers(Question::Has { fact: name.to_owned(), revision }, deadline).await.1;
+            }
+            unconfirmed.extend((!has_it).then_some(self.node));
+            unconfirmed
+        })
     }
 
     /// Completes when the caller's credential is removed or has expired, or when the policies are older than `stale_s`.
-    pub(crate) fn revoked(self: &Arc<Self>, caller: &Caller) -> impl Future<Output = Problem> + Send + use<> {
+    pub(crate) fn revoked(self: &Arc<Self>, caller: &Caller) -> BoxFuture<'static, Problem> {
         let (keeper, caller) = (self.clone(), caller.clone());
-        async move {
+        Box::pin(async move {
             let (mut changes, mut was_fresh) = (keeper.changed(), false);
             loop {
                 let policies = changes.borrow_and_update().clone();
@@ -235,12 +245,12 @@ impl Keeper {
                     () = sleep(wait) => {}
                 }
             }
-        }
+        })
     }
 
     /// The bcrypt hash of a new password.
-    pub(crate) async fn hash_password(&self, password: &[u8]) -> Result<Secret, Problem> {
-        self.passwords.hash(password).await
+    pub(crate) fn hash_password<'a>(&'a self, password: &'a [u8]) -> BoxFuture<'a, Result<Secret, Problem>> {
+        Box::pin(async move { self.passwords.hash(password).await })
     }
 }
 

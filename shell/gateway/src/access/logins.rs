@@ -6,6 +6,7 @@ use std::{
 };
 
 use access::{Api, Credential, HTTP_FILE_USER, REDIS_FILE_USER, Secret, Verifier};
+use futures_util::future::BoxFuture;
 use kafka::sasl::Users;
 use types::{ErrorCode, Now, Problem};
 
@@ -75,7 +76,7 @@ impl Keeper {
             Verdict::Ignored => !matches!(shown, SentCredential::Nothing) && self.lacks_record(),
             Verdict::Refused => true,
         };
-        if is_doubtful && Box::pin(self.await_newer(&policies, connection, shown)).await? {
+        if is_doubtful && self.await_newer(&policies, connection, shown).await? {
             policies = self.policies();
             verdict = self.check_credential(&policies, connection, shown).await?;
         }
@@ -86,7 +87,7 @@ impl Keeper {
                 let user = if let SentCredential::Password { user, .. } = shown { Some(user) } else { None };
                 // Sessions expire in normal use, and cannot be guessed.
                 let pauses = !matches!(shown, SentCredential::EtcdSession(_));
-                Box::pin(self.note_failure(caller, user, pauses)).await;
+                self.note_failure(caller, user, pauses).await;
                 return Err(refusal());
             }
         };
@@ -114,39 +115,49 @@ impl Keeper {
 
     /// Waits for a proof if the credential may be newer than the policies, and returns whether they have changed. It
     /// fails only where a refusal could be wrong, since clients do not retry after a refusal.
-    async fn await_newer(
-        &self,
-        policies: &Policies,
-        connection: &Connection,
-        shown: SentCredential<'_>,
-    ) -> Result<bool, Problem> {
-        let names_user = matches!(shown, SentCredential::Password { user, .. } if user != REDIS_FILE_USER);
-        let is_new_node = self.remembered.is_none() && names_user;
-        let is_needed = self.lacks_record()
-            || (!self.proofs.freshness().has_proof() && (shown.has_token() || is_new_node))
-            || (connection.api == Api::Etcd && policies.has_etcd_realm());
-        if is_needed {
-            self.prove(PROOF_TIME_LIMIT).await?;
-        } else if policies.has_record() && !self.passwords.is_slowed(connection.address.ip()) {
-            let _ = self.prove(PROOF_TIME_LIMIT).await;
-        }
-        Ok(self.generation() != policies.generation())
+    fn await_newer<'a>(
+        &'a self,
+        policies: &'a Policies,
+        connection: &'a Connection,
+        shown: SentCredential<'a>,
+    ) -> BoxFuture<'a, Result<bool, Problem>> {
+        Box::pin(async move {
+            let names_user =
+                matches!(shown, SentCredential::Password { user, .. } if user != REDIS_FILE_USER);
+            let is_new_node = self.remembered.is_none() && names_user;
+            let is_needed = self.lacks_record()
+                || (!self.proofs.freshness().has_proof() && (shown.has_token() || is_new_node))
+                || (connection.api == Api::Etcd && policies.has_etcd_realm());
+            if is_needed {
+                self.prove(PROOF_TIME_LIMIT).await?;
+            } else if policies.has_record() && !self.passwords.is_slowed(connection.address.ip()) {
+                let _ = self.prove(PROOF_TIME_LIMIT).await;
+            }
+            Ok(self.generation() != policies.generation())
+        })
     }
 
     /// Counts and audits a failed login. The name is recorded only if it is a user's, since it may be a password.
-    pub(crate) async fn note_failure(&self, caller: &Caller, user: Option<&str>, pauses: bool) {
-        let Some(connection) = caller.connection() else { return };
-        let policies = self.policies();
-        let user = user.filter(|user| {
-            policies.record().users.contains_key(*user)
-                || policies.etcd.value.store.user(user).is_some()
-                || policies.kafka.value.verifiers.contains_key(*user)
-        });
-        self.counters.failed_logins[connection.api as usize].fetch_add(1, Ordering::Relaxed);
-        self.audit.note(Event::failed_login(caller, user));
-        if pauses {
-            self.passwords.pause_after_failure(connection.address.ip()).await;
-        }
+    pub(crate) fn note_failure<'a>(
+        &'a self,
+        caller: &'a Caller,
+        user: Option<&'a str>,
+        pauses: bool,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(connection) = caller.connection() else { return };
+            let policies = self.policies();
+            let user = user.filter(|user| {
+                policies.record().users.contains_key(*user)
+                    || policies.etcd.value.store.user(user).is_some()
+                    || policies.kafka.value.verifiers.contains_key(*user)
+            });
+            self.counters.failed_logins[connection.api as usize].fetch_add(1, Ordering::Relaxed);
+            self.audit.note(Event::failed_login(caller, user));
+            if pauses {
+                self.passwords.pause_after_failure(connection.address.ip()).await;
+            }
+        })
     }
 
     async fn check_credential(
@@ -223,7 +234,7 @@ impl Keeper {
                 });
                 false
             };
-            Box::pin(self.passwords.check(address, Vec::new(), decoy)).await?;
+            self.passwords.check(address, Vec::new(), Box::new(decoy)).await?;
         }
         for (login, hash, key) in candidates {
             let is_scram = matches!(login.credential, Credential::Scram(_));
@@ -235,7 +246,7 @@ impl Keeper {
                 (true, false) => kafka_users(&policies.kafka.value.fact)
                     .is_ok_and(|users| matches_scram(&users, &user, &password)),
             };
-            if Box::pin(self.passwords.check(address, key, is_right)).await? {
+            if self.passwords.check(address, key, Box::new(is_right)).await? {
                 return Ok(Some(login));
             }
         }

@@ -15,15 +15,16 @@ use std::{
 
 use access::Secret;
 use bcrypt::Version;
+use futures_util::future::BoxFuture;
 use ring::hmac;
 use tokio::{
     sync::{OwnedMutexGuard, Semaphore},
-    task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
 use types::{ErrorCode, Problem};
 
 use super::entropy;
+use crate::tasks::spawn_blocking;
 
 /// Cost of bcrypt: etcd's default (`--bcrypt-cost`).
 const COST: u32 = 10;
@@ -144,37 +145,39 @@ impl Passwords {
     }
 
     /// Runs a slow check in the address's turn, unless its success is cached by then.
-    pub(super) async fn check(
+    pub(super) fn check(
         &self,
         address: IpAddr,
         key: Vec<u8>,
-        is_right: impl FnOnce() -> bool + Send + 'static,
-    ) -> Result<bool, Problem> {
-        let turn = self.turn(address);
-        let (taken, is_slowed) = (turn.take().await?, turn.add(0));
-        if self.is_cached(&key) {
-            return Ok(true);
-        }
-        let thread = timeout(WAIT_MAX, self.threads.clone().acquire_owned()).await.map_err(|_| busy())?;
-        // A task of its own, so that a client cannot shorten the idle time or the pause by disconnecting.
-        let checked = tokio::spawn(async move {
-            let began = Instant::now();
-            let is_right = spawn_blocking(is_right).await.unwrap_or(false);
-            if !is_right {
-                hold(thread, (began.elapsed() * IDLE_FACTOR).min(IDLE_MAX));
-                hold(taken, if is_slowed { PAUSE } else { Duration::ZERO });
+        is_right: Box<dyn FnOnce() -> bool + Send>,
+    ) -> BoxFuture<'_, Result<bool, Problem>> {
+        Box::pin(async move {
+            let turn = self.turn(address);
+            let (taken, is_slowed) = (turn.take().await?, turn.add(0));
+            if self.is_cached(&key) {
+                return Ok(true);
             }
-            is_right
-        });
-        let is_right = checked.await.map_err(|_| busy())?;
-        if is_right {
-            let mut cached = self.cached.write().unwrap_or_else(PoisonError::into_inner);
-            if cached.len() >= CACHED_MAX {
-                cached.clear();
+            let thread = timeout(WAIT_MAX, self.threads.clone().acquire_owned()).await.map_err(|_| busy())?;
+            // A task of its own, so that a client cannot shorten the idle time or the pause by disconnecting.
+            let checked = tokio::spawn(async move {
+                let began = Instant::now();
+                let is_right = spawn_blocking(is_right).await.unwrap_or(false);
+                if !is_right {
+                    hold(thread, (began.elapsed() * IDLE_FACTOR).min(IDLE_MAX));
+                    hold(taken, if is_slowed { PAUSE } else { Duration::ZERO });
+                }
+                is_right
+            });
+            let is_right = checked.await.map_err(|_| busy())?;
+            if is_right {
+                let mut cached = self.cached.write().unwrap_or_else(PoisonError::into_inner);
+                if cached.len() >= CACHED_MAX {
+                    cached.clear();
+                }
+                cached.insert(key);
             }
-            cached.insert(key);
-        }
-        Ok(is_right)
+            Ok(is_right)
+        })
     }
 
     /// Whether the address has failed so often that its failures cause pauses.
@@ -202,7 +205,7 @@ pub(super) fn matches_hash(password: &[u8], hash: &[u8]) -> bool {
 /// Releases a lock or a permit after a time.
 fn hold(held: impl Send + 'static, time: Duration) {
     if !time.is_zero() {
-        tokio::spawn(async move {
+        crate::tasks::spawn(async move {
             sleep(time).await;
             drop(held);
         });
@@ -236,8 +239,8 @@ mod tests {
         let passwords = Passwords::new();
         let key =
             |address, hash: &[u8], password: &[u8]| passwords.cache_key(address, hash, password).unwrap();
-        assert_eq!(passwords.check(HERE, key(HERE, b"hash", b"wrong"), || false).await, Ok(false));
-        assert_eq!(passwords.check(HERE, key(HERE, b"hash", b"right"), || true).await, Ok(true));
+        assert_eq!(passwords.check(HERE, key(HERE, b"hash", b"wrong"), Box::new(|| false)).await, Ok(false));
+        assert_eq!(passwords.check(HERE, key(HERE, b"hash", b"right"), Box::new(|| true)).await, Ok(true));
         assert!(passwords.is_cached(&key(HERE, b"hash", b"right")));
         let elsewhere = [192, 0, 2, 2].into();
         for other in [

@@ -11,11 +11,10 @@ use std::{
 };
 
 use access::{Api, Freshness, PROOF_INTERVAL_MS, PROOF_VALID_MS};
-use futures_util::future::try_join_all;
+use futures_util::{future::BoxFuture, future::try_join_all};
 use node::FactOp;
 use tokio::{
     sync::{Notify, watch},
-    task::spawn_blocking,
     time::{Instant, timeout_at},
 };
 use types::{Applied, ClusterVersion, ErrorCode, Feature, Problem};
@@ -25,7 +24,7 @@ use super::{
     keeper::{TIME_LIMIT, starting},
     proof_file::StoredProof,
 };
-use crate::caller::Caller;
+use crate::{caller::Caller, tasks::spawn_blocking};
 
 /// Time limit of each read of a proof.
 const READ_TIME_LIMIT: Duration = Duration::from_secs(5);
@@ -128,23 +127,25 @@ impl Keeper {
     }
 
     /// Waits for a proof that begins after this call.
-    pub(crate) async fn prove(&self, time_limit: Duration) -> Result<(), Problem> {
-        self.link.get().ok_or_else(starting)?;
-        let (mut attempts, deadline) = (self.proofs.last.subscribe(), Instant::now() + time_limit);
-        let earlier = self.proofs.begun.load(Ordering::SeqCst);
-        self.proofs.wanted.notify_one();
-        let has_ended = |attempt: &Attempt| attempt.number > earlier && !attempt.has_timed_out;
-        let has_ended = timeout_at(deadline, attempts.wait_for(has_ended)).await.is_ok();
-        let problem = attempts.borrow().problem.clone();
-        match problem {
-            None if has_ended => Ok(()),
-            Some(problem) => Err(Problem { applied: Applied::NotApplied, ..problem }),
-            None => Err(Problem::not_applied(
-                ErrorCode::NoQuorum,
-                "this node could not confirm the users and permissions with a majority of the nodes in time",
-                "retry, or use another node; `quorate status` shows which nodes are reachable",
-            )),
-        }
+    pub(crate) fn prove(&self, time_limit: Duration) -> BoxFuture<'_, Result<(), Problem>> {
+        Box::pin(async move {
+            self.link.get().ok_or_else(starting)?;
+            let (mut attempts, deadline) = (self.proofs.last.subscribe(), Instant::now() + time_limit);
+            let earlier = self.proofs.begun.load(Ordering::SeqCst);
+            self.proofs.wanted.notify_one();
+            let has_ended = |attempt: &Attempt| attempt.number > earlier && !attempt.has_timed_out;
+            let has_ended = timeout_at(deadline, attempts.wait_for(has_ended)).await.is_ok();
+            let problem = attempts.borrow().problem.clone();
+            match problem {
+                None if has_ended => Ok(()),
+                Some(problem) => Err(Problem { applied: Applied::NotApplied, ..problem }),
+                None => Err(Problem::not_applied(
+                    ErrorCode::NoQuorum,
+                    "this node could not confirm the users and permissions with a majority of the nodes in time",
+                    "retry, or use another node; `quorate status` shows which nodes are reachable",
+                )),
+            }
+        })
     }
 
     /// Time for which lenient requests need no new proof.

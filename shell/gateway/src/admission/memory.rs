@@ -28,7 +28,7 @@ impl FreeMemory {
         let Some(mut gauge) = Gauge::new().filter(|_| reserve_bytes > 0) else { return memory };
         let watched = Arc::downgrade(&memory.0);
         let mut is_short = false;
-        tokio::spawn(async move {
+        crate::tasks::spawn(async move {
             while let Some(shared) = watched.upgrade() {
                 let left_bytes = gauge.left_bytes();
                 let was_short = std::mem::replace(&mut is_short, left_bytes < reserve_bytes);

@@ -17,8 +17,11 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use futures_util::future::BoxFuture;
 use host::{reloadable::FromFiles, tls::pem};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
+
+use crate::tasks::spawn_blocking;
 
 pub(crate) use metrics::ExpiryCollector;
 pub use secrets::Secrets;
@@ -127,16 +130,18 @@ impl Credentials {
 }
 
 /// Checks the files regularly. Never returns.
-pub async fn keep(credentials: Arc<Credentials>) {
-    loop {
-        sleep(LOOK_EVERY).await;
-        let credentials = credentials.clone();
-        if spawn_blocking(move || credentials.look()).await.is_err() {
-            tracing::error!(
-                "reading changed certificates and secrets ended with a panic; the previous ones stay in use"
-            );
+pub fn keep(credentials: Arc<Credentials>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let credentials = credentials.clone();
+            if spawn_blocking(move || credentials.look()).await.is_err() {
+                tracing::error!(
+                    "reading changed certificates and secrets ended with a panic; the previous ones stay in use"
+                );
+            }
         }
-    }
+    })
 }
 
 fn stamps(source: &dyn FromFiles) -> Vec<Stamp> {

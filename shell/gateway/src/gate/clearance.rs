@@ -1,6 +1,7 @@
 //! The way of a request through the gate: limits, proof, permissions, guards, and then the audit record.
 
 use access::{Action, Kind, Limits, Need, Rights};
+use futures_util::future::BoxFuture;
 use keyspace::{
     Command, KeyRange, LeaseAnswer, LeaseCommand, LeaseQuery, Outcome as CommandOutcome, Query, QueryAnswer,
 };
@@ -153,18 +154,20 @@ impl Pass {
     }
 
     /// Checks an action on all keys of a lease.
-    pub(crate) async fn check_lease(
-        &self,
-        keyspace: &str,
+    pub(crate) fn check_lease<'a>(
+        &'a self,
+        keyspace: &'a str,
         lease: LeaseId,
         action: Action,
         deadline: Instant,
-    ) -> Result<(), Problem> {
-        self.check(action.name(), &[Need::Leases(keyspace.into())]).await?;
-        if self.may(|rights| rights.allows(&Need::all(action, keyspace, Kind::Keys))) {
-            return Ok(());
-        }
-        self.check_keys_of(keyspace, lease, action, deadline).await
+    ) -> BoxFuture<'a, Result<(), Problem>> {
+        Box::pin(async move {
+            self.check(action.name(), &[Need::Leases(keyspace.into())]).await?;
+            if self.may(|rights| rights.allows(&Need::all(action, keyspace, Kind::Keys))) {
+                return Ok(());
+            }
+            self.check_keys_of(keyspace, lease, action, deadline).await
+        })
     }
 
     async fn check_keys_of(
@@ -257,20 +260,22 @@ impl Pass {
     }
 
     /// Rejects the removal of all keys of a protected keyspace, or that of a protected stream.
-    pub(crate) async fn check_unprotected(
-        &self,
-        keyspace: &str,
-        stream: Option<&str>,
-    ) -> Result<(), Problem> {
-        if self.caller.is_server() {
-            return Ok(());
-        }
-        let contract = self.gate.link.view().contract(keyspace);
-        self.gate.keeper.require(&self.caller, calls::strictness_of_write(contract), PROOF_WAIT).await?;
-        self.check_not_system("remove data", keyspace)?;
-        let refusal = self.protection(keyspace, stream.map_or(Removal::Keys, Removal::Stream));
-        refusal.map_or(Ok(()), |problem| {
-            Err(self.refuse("remove data", format!("keyspace {keyspace}"), problem))
+    pub(crate) fn check_unprotected<'a>(
+        &'a self,
+        keyspace: &'a str,
+        stream: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(), Problem>> {
+        Box::pin(async move {
+            if self.caller.is_server() {
+                return Ok(());
+            }
+            let contract = self.gate.link.view().contract(keyspace);
+            self.gate.keeper.require(&self.caller, calls::strictness_of_write(contract), PROOF_WAIT).await?;
+            self.check_not_system("remove data", keyspace)?;
+            let refusal = self.protection(keyspace, stream.map_or(Removal::Keys, Removal::Stream));
+            refusal.map_or(Ok(()), |problem| {
+                Err(self.refuse("remove data", format!("keyspace {keyspace}"), problem))
+            })
         })
     }
 

@@ -27,6 +27,7 @@ use std::{
 };
 
 use access::{Action, Api, AuditLevel, Kind, Need, Rights};
+use futures_util::future::BoxFuture;
 use host::{metrics::Metrics, run::NodeLink};
 use types::{ErrorCode, Problem};
 
@@ -187,11 +188,7 @@ impl Pass {
         let is_allowed = self.gate.keeper.is_fresh(&self.caller, strictness)
             && self.with_rights(|rights| needs.iter().all(|need| rights.allows(need))).unwrap_or(false);
         if !is_allowed {
-            Box::pin(async {
-                self.gate.keeper.require(&self.caller, strictness, PROOF_WAIT).await?;
-                self.demand(action, &|rights| first_missing(rights, needs)).await
-            })
-            .await?;
+            self.check_after_proof(strictness, action, needs).await?;
         }
         // The use of channels is the only access to data that no request to the node follows.
         for need in needs {
@@ -200,6 +197,18 @@ impl Pass {
             }
         }
         Ok(())
+    }
+
+    fn check_after_proof<'a>(
+        &'a self,
+        strictness: Strictness,
+        action: &'a str,
+        needs: &'a [Need<'a>],
+    ) -> BoxFuture<'a, Result<(), Problem>> {
+        Box::pin(async move {
+            self.gate.keeper.require(&self.caller, strictness, PROOF_WAIT).await?;
+            self.demand(action, &|rights| first_missing(rights, needs)).await
+        })
     }
 
     /// Checks rights, for the second time after a fresh proof. A denial is audited.
@@ -245,18 +254,20 @@ impl Pass {
     }
 
     /// Checks an administrative call, and commits its audit record. The server's own work has no record.
-    pub(crate) async fn check_admin(
-        &self,
-        action: &str,
-        needs: &[Need<'_>],
+    pub(crate) fn check_admin<'a>(
+        &'a self,
+        action: &'a str,
+        needs: &'a [Need<'a>],
         frees_space: bool,
-    ) -> Result<(), Problem> {
-        if self.caller.is_server() {
-            return Ok(());
-        }
-        self.check(action, needs).await?;
-        let call = Administration { action, resource: text_of(needs), frees_space };
-        self.gate.audit.record(call.event(&self.caller)).await
+    ) -> BoxFuture<'a, Result<(), Problem>> {
+        Box::pin(async move {
+            if self.caller.is_server() {
+                return Ok(());
+            }
+            self.check(action, needs).await?;
+            let call = Administration { action, resource: text_of(needs), frees_space };
+            self.gate.audit.record(call.event(&self.caller)).await
+        })
     }
 
     /// Like [`Pass::check_admin`], for a read that must work without a majority. Its audit record is only buffered.
@@ -286,9 +297,9 @@ impl Pass {
     }
 
     /// Completes when the caller loses one of these permissions, or the credential.
-    pub(crate) fn lost(&self, needs: Vec<Need<'static>>) -> impl Future<Output = Problem> + Send + use<> {
+    pub(crate) fn lost(&self, needs: Vec<Need<'static>>) -> BoxFuture<'static, Problem> {
         let pass = self.clone();
-        async move {
+        Box::pin(async move {
             if pass.caller.is_server() {
                 return pending().await;
             }
@@ -311,7 +322,7 @@ impl Pass {
                 problem = denied => problem,
                 problem = pass.gate.keeper.revoked(&pass.caller) => problem,
             }
-        }
+        })
     }
 }
 

@@ -34,14 +34,19 @@ pub struct PermittedWatch {
 
 impl Pass {
     /// Checks a watch. It reads this node's replica, so it needs no young proof.
-    pub(crate) async fn permit_watch(&self, request: WatchRequest) -> Result<PermittedWatch, Problem> {
-        let own = Need::keys(Action::Read, &request.keyspace, span_of(&request.keys)).into_owned();
-        let needs = self.under.as_deref().map_or_else(|| vec![own.clone()], <[_]>::to_vec);
-        self.charge(1, || 0, PROOF_WAIT).await?;
-        self.check_with(Strictness::Lenient, "watch", &needs).await?;
-        self.check_not_system("watch", &request.keyspace)?;
-        self.note_use(false, || own.to_string());
-        Ok(PermittedWatch { pass: self.clone(), request, needs })
+    pub(crate) fn permit_watch(
+        &self,
+        request: WatchRequest,
+    ) -> BoxFuture<'_, Result<PermittedWatch, Problem>> {
+        Box::pin(async move {
+            let own = Need::keys(Action::Read, &request.keyspace, span_of(&request.keys)).into_owned();
+            let needs = self.under.as_deref().map_or_else(|| vec![own.clone()], <[_]>::to_vec);
+            self.charge(1, || 0, PROOF_WAIT).await?;
+            self.check_with(Strictness::Lenient, "watch", &needs).await?;
+            self.check_not_system("watch", &request.keyspace)?;
+            self.note_use(false, || own.to_string());
+            Ok(PermittedWatch { pass: self.clone(), request, needs })
+        })
     }
 }
 

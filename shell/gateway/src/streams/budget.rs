@@ -3,10 +3,9 @@
 use std::{panic::resume_unwind, sync::Arc};
 
 use stream::{FetchResults, LocatedBlocks};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    task::spawn_blocking,
-};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::tasks::spawn_blocking;
 
 /// Maximum number of bytes of fetched batches in flight. Further fetches wait in order.
 const BYTES_MAX: u32 = 64 * 1024 * 1024;

@@ -114,7 +114,7 @@ impl NodeHandle {
             let text = format!("{} users, {} protections", record.users.len(), record.protected.len());
             Ok((record, text))
         };
-        self.commit(RESTORE_ACTION, edit).await?;
+        self.commit(RESTORE_ACTION, &edit).await?;
         let reason = "the users, roles and tokens: the cluster keeps its own, unless you pass --replace";
         Ok(keeps_own.load(Ordering::Relaxed).then_some(reason))
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use access::{Change, Need, Record, Secret};
+use futures_util::future::BoxFuture;
 use node::FactOp;
 use types::{ErrorCode, NodeId, Problem};
 
@@ -21,6 +22,11 @@ pub(super) const ATTEMPTS_MAX: usize = 16;
 pub(super) const PROOF_TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The action of a change in the audit log.
 pub(super) const CHANGE_ACTION: &str = "change access";
+
+/// Derives changes from a version of the record.
+type ChangesOf<'a> = &'a (dyn Fn(&Record) -> Result<Vec<Change>, Problem> + Sync);
+/// Derives the next record from the policies, with a description for the audit log.
+type RecordEdit<'a> = &'a (dyn Fn(&Policies) -> Result<(Record, String), Problem> + Sync);
 
 /// A stored version of the record.
 pub(super) struct Committed {
@@ -48,23 +54,29 @@ impl NodeHandle {
     /// several versions. A revocation returns once no node admits strict requests with the revoked right.
     pub async fn change_users(
         &self,
-        changes: impl Fn(&Record) -> Result<Vec<Change>, Problem>,
+        changes: impl Fn(&Record) -> Result<Vec<Change>, Problem> + Sync,
     ) -> Result<Changed, Problem> {
-        self.pass().check(CHANGE_ACTION, &[Need::Known]).await?;
-        let keeper = &self.running().keeper;
-        let edit = |policies: &Policies| {
-            let actor = policies.actor(self.caller(), keeper.now_ms())?;
-            let (changes, mut record) = (changes(policies.record())?, policies.record().clone());
-            let text = changes.iter().map(Change::to_string).collect::<Vec<_>>().join("; ");
-            record.apply(&changes, &actor).inspect_err(|problem| self.note_denial(problem, &text))?;
-            Ok((record, text))
-        };
-        let Committed { record, revision, unconfirmed } = self.commit(CHANGE_ACTION, edit).await?;
-        // The change may have removed the caller's own credential.
-        let policies = keeper.policies();
-        let actor = policies.actor(self.caller(), keeper.now_ms());
-        let record = actor.map(|actor| record.visible_to(&actor)).unwrap_or_default();
-        Ok(Changed { record, revision, unconfirmed })
+        self.apply_changes(&changes).await
+    }
+
+    fn apply_changes<'a>(&'a self, changes: ChangesOf<'a>) -> BoxFuture<'a, Result<Changed, Problem>> {
+        Box::pin(async move {
+            self.pass().check(CHANGE_ACTION, &[Need::Known]).await?;
+            let keeper = &self.running().keeper;
+            let edit = |policies: &Policies| {
+                let actor = policies.actor(self.caller(), keeper.now_ms())?;
+                let (changes, mut record) = (changes(policies.record())?, policies.record().clone());
+                let text = changes.iter().map(Change::to_string).collect::<Vec<_>>().join("; ");
+                record.apply(&changes, &actor).inspect_err(|problem| self.note_denial(problem, &text))?;
+                Ok((record, text))
+            };
+            let Committed { record, revision, unconfirmed } = self.commit(CHANGE_ACTION, &edit).await?;
+            // The change may have removed the caller's own credential.
+            let policies = keeper.policies();
+            let actor = policies.actor(self.caller(), keeper.now_ms());
+            let record = actor.map(|actor| record.visible_to(&actor)).unwrap_or_default();
+            Ok(Changed { record, revision, unconfirmed })
+        })
     }
 
     fn note_denial(&self, problem: &Problem, resource: &str) {
@@ -80,28 +92,30 @@ impl NodeHandle {
         }
     }
 
-    /// Stores the record that `edit` makes of the current policies. `edit` also describes the change for the audit log.
-    pub(super) async fn commit(
-        &self,
-        action: &str,
-        edit: impl Fn(&Policies) -> Result<(Record, String), Problem>,
-    ) -> Result<Committed, Problem> {
-        let mut audited = None;
-        let stored = self.store_record(action, edit, &mut audited).await;
-        let (record, revision, is_revocation) = stored.inspect_err(|problem| {
-            if let Some(event) = audited {
-                self.running().audit.note(event.with_outcome(Outcome::of(problem)));
-            }
-        })?;
-        let unconfirmed = self.running().keeper.confirm(RECORD_FACT, revision, is_revocation).await;
-        Ok(Committed { record, revision, unconfirmed })
+    /// Stores the record that `edit` makes of the current policies.
+    pub(super) fn commit<'a>(
+        &'a self,
+        action: &'a str,
+        edit: RecordEdit<'a>,
+    ) -> BoxFuture<'a, Result<Committed, Problem>> {
+        Box::pin(async move {
+            let mut audited = None;
+            let stored = self.store_record(action, edit, &mut audited).await;
+            let (record, revision, is_revocation) = stored.inspect_err(|problem| {
+                if let Some(event) = audited {
+                    self.running().audit.note(event.with_outcome(Outcome::of(problem)));
+                }
+            })?;
+            let unconfirmed = self.running().keeper.confirm(RECORD_FACT, revision, is_revocation).await;
+            Ok(Committed { record, revision, unconfirmed })
+        })
     }
 
     /// Returns the record, its revision, and whether the other nodes have to confirm it.
     async fn store_record(
         &self,
         action: &str,
-        edit: impl Fn(&Policies) -> Result<(Record, String), Problem>,
+        edit: RecordEdit<'_>,
         audited: &mut Option<Event>,
     ) -> Result<(Record, u64, bool), Problem> {
         let (keeper, audit) = (&self.running().keeper, &self.running().audit);

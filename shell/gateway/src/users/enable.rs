@@ -6,6 +6,7 @@ use access::{
     Action, Grant, HTTP_FILE_USER, Kind, Names, Need, REDIS_FILE_USER, ROOT, Record, Resource, Role, User,
     personal_role,
 };
+use futures_util::future::BoxFuture;
 use node::FactOp;
 use types::{ErrorCode, NodeId, Problem};
 
@@ -32,45 +33,51 @@ impl NodeHandle {
     /// # Errors
     /// `CONFLICT` if clients would be locked out, or if imported names exist, unless the options allow that. Also if
     /// users change during the call.
-    pub async fn enable_access(&self, options: EnableOptions) -> Result<Enabled, Problem> {
-        let keeper = &self.running().keeper;
-        self.pass().check(ACTION, &[Need::Root]).await?;
-        keeper.prove(PROOF_TIME_LIMIT).await?;
-        let policies = keeper.policies();
-        if policies.record().is_enforced {
-            return Ok(Enabled { is_enforced: true, revision: policies.revision(), ..Enabled::default() });
-        }
-        let (reports, silent) = keeper.survey(SURVEY_TIME_LIMIT).await;
-        let setups: Vec<&ApiSetup> = reports.iter().map(|report| &report.setup).collect();
-        let imports = self.imports(&setups).await?;
-        // A change of the imported users renews the record, so the imports are current while its revision stays.
-        let edit = |current: &Policies| {
-            if current.revision() != policies.revision() && !current.record().is_enforced {
-                return Err(Problem::not_applied(
-                    ErrorCode::Conflict,
-                    "users or roles changed during the import",
-                    "repeat the command",
-                ));
+    pub fn enable_access(&self, options: EnableOptions) -> BoxFuture<'_, Result<Enabled, Problem>> {
+        Box::pin(async move {
+            let keeper = &self.running().keeper;
+            self.pass().check(ACTION, &[Need::Root]).await?;
+            keeper.prove(PROOF_TIME_LIMIT).await?;
+            let policies = keeper.policies();
+            if policies.record().is_enforced {
+                return Ok(Enabled {
+                    is_enforced: true,
+                    revision: policies.revision(),
+                    ..Enabled::default()
+                });
             }
-            self.enforced(current, &imports, options.merge)
-        };
-        edit(&policies)?;
-        let names: BTreeSet<&String> = imports.iter().flat_map(|record| record.users.keys()).collect();
-        let planned = Enabled {
-            imported: names.into_iter().cloned().collect(),
-            locked_out: reports.iter().flat_map(|report| report.clients.clone()).collect(),
-            silent,
-            revision: policies.revision(),
-            ..Enabled::default()
-        };
-        if options.is_dry_run {
-            return Ok(planned);
-        }
-        if !options.reject_unknown {
-            check_nobody_is_locked_out(&planned.locked_out, &planned.silent)?;
-        }
-        let Committed { revision, unconfirmed, .. } = self.commit(ACTION, edit).await?;
-        Ok(Enabled { is_enforced: true, revision, unconfirmed, ..planned })
+            let (reports, silent) = keeper.survey(SURVEY_TIME_LIMIT).await;
+            let setups: Vec<&ApiSetup> = reports.iter().map(|report| &report.setup).collect();
+            let imports = self.imports(&setups).await?;
+            // A change of the imported users renews the record, so the imports are current while its revision stays.
+            let edit = |current: &Policies| {
+                if current.revision() != policies.revision() && !current.record().is_enforced {
+                    return Err(Problem::not_applied(
+                        ErrorCode::Conflict,
+                        "users or roles changed during the import",
+                        "repeat the command",
+                    ));
+                }
+                self.enforced(current, &imports, options.merge)
+            };
+            edit(&policies)?;
+            let names: BTreeSet<&String> = imports.iter().flat_map(|record| record.users.keys()).collect();
+            let planned = Enabled {
+                imported: names.into_iter().cloned().collect(),
+                locked_out: reports.iter().flat_map(|report| report.clients.clone()).collect(),
+                silent,
+                revision: policies.revision(),
+                ..Enabled::default()
+            };
+            if options.is_dry_run {
+                return Ok(planned);
+            }
+            if !options.reject_unknown {
+                check_nobody_is_locked_out(&planned.locked_out, &planned.silent)?;
+            }
+            let Committed { revision, unconfirmed, .. } = self.commit(ACTION, &edit).await?;
+            Ok(Enabled { is_enforced: true, revision, unconfirmed, ..planned })
+        })
     }
 
     /// The users of the own schemes of these nodes. The first node is this node.

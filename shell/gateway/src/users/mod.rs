@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use access::Secret;
 use etcd::auth::Store;
+use futures_util::future::BoxFuture;
 use kafka::sasl::Users;
 use types::Problem;
 
@@ -118,13 +119,15 @@ impl Gateway {
 
     /// Keeps the users current, writes the audit log and serves requests for a `root` token, until the future is
     /// dropped. It must start after [`Gateway::open`].
-    pub async fn keep_users(self) {
-        let Ok(node) = self.node(&Caller::server("recovery")) else { return };
-        tokio::join!(
-            self.keeper().run(),
-            self.audit().clone().run(),
-            recovery::serve(&node, self.data_dir())
-        );
+    pub fn keep_users(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Ok(node) = self.node(&Caller::server("recovery")) else { return };
+            tokio::join!(
+                self.keeper().run(),
+                self.audit().clone().run(),
+                recovery::serve(&node, self.data_dir())
+            );
+        })
     }
 
     /// Appends the last audit records. It must run after the APIs have stopped, and before the node stops.

@@ -2,6 +2,7 @@
 
 use access::{Need, Record};
 use etcd::auth::Store;
+use futures_util::future::BoxFuture;
 use node::{Fact, FactOp};
 use types::{Applied, ErrorCode, Problem};
 
@@ -57,47 +58,59 @@ impl NodeHandle {
     }
 
     /// The current fact of a realm, for a caller with this permission.
-    pub(crate) async fn read_realm(&self, name: &str, need: &Need<'_>, what: &str) -> Result<Fact, Problem> {
-        let keeper = &self.running().keeper;
-        let fact = keeper.ask(name, FactOp::Get).await?;
-        // The permission is checked against users that are at least as new as the fact.
-        keeper.prove(PROOF_TIME_LIMIT).await?;
-        self.pass().check(what, std::slice::from_ref(need)).await?;
-        if keeper.is_enforced() {
-            return Err(Problem::not_applied(
-                ErrorCode::Conflict,
-                "access control is enforced, so this API no longer has users of its own",
-                "repeat the request, or use `quorate user`",
-            ));
-        }
-        Ok(fact)
+    pub(crate) fn read_realm<'a>(
+        &'a self,
+        name: &'a str,
+        need: &'a Need<'a>,
+        what: &'a str,
+    ) -> BoxFuture<'a, Result<Fact, Problem>> {
+        Box::pin(async move {
+            let keeper = &self.running().keeper;
+            let fact = keeper.ask(name, FactOp::Get).await?;
+            // The permission is checked against users that are at least as new as the fact.
+            keeper.prove(PROOF_TIME_LIMIT).await?;
+            self.pass().check(what, std::slice::from_ref(need)).await?;
+            if keeper.is_enforced() {
+                return Err(Problem::not_applied(
+                    ErrorCode::Conflict,
+                    "access control is enforced, so this API no longer has users of its own",
+                    "repeat the request, or use `quorate user`",
+                ));
+            }
+            Ok(fact)
+        })
     }
 
     /// Gives the record a new revision after a change of a realm, so that no import of the earlier realm can commit.
     /// It fails if access control is enforced by now, since the import may have missed the change.
-    async fn renew_record(&self) -> Result<(), Problem> {
-        let keeper = &self.running().keeper;
-        let mut fact = keeper.ask(RECORD_FACT, FactOp::Get).await?;
-        if fact.revision == 0 {
-            return Ok(());
-        }
-        if !Record::decode(&fact.value)?.is_enforced {
-            match keeper.ask(RECORD_FACT, FactOp::Put { value: fact.value, revision: fact.revision }).await {
-                // Another change has given the record a new revision.
-                Err(problem) if problem.code == ErrorCode::Conflict => {
-                    fact = keeper.ask(RECORD_FACT, FactOp::Get).await?;
-                }
-                stored => return stored.map(drop),
+    fn renew_record(&self) -> BoxFuture<'_, Result<(), Problem>> {
+        Box::pin(async move {
+            let keeper = &self.running().keeper;
+            let mut fact = keeper.ask(RECORD_FACT, FactOp::Get).await?;
+            if fact.revision == 0 {
+                return Ok(());
             }
-        }
-        if !Record::decode(&fact.value)?.is_enforced {
-            return Ok(());
-        }
-        Err(Problem::unknown(
-            ErrorCode::Unavailable,
-            "access control was enabled during this change, and its import may have missed the change",
-            "look for the change with `quorate user list`, and repeat it if it is missing",
-        ))
+            if !Record::decode(&fact.value)?.is_enforced {
+                match keeper
+                    .ask(RECORD_FACT, FactOp::Put { value: fact.value, revision: fact.revision })
+                    .await
+                {
+                    // Another change has given the record a new revision.
+                    Err(problem) if problem.code == ErrorCode::Conflict => {
+                        fact = keeper.ask(RECORD_FACT, FactOp::Get).await?;
+                    }
+                    stored => return stored.map(drop),
+                }
+            }
+            if !Record::decode(&fact.value)?.is_enforced {
+                return Ok(());
+            }
+            Err(Problem::unknown(
+                ErrorCode::Unavailable,
+                "access control was enabled during this change, and its import may have missed the change",
+                "look for the change with `quorate user list`, and repeat it if it is missing",
+            ))
+        })
     }
 
     /// Changes the fact of a realm by compare-and-set, after an audit record.

@@ -16,13 +16,10 @@ use host::disk::{ROOT_ANSWER_FILE, ROOT_REQUEST_FILE};
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use storage::STATE_FILE;
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 use types::{ErrorCode, Problem};
 
-use crate::{access::NewToken, handle::NodeHandle};
+use crate::{access::NewToken, handle::NodeHandle, tasks::spawn_blocking};
 
 /// Interval at which the node looks for a request.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

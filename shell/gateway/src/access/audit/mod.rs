@@ -22,11 +22,11 @@ use std::{
 
 use access::Credential;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use host::{log_limit::LogLimit, run::NodeLink};
 use keyspace::IdempotencyKey;
 use tokio::{
     sync::Notify,
-    task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
 use types::{Applied, ErrorCode, NodeId, Problem};
@@ -37,7 +37,7 @@ use self::{
     buffer::{Buffer, Moment},
     marker::Marker,
 };
-use crate::caller::Caller;
+use crate::{caller::Caller, tasks::spawn_blocking};
 
 /// Pause between two flushes of the buffer.
 const FLUSH_PAUSE: Duration = Duration::from_millis(250);
@@ -151,32 +151,34 @@ impl Audit {
     }
 
     /// Commits the record of a call that is about to run. After an error, the call must not run.
-    pub(crate) async fn record(&self, event: Event) -> Result<(), Problem> {
-        let record = self.encode(&event);
-        if !event.creates_log && !self.is_active.load(Ordering::Relaxed) {
-            log(&record);
-            return Ok(());
-        }
-        match self.append(&self.batch(vec![record.clone()])).await {
-            Ok(()) => {
-                // The stream exists now, so it also gets the failure of a first change.
-                self.activate();
-                Ok(())
-            }
-            Err(problem) if problem.code == ErrorCode::NoSpace && event.frees_space => {
+    pub(crate) fn record(&self, event: Event) -> BoxFuture<'_, Result<(), Problem>> {
+        Box::pin(async move {
+            let record = self.encode(&event);
+            if !event.creates_log && !self.is_active.load(Ordering::Relaxed) {
                 log(&record);
-                self.note(event);
-                Ok(())
+                return Ok(());
             }
-            Err(problem) => {
-                // The first record may still be committed.
-                if problem.applied != Applied::NotApplied {
-                    self.note(event.with_outcome(Outcome::Failed));
+            match self.append(&self.batch(vec![record.clone()])).await {
+                Ok(()) => {
+                    // The stream exists now, so it also gets the failure of a first change.
+                    self.activate();
+                    Ok(())
                 }
-                let message = format!("the audit log cannot record the call: {}", problem.message);
-                Err(Problem { applied: Applied::NotApplied, message, ..problem })
+                Err(problem) if problem.code == ErrorCode::NoSpace && event.frees_space => {
+                    log(&record);
+                    self.note(event);
+                    Ok(())
+                }
+                Err(problem) => {
+                    // The first record may still be committed.
+                    if problem.applied != Applied::NotApplied {
+                        self.note(event.with_outcome(Outcome::Failed));
+                    }
+                    let message = format!("the audit log cannot record the call: {}", problem.message);
+                    Err(Problem { applied: Applied::NotApplied, message, ..problem })
+                }
             }
-        }
+        })
     }
 
     /// Appends the buffered records until the log is closed.
@@ -202,20 +204,22 @@ impl Audit {
     }
 
     /// Appends the last records of a stopping node. If that fails, the node's next start reports a gap.
-    pub(crate) async fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
-        self.changed.notify_one();
-        if !self.is_active.load(Ordering::Relaxed) {
-            return;
-        }
-        self.buffer().end_period();
-        let flush = async { self.flush(&mut *self.unconfirmed.lock().await).await };
-        if let Ok(Ok(())) = timeout(CLOSE_TIME_LIMIT, flush).await {
-            self.change_marker(Marker::remove).await;
-        } else {
-            tracing::warn!("the last audit records were not appended; the next start records a gap");
-            self.change_marker(Marker::create).await;
-        }
+    pub(crate) fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.is_closed.store(true, Ordering::Relaxed);
+            self.changed.notify_one();
+            if !self.is_active.load(Ordering::Relaxed) {
+                return;
+            }
+            self.buffer().end_period();
+            let flush = async { self.flush(&mut *self.unconfirmed.lock().await).await };
+            if let Ok(Ok(())) = timeout(CLOSE_TIME_LIMIT, flush).await {
+                self.change_marker(Marker::remove).await;
+            } else {
+                tracing::warn!("the last audit records were not appended; the next start records a gap");
+                self.change_marker(Marker::create).await;
+            }
+        })
     }
 
     /// Appends batches until the buffer is empty. A batch that fails is sent again first, under the same key.
