@@ -3,9 +3,8 @@
 use std::convert::Infallible;
 
 use axum::{
-    Extension, Json, Router,
+    Json, Router,
     body::Body,
-    handler::Handler,
     http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header},
     response::{IntoResponse, Response},
 };
@@ -37,10 +36,6 @@ const AT_ONCE: usize = 32;
 /// Headers that each request takes from the batch unless it has its own.
 const INHERITED: [HeaderName; 3] = [options::SESSION, options::CLIENT, options::PRIORITY];
 
-/// The routes that a batch may use.
-#[derive(Clone)]
-struct BatchRouter(Router);
-
 /// The batch's deadline, for requests that may wait beyond their own time limit.
 #[derive(Clone, Copy)]
 pub(super) struct Deadline(pub(super) Instant);
@@ -48,29 +43,24 @@ pub(super) struct Deadline(pub(super) Instant);
 /// The route of batches, whose requests the router `parts` serves.
 pub(super) fn routes(parts: Router) -> Vec<Route> {
     let summary = "Send many independent requests in one HTTP request; they run concurrently";
+    let handler = |state, extensions, uri, headers, body| post(state, parts, extensions, uri, headers, body);
     vec![
-        Route::new(
-            Method::POST,
-            "/v1/batch",
-            post.layer(Extension(BatchRouter(parts))),
-            "sendBatch",
-            summary,
-        )
-        .parameters(&[SESSION, CLIENT, DEADLINE])
-        .body(Content::json::<Batch>(""))
-        .response(
-            200,
-            Content::json::<BatchAnswer>("A response to each request, in the order of the requests."),
-        )
-        .errors(&[400, 429])
-        .not_in_batches(),
+        Route::new(Method::POST, "/v1/batch", handler, "sendBatch", summary)
+            .parameters(&[SESSION, CLIENT, DEADLINE])
+            .body(Content::json::<Batch>(""))
+            .response(
+                200,
+                Content::json::<BatchAnswer>("A response to each request, in the order of the requests."),
+            )
+            .errors(&[400, 429])
+            .not_in_batches(),
     ]
 }
 
 /// `POST /v1/batch`.
 async fn post(
     state: RequestState,
-    Extension(BatchRouter(parts)): Extension<BatchRouter>,
+    parts: Router,
     extensions: Extensions,
     uri: Uri,
     headers: HeaderMap,

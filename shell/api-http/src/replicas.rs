@@ -6,13 +6,12 @@ use axum::{
     http::{Method, StatusCode, Uri},
     response::{IntoResponse, Response},
 };
-use gateway::{ReplicaView, Scrub};
+use gateway::{ReplicaView, Scrub, tasks::spawn_blocking};
 use node::{
     ComparisonResult, GroupStatus, LeaderlessStatus, PaxosStatus, PeerReplica, ReplicaStatus,
     degrade::ProvisionalStatus,
 };
 use quorate_api::replicas::{self as api, RebuildStarted, ReplicaHash, Verification};
-use tokio::task::spawn_blocking;
 use types::{ErrorCode, NodeId, Problem};
 
 use crate::{

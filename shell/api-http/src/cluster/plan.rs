@@ -5,13 +5,14 @@ use axum::{
     body::Body,
     http::{HeaderMap, StatusCode, Uri},
 };
+use gateway::tasks::spawn_blocking;
 use planner::{Answer, FaultError, Faults, Loss, NodePlan, Plan};
 use quorate_api::{
     plan::{KeyspacePrediction, NodePrediction, PlanRequest, PredictedAnswer, PredictedLoss, Prediction},
     strict::Object,
 };
 use survey::plan::Cluster;
-use tokio::{task::spawn_blocking, time::Instant};
+use tokio::time::Instant;
 use types::{ErrorCode, NodeId, Problem};
 
 use crate::{HttpProblem, RequestState, body, params};

@@ -2,18 +2,20 @@
 //! cannot be served without being described.
 
 mod content;
+mod handler;
 pub(crate) mod parameters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{
     Router,
-    handler::Handler,
+    extract::FromRequest,
     http::Method,
     routing::{MethodFilter, MethodRouter},
 };
 
 pub(crate) use content::{Content, ResponseHeaders};
+use handler::{AnyHandler, Handler};
 pub(crate) use parameters::Parameter;
 
 /// Error statuses of most reads in a keyspace.
@@ -35,7 +37,7 @@ pub(crate) struct Route {
     pub(crate) errors: BTreeSet<u16>,
     pub(crate) is_batchable: bool,
     may_end_empty: bool,
-    add_handler: Box<dyn Fn(MethodRouter) -> MethodRouter>,
+    handler: AnyHandler,
 }
 
 /// The body of a route's requests.
@@ -47,14 +49,23 @@ pub(crate) struct RequestBody {
 impl Route {
     /// A route without parameters and responses. The summary is a sentence without its last full stop. A route with
     /// the method `GET` also serves `HEAD`.
-    pub(crate) fn new<H: Handler<T, ()>, T: 'static>(
+    pub(crate) fn new<A: FromRequest<(), M> + Send + 'static, M: 'static>(
         method: Method,
         path: &'static str,
-        handler: H,
+        handler: impl Handler<A>,
         operation_id: &'static str,
         summary: &'static str,
     ) -> Route {
-        let filter = MethodFilter::try_from(method.clone()).expect("routes have standard methods");
+        Route::of_any(method, path, AnyHandler::new(handler), operation_id, summary)
+    }
+
+    fn of_any(
+        method: Method,
+        path: &'static str,
+        handler: AnyHandler,
+        operation_id: &'static str,
+        summary: &'static str,
+    ) -> Route {
         Route {
             method,
             path,
@@ -67,7 +78,7 @@ impl Route {
             errors: BTreeSet::from([405]),
             is_batchable: true,
             may_end_empty: false,
-            add_handler: Box::new(move |methods| methods.on(filter, handler.clone())),
+            handler,
         }
     }
 
@@ -122,10 +133,11 @@ const BODY_ERRORS: &[u16] = &[408, 413];
 pub(crate) fn router(routes: impl IntoIterator<Item = Route>) -> Router {
     let mut paths: BTreeMap<&str, MethodRouter> = BTreeMap::new();
     for route in routes {
+        let filter = MethodFilter::try_from(route.method).expect("routes have standard methods");
         let empty = route.path.rsplit_once("{*").filter(|_| route.may_end_empty).map(|(empty, _)| empty);
         for path in empty.into_iter().chain([route.path]) {
             let methods = paths.remove(path).unwrap_or_default();
-            paths.insert(path, (route.add_handler)(methods));
+            paths.insert(path, methods.on_service(filter, route.handler.clone()));
         }
     }
     paths.into_iter().fold(Router::new(), |router, (path, methods)| router.route(path, methods))
