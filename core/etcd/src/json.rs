@@ -53,16 +53,26 @@ impl EndOfObject {
 /// # Errors
 /// If the JSON is not such a message, with the reason.
 pub fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Refused> {
-    let decoded = serde_json::from_slice(json).or_else(|error| {
-        // A null stands for an omitted field, which the messages' decoders do not accept for every field.
-        if !json.windows(4).any(|word| word == b"null") {
-            return Err(error);
-        }
-        let mut value = serde_json::from_slice(json)?;
-        leave_nulls_out(&mut value);
-        serde_json::from_value(value)
-    });
-    decoded.map_err(|error| Refused::new(Code::InvalidArgument, error.to_string()))
+    serde_json::from_slice(json).or_else(|error| {
+        // The second attempt also reads text, so that each message's decoder is compiled only once.
+        serde_json::from_slice(&without_nulls(json, error)?).map_err(without_position)
+    })
+}
+
+/// A null stands for an omitted field, which the messages' decoders do not accept for every field. A message without
+/// nulls keeps its error.
+fn without_nulls(json: &[u8], error: serde_json::Error) -> Result<Vec<u8>, Refused> {
+    let has_null = json.windows(4).any(|word| word == b"null");
+    let parsed = if has_null { serde_json::from_slice(json) } else { Err(error) };
+    let mut value: Value = parsed.map_err(|error| Refused::new(Code::InvalidArgument, error.to_string()))?;
+    leave_nulls_out(&mut value);
+    Ok(value.to_string().into_bytes())
+}
+
+/// The error for a text that the client did not send in this form.
+fn without_position(error: serde_json::Error) -> Refused {
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    Refused::new(Code::InvalidArgument, error.to_string().trim_end_matches(&position).to_owned())
 }
 
 fn leave_nulls_out(value: &mut Value) {

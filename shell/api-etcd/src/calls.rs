@@ -4,17 +4,18 @@
 //! each call.
 
 use std::{
+    collections::HashMap,
     convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
 };
 
 use axum::{
-    Router,
     body::Body,
     http::{Request, Response},
 };
 use futures_util::future::BoxFuture;
+use gateway::connections::Stopped;
 use http_body_util::Either;
 use tonic::Status;
 use tower::Service;
@@ -26,6 +27,7 @@ use super::{
     door::Door,
     kv::Kv,
     leader, messages,
+    methods::{self, Method},
     receipt::{ReceiptTrailers, ResponseExtras},
     sending::{Content, OutgoingResponse},
 };
@@ -35,20 +37,21 @@ use crate::metrics::GrpcMetrics;
 pub(super) type AnyBody = Either<OutgoingResponse, Body>;
 
 /// All gRPC services. Clones share them.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Services(Arc<Inner>);
 
-#[derive(Debug)]
 struct Inner {
     door: Door,
     kv: Arc<Kv>,
-    /// Routes of all services, `KV` included.
-    router: Router,
+    /// The methods of all services, `KV` included.
+    methods: HashMap<&'static str, Method>,
+    stopped: Stopped,
 }
 
 impl Services {
-    pub fn new(door: Door, kv: Arc<Kv>, router: Router) -> Services {
-        Services(Arc::new(Inner { door, kv, router }))
+    pub fn new(door: Door, stopped: Stopped) -> Services {
+        let kv = Arc::new(Kv::new(door.clone()));
+        Services(Arc::new(Inner { methods: methods::all(&door, kv.clone()), door, kv, stopped }))
     }
 
     /// Responds to a call.
@@ -87,16 +90,10 @@ impl Inner {
         }
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(connection.clone());
-        // Boxed, so that the future of a direct call stays small.
-        Box::pin(self.route(messages::plain(request, is_compressed, received.clone()), sending)).await
-    }
-
-    async fn route(
-        &self,
-        request: Request<Body>,
-        sending: &mut OutgoingResponse,
-    ) -> Result<Response<Content>, Status> {
-        let Ok(mut response) = self.router.clone().call(request).await;
+        request.extensions_mut().insert(self.stopped.clone());
+        // An unknown method has no metrics, and was rejected.
+        let method = &self.methods[request.uri().path()];
+        let mut response = method(messages::plain(request, is_compressed, received.clone())).await;
         let mut trailing = ResponseExtras::take(response.extensions_mut());
         let long = trailing.as_mut().and_then(ResponseExtras::take_long_body);
         sending.end_with(trailing);
@@ -105,7 +102,7 @@ impl Inner {
 }
 
 /// For the JSON gateway, which adds the connection to its requests.
-impl Service<Request<Body>> for Services {
+impl Service<Request<tonic::body::Body>> for Services {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -114,8 +111,8 @@ impl Service<Request<Body>> for Services {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let services = self.clone();
+    fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
+        let (services, request) = (self.clone(), request.map(Body::new));
         Box::pin(async move {
             Ok(services.answer(&Connection::of(request.extensions()), request).await.map(Body::new))
         })

@@ -1,7 +1,7 @@
 //! Direct calls: unary calls of `KV` whose message arrives in one piece, uncompressed.
 //!
-//! Most calls are direct. They are decoded and encoded here, without the router and without tonic's two buffers of
-//! 8 KiB. tonic gets every other call, and so reports all errors of the protocol.
+//! Most calls are direct. They are decoded and encoded here, without tonic's two buffers of 8 KiB. tonic gets
+//! every other call, and so reports all errors of the protocol.
 
 use axum::{body::Body, http::Request};
 use bytes::Bytes;

@@ -62,7 +62,7 @@ impl health_server::Health for Health {
                 () = sender.closed() => {}
             }
         };
-        tokio::spawn(watch);
+        gateway::tasks::spawn(watch);
         Ok(Response::new(ReceiverStream::new(responses)))
     }
 }

@@ -80,7 +80,7 @@ pub(super) async fn hold(
     let acquisition =
         Acquisition { door: door.clone(), call, stopped, wanted, granted: false, lease: None, token: None };
     // A separate task, which has to clean up even if the caller no longer waits.
-    tokio::spawn(acquisition.run(answer));
+    gateway::tasks::spawn(acquisition.run(answer));
     answered.await.unwrap_or_else(|_| Err(refused(error::STOPPED)))
 }
 

@@ -14,17 +14,16 @@ use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
 use super::{
-    App, Door,
+    App, Door, Services,
     auth::Connection,
     http2::{self, Responder},
     opening::PeekedStream,
-    services,
 };
 
 /// Serves the etcd API of a keyspace on this port. `progress_every` is the interval of progress notifications.
 pub fn serve(port: Port, gateway: Gateway, keyspace: String, progress_every: Duration) -> Server {
     let door = Door::new(gateway, keyspace, progress_every);
-    Server::start(port, |stopped| App::new(services(&door, stopped), &door))
+    Server::start(port, |stopped| App::new(Services::new(door.clone(), stopped), &door))
 }
 
 impl Protocol for App {

@@ -40,11 +40,9 @@ impl Auth {
         Auth { door }
     }
 
-    /// The call and the message of a request by an administrator of the keyspace.
-    async fn of_admin<T>(&self, request: Request<T>) -> Result<(Call, T), Status> {
-        let (call, message) = plain(request);
-        self.door.check_role(&call, users::admin(&self.door)).await?;
-        Ok((call, message))
+    /// Checks that the caller is an administrator of the keyspace.
+    async fn check_admin(&self, call: &Call) -> Result<(), Status> {
+        self.door.check_role(call, users::admin(&self.door)).await
     }
 
     /// The caller's name, if it can be one of the users that etcd's clients see.
@@ -66,7 +64,7 @@ impl Auth {
         &self,
         call: &Call,
         what: String,
-        change: impl Fn(&mut Store) -> Result<(), Refused> + Send + Sync,
+        change: users::Edit<'_>,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         // The change may end the caller's own login.
         let header = self.header(call).await;
@@ -108,7 +106,8 @@ type Answer<T> = Result<Response<T>, Status>;
 #[tonic::async_trait]
 impl auth_server::Auth for Auth {
     async fn auth_enable(&self, request: Request<pb::AuthEnableRequest>) -> Answer<pb::AuthEnableResponse> {
-        let (call, _) = self.of_admin(request).await?;
+        let (call, _) = plain(request);
+        self.check_admin(&call).await?;
         let is_enforced = self.door.gateway().is_enforced();
         let secret = entropy().map_err(|problem| status(&problem))?;
         let enable = |store: &mut Store| {
@@ -118,7 +117,7 @@ impl auth_server::Auth for Auth {
             }
             store.enable(secret.to_vec())
         };
-        let header = self.change(&call, "enable authentication".to_owned(), enable).await?;
+        let header = self.change(&call, "enable authentication".to_owned(), &enable).await?;
         Ok(Response::new(pb::AuthEnableResponse { header }))
     }
 
@@ -133,12 +132,13 @@ impl auth_server::Auth for Auth {
             store.disable();
             Ok(())
         };
-        let header = self.change(&call, "disable authentication".to_owned(), disable).await?;
+        let header = self.change(&call, "disable authentication".to_owned(), &disable).await?;
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
     async fn auth_status(&self, request: Request<pb::AuthStatusRequest>) -> Answer<pb::AuthStatusResponse> {
-        let (call, _) = self.of_admin(request).await?;
+        let (call, _) = plain(request);
+        self.check_admin(&call).await?;
         let store = users::read(&self.door, &call).await?;
         let auth_revision = match self.door.gateway().is_enforced() {
             true => self.door.node(&call.caller)?.access_revision(),
@@ -176,12 +176,13 @@ impl auth_server::Auth for Auth {
     }
 
     async fn user_add(&self, request: Request<pb::AuthUserAddRequest>) -> Answer<pb::AuthUserAddResponse> {
-        let (call, user) = self.of_admin(request).await?;
+        let (call, user) = plain(request);
+        self.check_admin(&call).await?;
         let pb::AuthUserAddRequest { name, password, options, hashed_password } = user;
         let by_certificate = options.is_some_and(|options| options.no_password);
         let hash = if by_certificate { None } else { Some(self.hashed(&password, &hashed_password).await?) };
         let what = format!("add user {name:?}");
-        let header = self.change(&call, what, |store| store.add_user(&name, hash.clone())).await?;
+        let header = self.change(&call, what, &|store| store.add_user(&name, hash.clone())).await?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
@@ -192,7 +193,7 @@ impl auth_server::Auth for Auth {
             return Err(refused(USER_NOT_FOUND));
         }
         if self.own_name(&call) != Some(name.as_str()) {
-            self.door.check_role(&call, users::admin(&self.door)).await?;
+            self.check_admin(&call).await?;
         }
         let store = users::read(&self.door, &call).await?;
         let roles = store.user(&name).ok_or_else(|| refused(USER_NOT_FOUND))?.roles.iter().cloned().collect();
@@ -200,7 +201,8 @@ impl auth_server::Auth for Auth {
     }
 
     async fn user_list(&self, request: Request<pb::AuthUserListRequest>) -> Answer<pb::AuthUserListResponse> {
-        let (call, _) = self.of_admin(request).await?;
+        let (call, _) = plain(request);
+        self.check_admin(&call).await?;
         let users = users::read(&self.door, &call).await?.users();
         Ok(Response::new(pb::AuthUserListResponse { header: self.header(&call).await, users }))
     }
@@ -209,9 +211,10 @@ impl auth_server::Auth for Auth {
         &self,
         request: Request<pb::AuthUserDeleteRequest>,
     ) -> Answer<pb::AuthUserDeleteResponse> {
-        let (call, pb::AuthUserDeleteRequest { name }) = self.of_admin(request).await?;
+        let (call, pb::AuthUserDeleteRequest { name }) = plain(request);
+        self.check_admin(&call).await?;
         let header =
-            self.change(&call, format!("remove user {name:?}"), |store| store.delete_user(&name)).await?;
+            self.change(&call, format!("remove user {name:?}"), &|store| store.delete_user(&name)).await?;
         Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
 
@@ -219,11 +222,12 @@ impl auth_server::Auth for Auth {
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Answer<pb::AuthUserChangePasswordResponse> {
-        let (call, change) = self.of_admin(request).await?;
+        let (call, change) = plain(request);
+        self.check_admin(&call).await?;
         let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = change;
         let hash = self.hashed(&password, &hashed_password).await?;
         let what = format!("change the password of user {name:?}");
-        let header = self.change(&call, what, |store| store.change_password(&name, hash.clone())).await?;
+        let header = self.change(&call, what, &|store| store.change_password(&name, hash.clone())).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
@@ -231,9 +235,10 @@ impl auth_server::Auth for Auth {
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Answer<pb::AuthUserGrantRoleResponse> {
-        let (call, pb::AuthUserGrantRoleRequest { user, role }) = self.of_admin(request).await?;
+        let (call, pb::AuthUserGrantRoleRequest { user, role }) = plain(request);
+        self.check_admin(&call).await?;
         let what = format!("give role {role:?} to user {user:?}");
-        let header = self.change(&call, what, |store| store.grant_role(&user, &role)).await?;
+        let header = self.change(&call, what, &|store| store.grant_role(&user, &role)).await?;
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }
 
@@ -241,15 +246,17 @@ impl auth_server::Auth for Auth {
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Answer<pb::AuthUserRevokeRoleResponse> {
-        let (call, pb::AuthUserRevokeRoleRequest { name, role }) = self.of_admin(request).await?;
+        let (call, pb::AuthUserRevokeRoleRequest { name, role }) = plain(request);
+        self.check_admin(&call).await?;
         let what = format!("take role {role:?} from user {name:?}");
-        let header = self.change(&call, what, |store| store.revoke_role(&name, &role)).await?;
+        let header = self.change(&call, what, &|store| store.revoke_role(&name, &role)).await?;
         Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
     }
 
     async fn role_add(&self, request: Request<pb::AuthRoleAddRequest>) -> Answer<pb::AuthRoleAddResponse> {
-        let (call, pb::AuthRoleAddRequest { name }) = self.of_admin(request).await?;
-        let header = self.change(&call, format!("add role {name:?}"), |store| store.add_role(&name)).await?;
+        let (call, pb::AuthRoleAddRequest { name }) = plain(request);
+        self.check_admin(&call).await?;
+        let header = self.change(&call, format!("add role {name:?}"), &|store| store.add_role(&name)).await?;
         Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
@@ -263,7 +270,7 @@ impl auth_server::Auth for Auth {
         let store = match store {
             Some(store) => store,
             None => {
-                self.door.check_role(&call, users::admin(&self.door)).await?;
+                self.check_admin(&call).await?;
                 users::read(&self.door, &call).await?
             }
         };
@@ -272,7 +279,8 @@ impl auth_server::Auth for Auth {
     }
 
     async fn role_list(&self, request: Request<pb::AuthRoleListRequest>) -> Answer<pb::AuthRoleListResponse> {
-        let (call, _) = self.of_admin(request).await?;
+        let (call, _) = plain(request);
+        self.check_admin(&call).await?;
         let roles = users::read(&self.door, &call).await?.roles();
         Ok(Response::new(pb::AuthRoleListResponse { header: self.header(&call).await, roles }))
     }
@@ -281,9 +289,10 @@ impl auth_server::Auth for Auth {
         &self,
         request: Request<pb::AuthRoleDeleteRequest>,
     ) -> Answer<pb::AuthRoleDeleteResponse> {
-        let (call, pb::AuthRoleDeleteRequest { role }) = self.of_admin(request).await?;
+        let (call, pb::AuthRoleDeleteRequest { role }) = plain(request);
+        self.check_admin(&call).await?;
         let header =
-            self.change(&call, format!("remove role {role:?}"), |store| store.delete_role(&role)).await?;
+            self.change(&call, format!("remove role {role:?}"), &|store| store.delete_role(&role)).await?;
         Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
     }
 
@@ -291,7 +300,8 @@ impl auth_server::Auth for Auth {
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Answer<pb::AuthRoleGrantPermissionResponse> {
-        let (call, pb::AuthRoleGrantPermissionRequest { name, perm }) = self.of_admin(request).await?;
+        let (call, pb::AuthRoleGrantPermissionRequest { name, perm }) = plain(request);
+        self.check_admin(&call).await?;
         let permission = perm.ok_or_else(|| refused(PERMISSION_NOT_GIVEN))?;
         let kind = Type::try_from(permission.perm_type).map_err(|_| {
             let message = "quorate: the permission type is invalid; use READ, WRITE or READWRITE";
@@ -299,7 +309,7 @@ impl auth_server::Auth for Auth {
         })?;
         let what = format!("grant {} on {} to role {name:?}", kind.as_str_name(), keys_text(&permission));
         let header =
-            self.change(&call, what, |store| store.grant_permission(&name, permission.clone())).await?;
+            self.change(&call, what, &|store| store.grant_permission(&name, permission.clone())).await?;
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
@@ -307,11 +317,11 @@ impl auth_server::Auth for Auth {
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Answer<pb::AuthRoleRevokePermissionResponse> {
-        let (call, pb::AuthRoleRevokePermissionRequest { role, key, range_end }) =
-            self.of_admin(request).await?;
+        let (call, pb::AuthRoleRevokePermissionRequest { role, key, range_end }) = plain(request);
+        self.check_admin(&call).await?;
         let permission = Permission { perm_type: 0, key, range_end };
         let what = format!("revoke {} from role {role:?}", keys_text(&permission));
-        let header = self.change(&call, what, |store| store.revoke_permission(&role, &permission)).await?;
+        let header = self.change(&call, what, &|store| store.revoke_permission(&role, &permission)).await?;
         Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 }

@@ -16,6 +16,9 @@ use crate::{
     door::{Door, refused},
 };
 
+/// A change of the users and roles.
+pub(super) type Edit<'a> = &'a (dyn Fn(&mut Store) -> Result<(), Refused> + Sync);
+
 /// Reason why a change was not made.
 enum ChangeError {
     Rule(Refused),
@@ -45,17 +48,12 @@ pub(super) async fn read(door: &Door, call: &Call) -> Result<Store, Status> {
 
 /// Changes the users and roles atomically. `change` may run on several versions. `what` describes a change of the
 /// API's own users for the audit log.
-pub(super) async fn change(
-    door: &Door,
-    call: &Call,
-    what: &str,
-    change: impl Fn(&mut Store) -> Result<(), Refused> + Send + Sync,
-) -> Result<(), Status> {
+pub(super) async fn change(door: &Door, call: &Call, what: &str, change: Edit<'_>) -> Result<(), Status> {
     let node = door.node(&call.caller)?;
     let changed = if door.gateway().is_enforced() {
         let broken_rule = OnceLock::new();
         let changed = node.change_users(|record: &Record| {
-            changes(record, door.keyspace(), &change).map_err(|rule| {
+            changes(record, door.keyspace(), change).map_err(|rule| {
                 let message = broken_rule.get_or_init(|| rule).message.to_string();
                 Problem::not_applied(ErrorCode::InvalidArgument, message, "correct the request")
             })
@@ -74,11 +72,7 @@ pub(super) async fn change(
 }
 
 /// The changes of the record that have the effect of `change` on the keyspace's users and roles.
-fn changes(
-    record: &Record,
-    keyspace: &str,
-    change: impl Fn(&mut Store) -> Result<(), Refused>,
-) -> Result<Vec<Change>, Refused> {
+fn changes(record: &Record, keyspace: &str, change: Edit<'_>) -> Result<Vec<Change>, Refused> {
     let before = Store::of_record(record, keyspace);
     let mut after = before.clone();
     change(&mut after)?;

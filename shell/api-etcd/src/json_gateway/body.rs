@@ -5,10 +5,10 @@ use std::{sync::Arc, time::Duration};
 
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
-use etcd::json::{EndOfObject, decode};
+use etcd::{error::Refused, json::EndOfObject};
+use futures_util::FutureExt;
 use gateway::rejected_body::discard;
 use http_body_util::BodyExt;
-use serde::de::DeserializeOwned;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
@@ -22,6 +22,9 @@ use crate::door::refused;
 const MESSAGE_BYTES_MAX: usize = ETCD_REQUEST_BYTES_MAX / 3 * 4 + 64 * 1024;
 /// Time limit from a message's first byte to its last.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Decodes a message from JSON.
+pub(super) type Decode<T> = fn(&[u8]) -> Result<T, Refused>;
 
 /// The messages of one body.
 #[derive(Debug)]
@@ -39,25 +42,23 @@ impl Messages {
     }
 
     /// The single message of a call, which must arrive at once; `None` for an empty body.
-    pub(super) async fn only<T: DeserializeOwned>(mut self) -> Result<Option<T>, Status> {
-        timeout(MESSAGE_TIMEOUT, self.first()).await.unwrap_or_else(|_| Err(too_slow()))
+    pub(super) async fn only<T>(mut self, decode: Decode<T>) -> Result<Option<T>, Status> {
+        timeout(MESSAGE_TIMEOUT, self.first(decode)).await.unwrap_or_else(|_| Err(too_slow()))
     }
 
     /// Like [`Messages::next`], for a message whose error becomes the response. The rest of a rejected body is
     /// [discarded](gateway::rejected_body).
-    pub(super) async fn first<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Status> {
-        let message = self.next().await;
+    pub(super) async fn first<T>(&mut self, decode: Decode<T>) -> Result<Option<T>, Status> {
+        let message = self.next(decode).await;
         if message.as_ref().is_err_and(|status| status.code() != Code::DeadlineExceeded) {
-            tokio::spawn(timeout(
-                MESSAGE_TIMEOUT,
-                discard(std::mem::take(&mut self.body), MESSAGE_BYTES_MAX),
-            ));
+            let rest = discard(std::mem::take(&mut self.body), MESSAGE_BYTES_MAX);
+            gateway::tasks::spawn(timeout(MESSAGE_TIMEOUT, rest).map(drop));
         }
         message
     }
 
     /// The next message, which may begin at any time; `None` at the end of the body.
-    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Status> {
+    pub(super) async fn next<T>(&mut self, decode: Decode<T>) -> Result<Option<T>, Status> {
         self.skip_blanks();
         while self.buffer.is_empty() {
             if !self.receive().await? {

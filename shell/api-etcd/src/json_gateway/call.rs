@@ -1,7 +1,6 @@
 //! Runs one call of a gRPC service for the gateway.
 
 use axum::{
-    Router,
     body::Body,
     extract::Request,
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, uri::PathAndQuery},
@@ -12,105 +11,138 @@ use futures_util::{StreamExt, stream};
 use prost::Message;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
-use tokio_stream::Stream;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
     Code, Status, Streaming,
     client::Grpc,
     metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap},
 };
-use tonic_prost::ProstCodec;
 
-use super::{JsonGateway, body::Messages, failure};
-use crate::call::OWN_PREFIX;
+use super::{
+    JsonGateway,
+    body::{Decode, Messages},
+    failure,
+};
+use crate::{
+    call::OWN_PREFIX,
+    codec::{AnyCodec, AnyMessage, decode},
+};
 
 /// Headers with this prefix become metadata, under the rest of their name (grpc-gateway's `MetadataHeaderPrefix`).
 const METADATA_PREFIX: &str = "grpc-metadata-";
 /// Longest response that becomes one JSON object. The object is completely in memory while it is sent, and several
 /// times as long. gRPC responses have no such limit.
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Capacity that most responses do not outgrow.
+const JSON_BYTES: usize = 512;
 /// Messages of a request stream that the service has not taken yet.
 const ASKED_MAX: usize = 1;
 
-/// A call with one request and one response.
-pub(super) async fn unary<Q, A>(gateway: &JsonGateway, method: &'static str, request: Request) -> Response
-where
-    Q: Message + Default + DeserializeOwned + 'static,
-    A: Message + Default + Serialize + 'static,
-{
-    let answered = async {
-        let request = one::<Q>(gateway, request).await?;
-        let mut grpc = ready(gateway).await;
-        let path = PathAndQuery::from_static(method);
-        grpc.unary(request, path, ProstCodec::<Q, A>::default()).await.map_err(say_how_long)
-    };
-    match answered.await {
-        Ok(answer) => {
-            let json = serde_json::to_vec(answer.get_ref()).expect("a message is plain data");
-            respond(StatusCode::OK, answer.metadata(), Body::from(json))
+/// The sides of a method that send a stream.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    /// One request and one response.
+    Unary,
+    /// One request and a stream of responses.
+    Stream,
+    /// Streams of requests and responses.
+    Streams,
+}
+
+/// A gRPC method, with the conversions of its messages. Only the conversions are compiled for each method.
+#[derive(Clone, Copy)]
+pub(super) struct JsonMethod {
+    path: &'static str,
+    kind: Kind,
+    parse: Decode<AnyMessage>,
+    /// Appends a response as JSON.
+    print: fn(Bytes, &mut Vec<u8>) -> Result<(), Status>,
+}
+
+impl JsonMethod {
+    pub fn new<Q, A>(path: &'static str, kind: Kind) -> JsonMethod
+    where
+        Q: Message + DeserializeOwned + 'static,
+        A: Message + Default + Serialize,
+    {
+        JsonMethod {
+            path,
+            kind,
+            parse: |json| etcd::json::decode::<Q>(json).map(AnyMessage::new),
+            print: |message, json| {
+                serde_json::to_writer(json, &decode::<A>(message)?).expect("a message is plain data");
+                Ok(())
+            },
         }
-        Err(status) => failure::response(&status),
     }
-}
 
-/// A call with one request and a stream of responses.
-pub(super) async fn stream<Q, A>(gateway: &JsonGateway, method: &'static str, request: Request) -> Response
-where
-    Q: Message + Default + DeserializeOwned + 'static,
-    A: Message + Default + Serialize + 'static,
-{
-    let answered = async {
-        let request = one::<Q>(gateway, request).await?;
-        let mut grpc = ready(gateway).await;
-        let path = PathAndQuery::from_static(method);
-        grpc.server_streaming(request, path, ProstCodec::<Q, A>::default()).await
-    };
-    match answered.await {
-        Ok(answers) => lines(answers).await,
-        Err(status) => failure::response(&status),
+    /// Responds to a call.
+    pub async fn call(self, gateway: JsonGateway, request: Request) -> Response {
+        self.try_call(gateway, request).await.unwrap_or_else(|status| failure::response(&status))
     }
-}
 
-/// A call with streams of requests and responses. The first request must be valid before the call begins. A later
-/// invalid request ends the request stream, and the earlier ones still get their responses.
-pub(super) async fn streams<Q, A>(gateway: &JsonGateway, method: &'static str, request: Request) -> Response
-where
-    Q: Message + Default + DeserializeOwned + 'static,
-    A: Message + Default + Serialize + 'static,
-{
-    let answered = async {
-        let metadata = metadata(request.headers());
+    async fn try_call(self, gateway: JsonGateway, request: Request) -> Result<Response, Status> {
+        let mut head = tonic::Request::from_parts(metadata(request.headers()), Default::default(), ());
+        head.extensions_mut().insert(gateway.connection);
         let mut messages = Messages::new(request.into_body(), gateway.door.gateway().body_room().clone());
-        let first = messages.first::<Q>().await?;
-        let mut grpc = ready(gateway).await;
-        let request = with(gateway, metadata, asked(first, messages));
-        let path = PathAndQuery::from_static(method);
-        grpc.streaming(request, path, ProstCodec::<Q, A>::default()).await
-    };
-    match answered.await {
-        Ok(answers) => lines(answers).await,
-        Err(status) => failure::response(&status),
+        let mut grpc = Grpc::new(gateway.grpc).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let Ok(()) = grpc.ready().await;
+        let path = PathAndQuery::from_static(self.path);
+        let answers = match self.kind {
+            Kind::Unary => {
+                let message = self.only(messages).await?;
+                let answer =
+                    grpc.unary(head.map(|()| message), path, AnyCodec).await.map_err(say_how_long)?;
+                let (metadata, message, _) = answer.into_parts();
+                let mut json = Vec::with_capacity(JSON_BYTES);
+                (self.print)(message, &mut json)?;
+                return Ok(respond(StatusCode::OK, &metadata, json.into()));
+            }
+            Kind::Stream => {
+                let message = self.only(messages).await?;
+                grpc.server_streaming(head.map(|()| message), path, AnyCodec).await?
+            }
+            // The first request must be valid before the call begins. A later invalid request ends the request stream,
+            // and the earlier requests still get their responses.
+            Kind::Streams => {
+                let first = messages.first(self.parse).await?;
+                let (sender, requests) = mpsc::channel(ASKED_MAX);
+                gateway::tasks::spawn(pass_on(first, messages, self.parse, sender));
+                grpc.streaming(head.map(|()| ReceiverStream::new(requests)), path, AnyCodec).await?
+            }
+        };
+        Ok(lines(self, answers).await)
     }
-}
 
-/// The requests of a stream.
-fn asked<Q>(first: Option<Q>, messages: Messages) -> impl Stream<Item = Q> + Send + 'static
-where
-    Q: DeserializeOwned + Send + 'static,
-{
-    let (sender, asked) = mpsc::channel(ASKED_MAX);
-    tokio::spawn(pass_on(first, messages, sender));
-    stream::unfold(asked, |mut asked| async { asked.recv().await.map(|message| (message, asked)) })
+    /// The single message of a call; an empty body is an empty message.
+    async fn only(self, messages: Messages) -> Result<AnyMessage, Status> {
+        Ok(messages.only(self.parse).await?.unwrap_or_else(|| AnyMessage::new(())))
+    }
+
+    /// The next response of a stream, as a line.
+    async fn next_line(self, answers: &mut Streaming<Bytes>) -> Result<Option<Bytes>, Status> {
+        let Some(message) = answers.message().await? else { return Ok(None) };
+        let mut json = b"{\"result\":".to_vec();
+        (self.print)(message, &mut json)?;
+        json.extend_from_slice(b"}\n");
+        Ok(Some(json.into()))
+    }
 }
 
 /// Passes on requests until the body or the call ends.
-async fn pass_on<Q: DeserializeOwned>(first: Option<Q>, mut messages: Messages, sender: mpsc::Sender<Q>) {
+async fn pass_on(
+    first: Option<AnyMessage>,
+    mut messages: Messages,
+    parse: Decode<AnyMessage>,
+    sender: mpsc::Sender<AnyMessage>,
+) {
     let Some(first) = first else { return };
     if sender.send(first).await.is_err() {
         return;
     }
     loop {
         let next = tokio::select! {
-            next = messages.next() => next,
+            next = messages.next(parse) => next,
             () = sender.closed() => return,
         };
         match next {
@@ -126,29 +158,6 @@ async fn pass_on<Q: DeserializeOwned>(first: Option<Q>, mut messages: Messages, 
             }
         }
     }
-}
-
-/// The single message of a call; an empty body is an empty message.
-async fn one<Q>(gateway: &JsonGateway, request: Request) -> Result<tonic::Request<Q>, Status>
-where
-    Q: Default + DeserializeOwned,
-{
-    let metadata = metadata(request.headers());
-    let messages = Messages::new(request.into_body(), gateway.door.gateway().body_room().clone());
-    let message = messages.only().await?.unwrap_or_default();
-    Ok(with(gateway, metadata, message))
-}
-
-fn with<T>(gateway: &JsonGateway, metadata: MetadataMap, message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::from_parts(metadata, Default::default(), message);
-    request.extensions_mut().insert(gateway.connection.clone());
-    request
-}
-
-async fn ready(gateway: &JsonGateway) -> Grpc<Router> {
-    let mut grpc = Grpc::new(gateway.grpc.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
-    let Ok(()) = grpc.ready().await;
-    grpc
 }
 
 /// Explains the size limit to a client that requested a longer response.
@@ -185,36 +194,26 @@ fn metadata(headers: &HeaderMap) -> MetadataMap {
 }
 
 /// Responses as lines of JSON, sent once the first one is available.
-async fn lines<A>(answers: tonic::Response<Streaming<A>>) -> Response
-where
-    A: Serialize + Send + 'static,
-{
+async fn lines(method: JsonMethod, answers: tonic::Response<Streaming<Bytes>>) -> Response {
     let (metadata, mut answers, _) = answers.into_parts();
-    let (status, first, going_on) = match answers.message().await {
-        Ok(Some(answer)) => (StatusCode::OK, line(&answer), true),
+    let (status, first, going_on) = match method.next_line(&mut answers).await {
+        Ok(Some(line)) => (StatusCode::OK, line, true),
         Ok(None) => (StatusCode::OK, Bytes::new(), false),
         Err(failed) => {
             let (status, line) = failure::line(&failed);
             (status, line.into(), false)
         }
     };
-    let rest = stream::unfold(going_on.then_some(answers), |answers| async {
+    let rest = stream::unfold(going_on.then_some(answers), move |answers| async move {
         let mut answers = answers?;
-        match answers.message().await {
-            Ok(Some(answer)) => Some((line(&answer), Some(answers))),
+        match method.next_line(&mut answers).await {
+            Ok(Some(line)) => Some((line, Some(answers))),
             Ok(None) => None,
             Err(failed) => Some((failure::line(&failed).1.into(), None)),
         }
     });
     let lines = stream::iter([first]).chain(rest).map(Ok::<_, std::convert::Infallible>);
     respond(status, &metadata, Body::from_stream(lines))
-}
-
-fn line<A: Serialize>(answer: &A) -> Bytes {
-    let mut json = b"{\"result\":".to_vec();
-    serde_json::to_writer(&mut json, answer).expect("a message is plain data");
-    json.extend_from_slice(b"}\n");
-    json.into()
 }
 
 fn respond(status: StatusCode, metadata: &MetadataMap, body: Body) -> Response {

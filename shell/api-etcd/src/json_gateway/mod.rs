@@ -21,25 +21,23 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     middleware::{self, Next},
     response::{IntoResponse, Response},
-    routing::{MethodRouter, get, post},
+    routing::{get, post},
 };
 use etcd::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use gateway::METRICS_CONTENT_TYPE;
 use http_body_util::Either;
-use prost::Message;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 use tonic::Status;
 use tower::Service;
 
+use self::call::{JsonMethod, Kind};
 use super::{Door, Services, auth::Connection, call::Call, calls::AnyBody};
 
 /// The API's services over HTTP. gRPC calls pass unchanged; other requests go through the gateway.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct App {
     grpc: Services,
     web: Router,
-    /// `grpc`, as the JSON gateway calls it.
-    services: Router,
     door: Door,
 }
 
@@ -56,7 +54,7 @@ impl App {
             .fallback(|| async { (StatusCode::NOT_FOUND, "404 page not found\n") })
             .method_not_allowed_fallback(no_method)
             .layer(middleware::from_fn_with_state(door.clone(), reject_other_sites));
-        App { services: Router::new().fallback_service(grpc.clone()), grpc, web, door: door.clone() }
+        App { grpc, web, door: door.clone() }
     }
 
     /// Responds to a request.
@@ -66,7 +64,7 @@ impl App {
             // As in etcd, a certificate identifies the user of gRPC calls only: calls through the gateway have a token,
             // or no user.
             let (grpc, door, connection) =
-                (self.services.clone(), self.door.clone(), connection.without_certificate());
+                (self.grpc.clone(), self.door.clone(), connection.without_certificate());
             request.extensions_mut().insert(JsonGateway { grpc, door, connection });
             // Boxed, so that the future of a gRPC call stays small.
             let Ok(response) = Box::pin(self.web.clone().call(request)).await;
@@ -77,9 +75,9 @@ impl App {
 }
 
 /// State of one request, for its handler.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 struct JsonGateway {
-    grpc: Router,
+    grpc: Services,
     door: Door,
     connection: Connection,
 }
@@ -99,62 +97,67 @@ async fn metrics(Extension(gateway): Extension<JsonGateway>, headers: HeaderMap)
 fn routes() -> Router {
     macro_rules! routes {
         ($($path:literal $kind:ident $method:literal $asked:path, $answered:path;)*) => {
-            Router::new()$(.route($path, $kind::<$asked, $answered>($method)))*
+            [$(($path, JsonMethod::new::<$asked, $answered>($method, Kind::$kind))),*]
         };
     }
-    let routes: Router = routes! {
-        "/kv/range" unary "/etcdserverpb.KV/Range" pb::RangeRequest, pb::RangeResponse;
-        "/kv/put" unary "/etcdserverpb.KV/Put" pb::PutRequest, pb::PutResponse;
-        "/kv/deleterange" unary "/etcdserverpb.KV/DeleteRange" pb::DeleteRangeRequest, pb::DeleteRangeResponse;
-        "/kv/txn" unary "/etcdserverpb.KV/Txn" pb::TxnRequest, pb::TxnResponse;
-        "/kv/compaction" unary "/etcdserverpb.KV/Compact" pb::CompactionRequest, pb::CompactionResponse;
-        "/watch" streams "/etcdserverpb.Watch/Watch" pb::WatchRequest, pb::WatchResponse;
-        "/lease/grant" unary "/etcdserverpb.Lease/LeaseGrant" pb::LeaseGrantRequest, pb::LeaseGrantResponse;
-        "/lease/revoke" unary "/etcdserverpb.Lease/LeaseRevoke" pb::LeaseRevokeRequest, pb::LeaseRevokeResponse;
-        "/kv/lease/revoke" unary "/etcdserverpb.Lease/LeaseRevoke" pb::LeaseRevokeRequest, pb::LeaseRevokeResponse;
-        "/lease/keepalive" streams "/etcdserverpb.Lease/LeaseKeepAlive" pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse;
-        "/lease/timetolive" unary "/etcdserverpb.Lease/LeaseTimeToLive" pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse;
-        "/kv/lease/timetolive" unary "/etcdserverpb.Lease/LeaseTimeToLive" pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse;
-        "/lease/leases" unary "/etcdserverpb.Lease/LeaseLeases" pb::LeaseLeasesRequest, pb::LeaseLeasesResponse;
-        "/kv/lease/leases" unary "/etcdserverpb.Lease/LeaseLeases" pb::LeaseLeasesRequest, pb::LeaseLeasesResponse;
-        "/cluster/member/add" unary "/etcdserverpb.Cluster/MemberAdd" pb::MemberAddRequest, pb::MemberAddResponse;
-        "/cluster/member/remove" unary "/etcdserverpb.Cluster/MemberRemove" pb::MemberRemoveRequest, pb::MemberRemoveResponse;
-        "/cluster/member/update" unary "/etcdserverpb.Cluster/MemberUpdate" pb::MemberUpdateRequest, pb::MemberUpdateResponse;
-        "/cluster/member/list" unary "/etcdserverpb.Cluster/MemberList" pb::MemberListRequest, pb::MemberListResponse;
-        "/cluster/member/promote" unary "/etcdserverpb.Cluster/MemberPromote" pb::MemberPromoteRequest, pb::MemberPromoteResponse;
-        "/maintenance/alarm" unary "/etcdserverpb.Maintenance/Alarm" pb::AlarmRequest, pb::AlarmResponse;
-        "/maintenance/status" unary "/etcdserverpb.Maintenance/Status" pb::StatusRequest, pb::StatusResponse;
-        "/maintenance/defragment" unary "/etcdserverpb.Maintenance/Defragment" pb::DefragmentRequest, pb::DefragmentResponse;
-        "/maintenance/hash" unary "/etcdserverpb.Maintenance/HashKV" pb::HashKvRequest, pb::HashKvResponse;
-        "/maintenance/snapshot" stream "/etcdserverpb.Maintenance/Snapshot" pb::SnapshotRequest, pb::SnapshotResponse;
-        "/maintenance/transfer-leadership" unary "/etcdserverpb.Maintenance/MoveLeader" pb::MoveLeaderRequest, pb::MoveLeaderResponse;
-        "/maintenance/downgrade" unary "/etcdserverpb.Maintenance/Downgrade" pb::DowngradeRequest, pb::DowngradeResponse;
-        "/auth/enable" unary "/etcdserverpb.Auth/AuthEnable" pb::AuthEnableRequest, pb::AuthEnableResponse;
-        "/auth/disable" unary "/etcdserverpb.Auth/AuthDisable" pb::AuthDisableRequest, pb::AuthDisableResponse;
-        "/auth/status" unary "/etcdserverpb.Auth/AuthStatus" pb::AuthStatusRequest, pb::AuthStatusResponse;
-        "/auth/authenticate" unary "/etcdserverpb.Auth/Authenticate" pb::AuthenticateRequest, pb::AuthenticateResponse;
-        "/auth/user/add" unary "/etcdserverpb.Auth/UserAdd" pb::AuthUserAddRequest, pb::AuthUserAddResponse;
-        "/auth/user/get" unary "/etcdserverpb.Auth/UserGet" pb::AuthUserGetRequest, pb::AuthUserGetResponse;
-        "/auth/user/list" unary "/etcdserverpb.Auth/UserList" pb::AuthUserListRequest, pb::AuthUserListResponse;
-        "/auth/user/delete" unary "/etcdserverpb.Auth/UserDelete" pb::AuthUserDeleteRequest, pb::AuthUserDeleteResponse;
-        "/auth/user/changepw" unary "/etcdserverpb.Auth/UserChangePassword" pb::AuthUserChangePasswordRequest, pb::AuthUserChangePasswordResponse;
-        "/auth/user/grant" unary "/etcdserverpb.Auth/UserGrantRole" pb::AuthUserGrantRoleRequest, pb::AuthUserGrantRoleResponse;
-        "/auth/user/revoke" unary "/etcdserverpb.Auth/UserRevokeRole" pb::AuthUserRevokeRoleRequest, pb::AuthUserRevokeRoleResponse;
-        "/auth/role/add" unary "/etcdserverpb.Auth/RoleAdd" pb::AuthRoleAddRequest, pb::AuthRoleAddResponse;
-        "/auth/role/get" unary "/etcdserverpb.Auth/RoleGet" pb::AuthRoleGetRequest, pb::AuthRoleGetResponse;
-        "/auth/role/list" unary "/etcdserverpb.Auth/RoleList" pb::AuthRoleListRequest, pb::AuthRoleListResponse;
-        "/auth/role/delete" unary "/etcdserverpb.Auth/RoleDelete" pb::AuthRoleDeleteRequest, pb::AuthRoleDeleteResponse;
-        "/auth/role/grant" unary "/etcdserverpb.Auth/RoleGrantPermission" pb::AuthRoleGrantPermissionRequest, pb::AuthRoleGrantPermissionResponse;
-        "/auth/role/revoke" unary "/etcdserverpb.Auth/RoleRevokePermission" pb::AuthRoleRevokePermissionRequest, pb::AuthRoleRevokePermissionResponse;
-        "/lock/lock" unary "/v3lockpb.Lock/Lock" lock::LockRequest, lock::LockResponse;
-        "/lock/unlock" unary "/v3lockpb.Lock/Unlock" lock::UnlockRequest, lock::UnlockResponse;
-        "/election/campaign" unary "/v3electionpb.Election/Campaign" election::CampaignRequest, election::CampaignResponse;
-        "/election/proclaim" unary "/v3electionpb.Election/Proclaim" election::ProclaimRequest, election::ProclaimResponse;
-        "/election/leader" unary "/v3electionpb.Election/Leader" election::LeaderRequest, election::LeaderResponse;
-        "/election/observe" stream "/v3electionpb.Election/Observe" election::LeaderRequest, election::LeaderResponse;
-        "/election/resign" unary "/v3electionpb.Election/Resign" election::ResignRequest, election::ResignResponse;
+    let methods = routes! {
+        "/kv/range" Unary "/etcdserverpb.KV/Range" pb::RangeRequest, pb::RangeResponse;
+        "/kv/put" Unary "/etcdserverpb.KV/Put" pb::PutRequest, pb::PutResponse;
+        "/kv/deleterange" Unary "/etcdserverpb.KV/DeleteRange" pb::DeleteRangeRequest, pb::DeleteRangeResponse;
+        "/kv/txn" Unary "/etcdserverpb.KV/Txn" pb::TxnRequest, pb::TxnResponse;
+        "/kv/compaction" Unary "/etcdserverpb.KV/Compact" pb::CompactionRequest, pb::CompactionResponse;
+        "/watch" Streams "/etcdserverpb.Watch/Watch" pb::WatchRequest, pb::WatchResponse;
+        "/lease/grant" Unary "/etcdserverpb.Lease/LeaseGrant" pb::LeaseGrantRequest, pb::LeaseGrantResponse;
+        "/lease/revoke" Unary "/etcdserverpb.Lease/LeaseRevoke" pb::LeaseRevokeRequest, pb::LeaseRevokeResponse;
+        "/kv/lease/revoke" Unary "/etcdserverpb.Lease/LeaseRevoke" pb::LeaseRevokeRequest, pb::LeaseRevokeResponse;
+        "/lease/keepalive" Streams "/etcdserverpb.Lease/LeaseKeepAlive" pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse;
+        "/lease/timetolive" Unary "/etcdserverpb.Lease/LeaseTimeToLive" pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse;
+        "/kv/lease/timetolive" Unary "/etcdserverpb.Lease/LeaseTimeToLive" pb::LeaseTimeToLiveRequest, pb::LeaseTimeToLiveResponse;
+        "/lease/leases" Unary "/etcdserverpb.Lease/LeaseLeases" pb::LeaseLeasesRequest, pb::LeaseLeasesResponse;
+        "/kv/lease/leases" Unary "/etcdserverpb.Lease/LeaseLeases" pb::LeaseLeasesRequest, pb::LeaseLeasesResponse;
+        "/cluster/member/add" Unary "/etcdserverpb.Cluster/MemberAdd" pb::MemberAddRequest, pb::MemberAddResponse;
+        "/cluster/member/remove" Unary "/etcdserverpb.Cluster/MemberRemove" pb::MemberRemoveRequest, pb::MemberRemoveResponse;
+        "/cluster/member/update" Unary "/etcdserverpb.Cluster/MemberUpdate" pb::MemberUpdateRequest, pb::MemberUpdateResponse;
+        "/cluster/member/list" Unary "/etcdserverpb.Cluster/MemberList" pb::MemberListRequest, pb::MemberListResponse;
+        "/cluster/member/promote" Unary "/etcdserverpb.Cluster/MemberPromote" pb::MemberPromoteRequest, pb::MemberPromoteResponse;
+        "/maintenance/alarm" Unary "/etcdserverpb.Maintenance/Alarm" pb::AlarmRequest, pb::AlarmResponse;
+        "/maintenance/status" Unary "/etcdserverpb.Maintenance/Status" pb::StatusRequest, pb::StatusResponse;
+        "/maintenance/defragment" Unary "/etcdserverpb.Maintenance/Defragment" pb::DefragmentRequest, pb::DefragmentResponse;
+        "/maintenance/hash" Unary "/etcdserverpb.Maintenance/HashKV" pb::HashKvRequest, pb::HashKvResponse;
+        "/maintenance/snapshot" Stream "/etcdserverpb.Maintenance/Snapshot" pb::SnapshotRequest, pb::SnapshotResponse;
+        "/maintenance/transfer-leadership" Unary "/etcdserverpb.Maintenance/MoveLeader" pb::MoveLeaderRequest, pb::MoveLeaderResponse;
+        "/maintenance/downgrade" Unary "/etcdserverpb.Maintenance/Downgrade" pb::DowngradeRequest, pb::DowngradeResponse;
+        "/auth/enable" Unary "/etcdserverpb.Auth/AuthEnable" pb::AuthEnableRequest, pb::AuthEnableResponse;
+        "/auth/disable" Unary "/etcdserverpb.Auth/AuthDisable" pb::AuthDisableRequest, pb::AuthDisableResponse;
+        "/auth/status" Unary "/etcdserverpb.Auth/AuthStatus" pb::AuthStatusRequest, pb::AuthStatusResponse;
+        "/auth/authenticate" Unary "/etcdserverpb.Auth/Authenticate" pb::AuthenticateRequest, pb::AuthenticateResponse;
+        "/auth/user/add" Unary "/etcdserverpb.Auth/UserAdd" pb::AuthUserAddRequest, pb::AuthUserAddResponse;
+        "/auth/user/get" Unary "/etcdserverpb.Auth/UserGet" pb::AuthUserGetRequest, pb::AuthUserGetResponse;
+        "/auth/user/list" Unary "/etcdserverpb.Auth/UserList" pb::AuthUserListRequest, pb::AuthUserListResponse;
+        "/auth/user/delete" Unary "/etcdserverpb.Auth/UserDelete" pb::AuthUserDeleteRequest, pb::AuthUserDeleteResponse;
+        "/auth/user/changepw" Unary "/etcdserverpb.Auth/UserChangePassword" pb::AuthUserChangePasswordRequest, pb::AuthUserChangePasswordResponse;
+        "/auth/user/grant" Unary "/etcdserverpb.Auth/UserGrantRole" pb::AuthUserGrantRoleRequest, pb::AuthUserGrantRoleResponse;
+        "/auth/user/revoke" Unary "/etcdserverpb.Auth/UserRevokeRole" pb::AuthUserRevokeRoleRequest, pb::AuthUserRevokeRoleResponse;
+        "/auth/role/add" Unary "/etcdserverpb.Auth/RoleAdd" pb::AuthRoleAddRequest, pb::AuthRoleAddResponse;
+        "/auth/role/get" Unary "/etcdserverpb.Auth/RoleGet" pb::AuthRoleGetRequest, pb::AuthRoleGetResponse;
+        "/auth/role/list" Unary "/etcdserverpb.Auth/RoleList" pb::AuthRoleListRequest, pb::AuthRoleListResponse;
+        "/auth/role/delete" Unary "/etcdserverpb.Auth/RoleDelete" pb::AuthRoleDeleteRequest, pb::AuthRoleDeleteResponse;
+        "/auth/role/grant" Unary "/etcdserverpb.Auth/RoleGrantPermission" pb::AuthRoleGrantPermissionRequest, pb::AuthRoleGrantPermissionResponse;
+        "/auth/role/revoke" Unary "/etcdserverpb.Auth/RoleRevokePermission" pb::AuthRoleRevokePermissionRequest, pb::AuthRoleRevokePermissionResponse;
+        "/lock/lock" Unary "/v3lockpb.Lock/Lock" lock::LockRequest, lock::LockResponse;
+        "/lock/unlock" Unary "/v3lockpb.Lock/Unlock" lock::UnlockRequest, lock::UnlockResponse;
+        "/election/campaign" Unary "/v3electionpb.Election/Campaign" election::CampaignRequest, election::CampaignResponse;
+        "/election/proclaim" Unary "/v3electionpb.Election/Proclaim" election::ProclaimRequest, election::ProclaimResponse;
+        "/election/leader" Unary "/v3electionpb.Election/Leader" election::LeaderRequest, election::LeaderResponse;
+        "/election/observe" Stream "/v3electionpb.Election/Observe" election::LeaderRequest, election::LeaderResponse;
+        "/election/resign" Unary "/v3electionpb.Election/Resign" election::ResignRequest, election::ResignResponse;
     };
-    routes
+    let add = |router: Router, (path, method): (&str, JsonMethod)| {
+        router.route(path, post(move |Extension(gateway), request| method.call(gateway, request)))
+    };
+    methods
+        .into_iter()
+        .fold(Router::new(), add)
         .fallback(|| async { (StatusCode::NOT_FOUND, "Not Found\n") })
         .method_not_allowed_fallback(no_method)
 }
@@ -184,37 +187,4 @@ async fn version() -> Json<Version> {
 
 async fn no_method() -> impl IntoResponse {
     (StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n")
-}
-
-/// A method with one request and one response.
-fn unary<Q, A>(method: &'static str) -> MethodRouter
-where
-    Q: Message + Default + DeserializeOwned + 'static,
-    A: Message + Default + Serialize + 'static,
-{
-    post(move |Extension(gateway): Extension<JsonGateway>, request: Request| async move {
-        call::unary::<Q, A>(&gateway, method, request).await
-    })
-}
-
-/// A method with one request and a stream of responses.
-fn stream<Q, A>(method: &'static str) -> MethodRouter
-where
-    Q: Message + Default + DeserializeOwned + 'static,
-    A: Message + Default + Serialize + 'static,
-{
-    post(move |Extension(gateway): Extension<JsonGateway>, request: Request| async move {
-        call::stream::<Q, A>(&gateway, method, request).await
-    })
-}
-
-/// A method with streams of requests and responses.
-fn streams<Q, A>(method: &'static str) -> MethodRouter
-where
-    Q: Message + Default + DeserializeOwned + 'static,
-    A: Message + Default + Serialize + 'static,
-{
-    post(move |Extension(gateway): Extension<JsonGateway>, request: Request| async move {
-        call::streams::<Q, A>(&gateway, method, request).await
-    })
 }

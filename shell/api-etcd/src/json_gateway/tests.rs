@@ -28,10 +28,10 @@ async fn messages_end_where_their_objects_end_however_they_come() {
             text.as_bytes().chunks(size).map(|piece| std::str::from_utf8(piece).expect("ASCII")).collect();
         let mut messages = messages(&pieces, 1_000);
         for id in 1..=3 {
-            let message = messages.next::<pb::LeaseKeepAliveRequest>().await;
+            let message = messages.next::<pb::LeaseKeepAliveRequest>(decode).await;
             assert_eq!(message.expect("whole").expect("one more").id, id, "pieces of {size} bytes");
         }
-        assert_eq!(messages.next::<pb::LeaseKeepAliveRequest>().await.expect("its end"), None);
+        assert_eq!(messages.next::<pb::LeaseKeepAliveRequest>(decode).await.expect("its end"), None);
     }
 }
 
@@ -42,18 +42,19 @@ async fn an_invalid_message_is_refused() {
         ("[]", "is a JSON object"),
         ("x", "is a JSON object"),
         (r#"{"ID":"x"}"#, "invalid digit"),
+        (r#"{"ID":"x","note":null}"#, "invalid digit"),
         (r#"{"ID":]}"#, "expected value"),
     ] {
-        let refused = messages(&[text], 1_000).next::<pb::LeaseKeepAliveRequest>().await;
+        let refused = messages(&[text], 1_000).next::<pb::LeaseKeepAliveRequest>(decode).await;
         let refused = refused.expect_err(text);
         assert_eq!(refused.code(), Code::InvalidArgument, "{text}");
         assert!(refused.message().contains(words), "{text}: {refused}");
     }
-    let full = messages(&[r#"{"ID":1}"#], 3).next::<pb::LeaseKeepAliveRequest>().await;
+    let full = messages(&[r#"{"ID":1}"#], 3).next::<pb::LeaseKeepAliveRequest>(decode).await;
     assert_eq!(full.expect_err("no room").message(), "etcdserver: too many requests");
     let piece = " ".repeat(1024 * 1024);
     let pieces = ["{", &piece, &piece, &piece, &piece];
-    let large = messages(&pieces, usize::MAX >> 3).next::<pb::LeaseKeepAliveRequest>().await;
+    let large = messages(&pieces, usize::MAX >> 3).next::<pb::LeaseKeepAliveRequest>(decode).await;
     let large = large.expect_err("too large");
     assert_eq!(large.code(), Code::ResourceExhausted);
     assert!(large.message().starts_with("grpc: received message larger than max"), "{large}");

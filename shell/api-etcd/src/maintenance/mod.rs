@@ -193,7 +193,7 @@ impl maintenance_server::Maintenance for Maintenance {
         let audited = self.door.node(&call.caller)?.check_admin(&call.needs, "snapshot").await;
         audited.map_err(|problem| call.status(&problem))?;
         let (sender, messages) = snapshot::channel();
-        tokio::spawn(snapshot::send(self.door.clone(), call, sender, self.snapshots.clone()));
+        gateway::tasks::spawn(snapshot::send(self.door.clone(), call, sender, self.snapshots.clone()));
         Ok(Response::new(ReceiverStream::new(messages)))
     }
 

@@ -13,13 +13,11 @@ use etcd::{
     revision,
     snapshot::{Builder, Lease, disk_bytes},
 };
+use gateway::tasks::spawn_blocking;
 use keyspace::{LeaseQuery, lease::LeaseRecord};
 use ring::digest;
 use storage::{DiskError, File, StoreError};
-use tokio::{
-    sync::{Mutex, Semaphore, mpsc},
-    task::spawn_blocking,
-};
+use tokio::sync::{Mutex, Semaphore, mpsc};
 use tonic::Status;
 use types::{ErrorCode, LeaseId, Problem, contract::Read, limits::RANGE_ITEMS_MAX};
 

@@ -22,7 +22,6 @@ use axum::{
     body::{Body, HttpBody},
     extract::Request,
     http::{HeaderMap, Response},
-    routing::{MethodRouter, any},
 };
 use bytes::Bytes;
 use gateway::connections::Stopped;
@@ -36,6 +35,7 @@ use super::{
     call::{Call, caller_of},
     door::Door,
     messages,
+    methods::Method,
 };
 use admission::StreamLogin;
 use encoding::Encodings;
@@ -45,13 +45,14 @@ use session::Session;
 /// Path of the service's only method.
 pub(super) const PATH: &str = "/etcdserverpb.Watch/Watch";
 
-/// The route of the method. tonic only decodes the requests: it cannot send encoded events, and its encoder would keep
+/// The method. tonic only decodes the requests: it cannot send encoded events, and its encoder would keep
 /// a buffer for each stream.
-pub(super) fn route(door: Door) -> MethodRouter {
+pub(super) fn method(door: Door) -> Method {
     let encodings = Arc::new(Encodings::new());
-    any(
-        move |request: Request| async move { respond(door, encodings, request).unwrap_or_else(Status::into_http) },
-    )
+    Box::new(move |request| {
+        let response = respond(door.clone(), encodings.clone(), request).unwrap_or_else(Status::into_http);
+        Box::pin(async { response })
+    })
 }
 
 fn respond(door: Door, encodings: Arc<Encodings>, request: Request) -> Result<Response<Body>, Status> {
