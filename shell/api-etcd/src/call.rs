@@ -12,7 +12,7 @@ use node::{Op, Options};
 use tonic::{Request, Status};
 use types::{ErrorCode, Problem, contract::Read};
 
-use super::door::{TIME_LIMIT_DEFAULT, status, status_as};
+use super::api::{TIME_LIMIT_DEFAULT, status, status_as};
 
 /// Prefix of Quorate's own metadata.
 pub(super) const OWN_PREFIX: &str = "quorate-";

@@ -21,10 +21,10 @@ use tonic::Status;
 use tower::Service;
 
 use super::{
+    api::EtcdApi,
     auth::Connection,
     call::Call,
     direct,
-    door::Door,
     kv::Kv,
     leader, messages,
     methods::{self, Method},
@@ -41,7 +41,7 @@ pub(super) type AnyBody = Either<OutgoingResponse, Body>;
 pub(super) struct Services(Arc<Inner>);
 
 struct Inner {
-    door: Door,
+    api: EtcdApi,
     kv: Arc<Kv>,
     /// The methods of all services, `KV` included.
     methods: HashMap<&'static str, Method>,
@@ -49,14 +49,14 @@ struct Inner {
 }
 
 impl Services {
-    pub fn new(door: Door, stopped: Stopped) -> Services {
-        let kv = Arc::new(Kv::new(door.clone()));
-        Services(Arc::new(Inner { methods: methods::all(&door, kv.clone()), door, kv, stopped }))
+    pub fn new(api: EtcdApi, stopped: Stopped) -> Services {
+        let kv = Arc::new(Kv::new(api.clone()));
+        Services(Arc::new(Inner { methods: methods::all(&api, kv.clone()), api, kv, stopped }))
     }
 
     /// Responds to a call.
     pub async fn answer(&self, connection: &Connection, request: Request<Body>) -> Response<AnyBody> {
-        let metrics = &self.0.door.metrics().grpc;
+        let metrics = &self.0.api.metrics().grpc;
         let Some(call) = metrics.begin(request.uri().path()) else {
             return unknown(metrics, request.uri().path()).into_http().map(Either::Right);
         };
@@ -76,10 +76,10 @@ impl Inner {
         sending: &mut OutgoingResponse,
     ) -> Result<Response<Content>, Status> {
         let is_compressed = messages::negotiate(request.headers_mut())?;
-        sending.end_on(leader::require(&self.door, request.headers())?);
-        let received = &self.door.metrics().grpc.received_bytes;
+        sending.end_on(leader::require(&self.api, request.headers())?);
+        let received = &self.api.metrics().grpc.received_bytes;
         let (parts, body) = request.into_parts();
-        let caller = connection.caller(&self.door, parts.uri.path(), &parts.headers).await?;
+        let caller = connection.caller(&self.api, parts.uri.path(), &parts.headers).await?;
         let mut request = Request::from_parts(parts, body);
         if !is_compressed && let Some((call, message_bytes)) = direct::take(&mut request).await {
             received.inc_by((messages::PREFIX_BYTES + message_bytes) as u64);

@@ -19,8 +19,8 @@ use tonic::{Request, Response, Status};
 use types::{ErrorCode, Receipt, limits::WATCH_BUFFER_BYTES_MAX};
 
 use super::{
+    api::{EtcdApi, mismatch, refused, status},
     call::Call,
-    door::{Door, mismatch, refused, status},
     lease,
     place::{self, LockClaim, of_recipe},
     receipt::answer,
@@ -32,12 +32,12 @@ const LOOKS_MAX: usize = 8;
 /// The service `Election`.
 #[derive(Debug)]
 pub(super) struct Election {
-    door: Door,
+    api: EtcdApi,
 }
 
 impl Election {
-    pub fn new(door: Door) -> Election {
-        Election { door }
+    pub fn new(api: EtcdApi) -> Election {
+        Election { api }
     }
 
     /// Checks the permission for a leader's key.
@@ -47,14 +47,14 @@ impl Election {
         leader: Option<pb::LeaderKey>,
     ) -> Result<(Call, pb::LeaderKey), Status> {
         let key = leader.as_ref().map_or(&[][..], |leader| &leader.key[..]);
-        let call = self.door.admit(call, &[Action::Read, Action::Write], Span::One(key.into())).await?;
+        let call = self.api.admit(call, &[Action::Read, Action::Write], Span::One(key.into())).await?;
         Ok((call, leader.ok_or_else(|| refused(MISSING_LEADER_KEY))?))
     }
 
     /// Runs a transaction on a leader's key. Returns whether the key still belongs to the leader.
     async fn run(&self, call: &Call, txn: Txn) -> Result<(bool, Receipt), Status> {
         txn.validate().map_err(|problem| status(&problem))?;
-        let ((node, scope), proposal) = (self.door.target(call)?, self.door.proposal());
+        let ((node, scope), proposal) = (self.api.target(call)?, self.api.proposal());
         let (succeeded, receipt) =
             node.txn(scope, txn).await.map_err(|problem| proposal.failed(call, &problem))?;
         Ok((succeeded.map_err(|outcome| lease::refusal(&outcome))?, receipt))
@@ -72,12 +72,12 @@ impl election_server::Election for Election {
         let call = Call::of(&request)?;
         let stopped = Stopped::of(request.extensions());
         let asked = request.into_inner();
-        let call = self.door.admit(call, &[Action::Read, Action::Write], place::keys_of(&asked.name)).await?;
+        let call = self.api.admit(call, &[Action::Read, Action::Write], place::keys_of(&asked.name)).await?;
         let (name, value) = (asked.name.to_vec(), Some(asked.value.to_vec()));
         let wanted = LockClaim { name, lease: item::lease(asked.lease), value };
-        let held = place::hold(&self.door, call, stopped, wanted).await.map_err(of_recipe)?;
+        let held = place::hold(&self.api, call, stopped, wanted).await.map_err(of_recipe)?;
         let leader = Some(election::leader_key(&asked.name, held.lease, held.token));
-        let header = Some(self.door.header(&held.receipt));
+        let header = Some(self.api.header(&held.receipt));
         Ok(answer(pb::CampaignResponse { header, leader }, held.receipt))
     }
 
@@ -93,7 +93,7 @@ impl election_server::Election for Election {
         if !leads {
             return Err(refused(NOT_LEADER));
         }
-        Ok(answer(pb::ProclaimResponse { header: Some(self.door.header(&receipt)) }, receipt))
+        Ok(answer(pb::ProclaimResponse { header: Some(self.api.header(&receipt)) }, receipt))
     }
 
     async fn leader(
@@ -102,10 +102,10 @@ impl election_server::Election for Election {
     ) -> Result<Response<pb::LeaderResponse>, Status> {
         let call = Call::of(&request)?;
         let name = &request.get_ref().name;
-        let call = self.door.admit(call, &[Action::Read], place::keys_of(name)).await?;
-        let found = leader(&self.door, &call, name).await.map_err(of_recipe)?;
+        let call = self.api.admit(call, &[Action::Read], place::keys_of(name)).await?;
+        let found = leader(&self.api, &call, name).await.map_err(of_recipe)?;
         let ElectedLeader { kv, receipt, .. } = found.ok_or_else(|| refused(NO_LEADER))?;
-        Ok(answer(pb::LeaderResponse { header: Some(self.door.header(&receipt)), kv: Some(kv) }, receipt))
+        Ok(answer(pb::LeaderResponse { header: Some(self.api.header(&receipt)), kv: Some(kv) }, receipt))
     }
 
     type ObserveStream = Leaders;
@@ -114,9 +114,8 @@ impl election_server::Election for Election {
         let call = Call::of(&request)?;
         let stopped = Stopped::of(request.extensions());
         let name = request.into_inner().name.to_vec();
-        let call = self.door.admit(call, &[Action::Read], place::keys_of(&name)).await?;
-        let observing =
-            Observer { door: self.door.clone(), call, stopped, name, following: None, over: false };
+        let call = self.api.admit(call, &[Action::Read], place::keys_of(&name)).await?;
+        let observing = Observer { api: self.api.clone(), call, stopped, name, following: None, over: false };
         Ok(Response::new(Box::pin(stream::unfold(observing, Observer::next))))
     }
 
@@ -128,7 +127,7 @@ impl election_server::Election for Election {
         let (call, leader) = self.admit(call, request.into_inner().leader).await?;
         // A candidate that does not lead has nothing to resign from, and gets no error.
         let (_, receipt) = self.run(&call, election::resign(&leader)).await.map_err(of_recipe)?;
-        Ok(answer(pb::ResignResponse { header: Some(self.door.header(&receipt)) }, receipt))
+        Ok(answer(pb::ResignResponse { header: Some(self.api.header(&receipt)) }, receipt))
     }
 }
 
@@ -140,16 +139,16 @@ struct ElectedLeader {
 }
 
 /// The current leader.
-async fn leader(door: &Door, call: &Call, name: &[u8]) -> Result<Option<ElectedLeader>, Status> {
+async fn leader(api: &EtcdApi, call: &Call, name: &[u8]) -> Result<Option<ElectedLeader>, Status> {
     for _ in 0..LOOKS_MAX {
-        let (node, scope) = door.target(call)?;
+        let (node, scope) = api.target(call)?;
         let (LockState { revision, holder, .. }, receipt) =
             node.lock_state(scope, election::leader(name)).await.map_err(|problem| call.status(&problem))?;
         let Some(holder) = holder else { return Ok(None) };
         let key = election::key_of(name, &holder);
         // The key is read at the revision of the first read, so that the response describes one moment.
         let query = Query::At { revision, query: Box::new(Query::Get { key: key.clone() }) };
-        match door.query(call, query).await?.0 {
+        match api.query(call, query).await?.0 {
             QueryAnswer::Get { row: Some(row), .. } => {
                 let kv = item::key_value(key, row);
                 return Ok(Some(ElectedLeader { kv, revision, receipt }));
@@ -164,7 +163,7 @@ async fn leader(door: &Door, call: &Call, name: &[u8]) -> Result<Option<ElectedL
 
 /// An observer, which receives every leader and every value that a leader proclaims.
 struct Observer {
-    door: Door,
+    api: EtcdApi,
     call: Call,
     stopped: Stopped,
     name: Vec<u8>,
@@ -202,13 +201,13 @@ impl Observer {
                 },
                 None => {
                     if let Some(ElectedLeader { kv, revision, .. }) =
-                        leader(&self.door, &self.call, &self.name).await?
+                        leader(&self.api, &self.call, &self.name).await?
                     {
-                        let watching = self.door.watch(&self.call, self.watch_of(&kv, revision)).await?;
+                        let watching = self.api.watch(&self.call, self.watch_of(&kv, revision)).await?;
                         self.following = Some(LeaderWatch { watching, untaken: 0 });
                         return Ok(self.answer(kv, revision));
                     }
-                    place::wait(&self.door, &self.call, election::any_leader(&self.name)).await?;
+                    place::wait(&self.api, &self.call, election::any_leader(&self.name)).await?;
                 }
             }
         }
@@ -216,7 +215,7 @@ impl Observer {
 
     fn watch_of(&self, kv: &KeyValue, revision: u64) -> WatchRequest {
         WatchRequest {
-            keyspace: self.door.keyspace().to_owned(),
+            keyspace: self.api.keyspace().to_owned(),
             keys: Keys::One(kv.key.to_vec()),
             shard: None,
             from: Some(revision + 1),
@@ -227,7 +226,7 @@ impl Observer {
     }
 
     fn answer(&self, kv: KeyValue, revision: u64) -> pb::LeaderResponse {
-        let header = ResponseHeader { revision: shown(revision), ..self.door.plain_header() };
+        let header = ResponseHeader { revision: shown(revision), ..self.api.plain_header() };
         pb::LeaderResponse { header: Some(header), kv: Some(kv) }
     }
 }

@@ -12,7 +12,7 @@ use tonic_health::pb::{
     HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus, health_server,
 };
 
-use super::door::{Door, refused};
+use super::api::{EtcdApi, refused};
 
 /// The methods of the service, in the form of [`etcd_rpc::METHODS`].
 pub(super) const METHODS: [(&str, &str); 2] =
@@ -22,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The health service.
 #[derive(Debug)]
-pub(super) struct Health(pub Door);
+pub(super) struct Health(pub EtcdApi);
 
 #[tonic::async_trait]
 impl health_server::Health for Health {
@@ -43,12 +43,12 @@ impl health_server::Health for Health {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (sender, responses) = mpsc::channel(1);
-        let (door, mut stopped) = (self.0.clone(), Stopped::of(request.extensions()));
+        let (api, mut stopped) = (self.0.clone(), Stopped::of(request.extensions()));
         let watch = async move {
             let report_changes = async {
                 let mut reported = None;
                 loop {
-                    let status = status(&door, request.get_ref());
+                    let status = status(&api, request.get_ref());
                     if reported.replace(status) != Some(status) {
                         // A client that has disconnected is noticed below.
                         let _ = sender.send(Ok(response(status))).await;
@@ -67,8 +67,8 @@ impl health_server::Health for Health {
     }
 }
 
-fn status(door: &Door, request: &HealthCheckRequest) -> ServingStatus {
-    match door.view() {
+fn status(api: &EtcdApi, request: &HealthCheckRequest) -> ServingStatus {
+    match api.view() {
         _ if !request.service.is_empty() => ServingStatus::ServiceUnknown,
         Some(view) if view.stalls().is_empty() => ServingStatus::Serving,
         Some(_) | None => ServingStatus::NotServing,

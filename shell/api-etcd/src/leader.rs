@@ -10,7 +10,7 @@ use etcd::error::NO_LEADER;
 use futures_util::future::BoxFuture;
 use tonic::Status;
 
-use super::door::{Door, refused};
+use super::api::{EtcdApi, refused};
 
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
@@ -18,14 +18,14 @@ const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 pub(super) struct LeaderLost(BoxFuture<'static, ()>);
 
 /// Rejects a call that requires a leader if there is none. Otherwise such a call must end with the returned event.
-pub(super) fn require(door: &Door, metadata: &HeaderMap) -> Result<Option<LeaderLost>, Status> {
+pub(super) fn require(api: &EtcdApi, metadata: &HeaderMap) -> Result<Option<LeaderLost>, Status> {
     let needs_leader = metadata.get(HAS_LEADER).is_some_and(|value| value == "true");
     // While the node starts, the services themselves reject calls.
-    let Some(node) = needs_leader.then(|| door.view()).flatten() else { return Ok(None) };
-    if node.is_leaderless(door.keyspace()) {
+    let Some(node) = needs_leader.then(|| api.view()).flatten() else { return Ok(None) };
+    if node.is_leaderless(api.keyspace()) {
         return Err(refused(NO_LEADER));
     }
-    Ok(Some(LeaderLost(Box::pin(node.leader_lost(door.keyspace())))))
+    Ok(Some(LeaderLost(Box::pin(node.leader_lost(api.keyspace())))))
 }
 
 impl LeaderLost {

@@ -18,9 +18,9 @@ use tonic::{Request, Response, Status, Streaming};
 use types::{LeaseId, Receipt};
 
 use super::{
+    api::{EtcdApi, mismatch, refused},
     auth::Connection,
     call::Call,
-    door::{Door, mismatch, refused},
     receipt::answer,
 };
 
@@ -32,12 +32,12 @@ const GRANTS_MAX: usize = 4;
 /// The service `Lease`.
 #[derive(Debug)]
 pub(super) struct Lease {
-    door: Door,
+    api: EtcdApi,
 }
 
 impl Lease {
-    pub fn new(door: Door) -> Lease {
-        Lease { door }
+    pub fn new(api: EtcdApi) -> Lease {
+        Lease { api }
     }
 }
 
@@ -51,8 +51,8 @@ impl lease_server::Lease for Lease {
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
         let call = Call::of(&request)?;
         let command = lease::grant(request.get_ref()).map_err(refused)?;
-        let (id, ttl_ms, receipt) = grant(&self.door, &call, command).await?;
-        let header = Some(self.door.header(&receipt));
+        let (id, ttl_ms, receipt) = grant(&self.api, &call, command).await?;
+        let header = Some(self.api.header(&receipt));
         let granted = pb::LeaseGrantResponse {
             header,
             id: lease_shown(id),
@@ -68,10 +68,10 @@ impl lease_server::Lease for Lease {
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
         let call = Call::of(&request)?;
         let id = named(request.get_ref().id);
-        let (outcome, receipt) = change(&self.door, &call, LeaseCommand::Revoke { id }).await?;
+        let (outcome, receipt) = change(&self.api, &call, LeaseCommand::Revoke { id }).await?;
         match outcome {
             Outcome::Lease(LeaseOutcome::Ended { .. }) => {
-                let header = Some(self.door.header(&receipt));
+                let header = Some(self.api.header(&receipt));
                 Ok(answer(pb::LeaseRevokeResponse { header }, receipt))
             }
             other => Err(refusal(&other)),
@@ -85,7 +85,7 @@ impl lease_server::Lease for Lease {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<KeepAlives>, Status> {
         let call = Arc::new(Call::of(&request)?);
-        let door = self.door.clone();
+        let api = self.api.clone();
         let mut stop = Stopped::of(request.extensions()).into_signal();
         let mut requests = request.into_inner();
         let requests = stream::poll_fn(move |context| match stop.poll_next_unpin(context) {
@@ -93,8 +93,8 @@ impl lease_server::Lease for Lease {
             _ => requests.poll_next_unpin(context),
         });
         let answers = requests.map(move |asked| {
-            let (door, call) = (door.clone(), call.clone());
-            async move { keep_alive(&door, &call, asked?.id).await }
+            let (api, call) = (api.clone(), call.clone());
+            async move { keep_alive(&api, &call, asked?.id).await }
         });
         Ok(Response::new(Box::pin(answers.buffered(KEEP_ALIVES_MAX))))
     }
@@ -107,19 +107,19 @@ impl lease_server::Lease for Lease {
         let pb::LeaseTimeToLiveRequest { id, keys: with_keys } = *request.get_ref();
         if with_keys {
             let connection = Connection::of(request.extensions());
-            call.caller = connection.log_in(&self.door, request.metadata().as_ref()).await?;
-            let gateway = self.door.gateway();
+            call.caller = connection.log_in(&self.api, request.metadata().as_ref()).await?;
+            let gateway = self.api.gateway();
             // etcd lists no keys for an anonymous caller, even if the lease has none.
             if call.caller.user().is_none() && gateway.etcd_has_auth() && !gateway.is_enforced() {
                 return Err(refused(error::USER_EMPTY));
             }
-            let node = self.door.node(&call.caller)?;
+            let node = self.api.node(&call.caller)?;
             let checked =
-                node.check_lease(self.door.keyspace(), named(id), Action::Read, call.time_limit).await;
+                node.check_lease(self.api.keyspace(), named(id), Action::Read, call.time_limit).await;
             checked.map_err(|problem| call.status(&problem))?;
         }
-        let (live, receipt) = ask(&self.door, &call, LeaseQuery::Show { id: named(id) }).await?;
-        let header = Some(self.door.header(&receipt));
+        let (live, receipt) = ask(&self.api, &call, LeaseQuery::Show { id: named(id) }).await?;
+        let header = Some(self.api.header(&receipt));
         let mut response = pb::LeaseTimeToLiveResponse { header, id, ttl: TTL_OF_NONE, ..Default::default() };
         if let Some(LiveLease { ttl_ms, remaining_ms, keys }) = live {
             (response.ttl, response.granted_ttl) = (lease::left(remaining_ms), lease::seconds(ttl_ms));
@@ -135,7 +135,7 @@ impl lease_server::Lease for Lease {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let call = Call::of(&request)?;
-        let (node, scope) = self.door.target(&call)?;
+        let (node, scope) = self.api.target(&call)?;
         let (keyspace, _) = node.keyspace(scope.clone()).await.map_err(|problem| call.status(&problem))?;
         let (mut leases, mut shard, mut after) = (Vec::new(), 0, None);
         loop {
@@ -145,7 +145,7 @@ impl lease_server::Lease for Lease {
             leases.extend(page.leases.into_iter().map(|(id, _)| pb::LeaseStatus { id: lease_shown(id) }));
             shard += u32::from(after.is_none());
             if shard == keyspace.contract.shards {
-                let header = Some(self.door.header(&receipt));
+                let header = Some(self.api.header(&receipt));
                 return Ok(answer(pb::LeaseLeasesResponse { header, leases }, receipt));
             }
         }
@@ -157,22 +157,22 @@ fn named(number: i64) -> LeaseId {
     lease(number).unwrap_or(LeaseId(0))
 }
 
-async fn keep_alive(door: &Door, call: &Call, number: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
-    let (live, receipt) = ask(door, call, LeaseQuery::KeepAlive { id: named(number) }).await?;
+async fn keep_alive(api: &EtcdApi, call: &Call, number: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    let (live, receipt) = ask(api, call, LeaseQuery::KeepAlive { id: named(number) }).await?;
     // A lease that does not exist has a TTL of 0, which is not an error.
     let ttl = live.map_or(0, |lease| lease::seconds(lease.ttl_ms));
-    Ok(pb::LeaseKeepAliveResponse { header: Some(door.header(&receipt)), id: number, ttl })
+    Ok(pb::LeaseKeepAliveResponse { header: Some(api.header(&receipt)), id: number, ttl })
 }
 
 /// Grants a lease.
 pub(super) async fn grant(
-    door: &Door,
+    api: &EtcdApi,
     call: &Call,
     command: LeaseCommand,
 ) -> Result<(LeaseId, u64, Receipt), Status> {
     let any = matches!(command, LeaseCommand::Grant { id: None, .. });
     for asked in 1.. {
-        match change(door, call, command.clone()).await? {
+        match change(api, call, command.clone()).await? {
             (Outcome::Lease(LeaseOutcome::Granted { id, ttl_ms, .. }), receipt) => {
                 return Ok((id, ttl_ms, receipt));
             }
@@ -186,17 +186,17 @@ pub(super) async fn grant(
 
 /// Changes leases or the queue of a lock.
 pub(super) async fn change(
-    door: &Door,
+    api: &EtcdApi,
     call: &Call,
     command: LeaseCommand,
 ) -> Result<(Outcome, Receipt), Status> {
-    let ((node, scope), proposal) = (door.target(call)?, door.proposal());
+    let ((node, scope), proposal) = (api.target(call)?, api.proposal());
     node.command(scope, Command::Lease(command)).await.map_err(|problem| proposal.failed(call, &problem))
 }
 
 /// Shows or renews a lease.
-async fn ask(door: &Door, call: &Call, query: LeaseQuery) -> Result<(Option<LiveLease>, Receipt), Status> {
-    let (node, scope) = door.target(call)?;
+async fn ask(api: &EtcdApi, call: &Call, query: LeaseQuery) -> Result<(Option<LiveLease>, Receipt), Status> {
+    let (node, scope) = api.target(call)?;
     node.lease(scope, query).await.map_err(|problem| call.status(&problem))
 }
 

@@ -3,13 +3,13 @@
 //!
 //! One endpoint serves one keyspace. Every response has its receipt in the trailing metadata.
 
+mod api;
 mod auth;
 mod call;
 mod calls;
 mod cluster;
 mod codec;
 mod direct;
-mod door;
 mod election;
 mod health;
 mod http2;
@@ -30,7 +30,7 @@ mod sending;
 mod server;
 mod watch;
 
+use api::EtcdApi;
 use calls::Services;
-use door::Door;
 use json_gateway::App;
 pub use server::serve;

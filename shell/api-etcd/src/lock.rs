@@ -10,8 +10,8 @@ use node::Op;
 use tonic::{Request, Response, Status};
 
 use super::{
+    api::{EtcdApi, refused},
     call::Call,
-    door::{Door, refused},
     place::{self, LockClaim, of_recipe},
     receipt::answer,
 };
@@ -19,12 +19,12 @@ use super::{
 /// The service `Lock`.
 #[derive(Debug)]
 pub(super) struct Lock {
-    door: Door,
+    api: EtcdApi,
 }
 
 impl Lock {
-    pub fn new(door: Door) -> Lock {
-        Lock { door }
+    pub fn new(api: EtcdApi) -> Lock {
+        Lock { api }
     }
 }
 
@@ -34,11 +34,11 @@ impl lock_server::Lock for Lock {
         let call = Call::of(&request)?;
         let stopped = Stopped::of(request.extensions());
         let asked = request.into_inner();
-        let call = self.door.admit(call, &[Action::Read, Action::Write], place::keys_of(&asked.name)).await?;
+        let call = self.api.admit(call, &[Action::Read, Action::Write], place::keys_of(&asked.name)).await?;
         let wanted = LockClaim { name: asked.name.to_vec(), lease: lease(asked.lease), value: None };
-        let held = place::hold(&self.door, call, stopped, wanted).await.map_err(of_recipe)?;
+        let held = place::hold(&self.api, call, stopped, wanted).await.map_err(of_recipe)?;
         let key = lock_key(&asked.name, held.lease).into();
-        Ok(answer(pb::LockResponse { header: Some(self.door.header(&held.receipt)), key }, held.receipt))
+        Ok(answer(pb::LockResponse { header: Some(self.api.header(&held.receipt)), key }, held.receipt))
     }
 
     async fn unlock(
@@ -47,9 +47,9 @@ impl lock_server::Lock for Lock {
     ) -> Result<Response<pb::UnlockResponse>, Status> {
         let call = Call::of(&request)?;
         let key = &request.get_ref().key[..];
-        let call = self.door.admit(call, &[Action::Write], Span::One(key.into())).await?;
+        let call = self.api.admit(call, &[Action::Write], Span::One(key.into())).await?;
         let command = lock::unlock(key).map_err(|refusal| of_recipe(refused(refusal)))?;
-        let receipt = self.door.ask(&call, Op::Command(command), 0).await.map_err(of_recipe)?.receipt;
-        Ok(answer(pb::UnlockResponse { header: Some(self.door.header(&receipt)) }, receipt))
+        let receipt = self.api.ask(&call, Op::Command(command), 0).await.map_err(of_recipe)?.receipt;
+        Ok(answer(pb::UnlockResponse { header: Some(self.api.header(&receipt)) }, receipt))
     }
 }

@@ -28,9 +28,9 @@ use tower::service_fn;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
 use crate::{
+    api::EtcdApi,
     auth, cluster,
     codec::{AnyCodec, AnyMessage, decode},
-    door::Door,
     election, health, kv, lease, lock, maintenance, watch,
 };
 
@@ -46,8 +46,8 @@ type Handler<A> = Arc<dyn Fn(Request<Bytes>) -> Responding<'static, A> + Send + 
 type AnyMessages = BoxStream<'static, Result<AnyMessage, Status>>;
 
 /// The methods of all services.
-pub(super) fn all(door: &Door, kv: Arc<kv::Kv>) -> HashMap<&'static str, Method> {
-    let lease = Arc::new(lease::Lease::new(door.clone()));
+pub(super) fn all(api: &EtcdApi, kv: Arc<kv::Kv>) -> HashMap<&'static str, Method> {
+    let lease = Arc::new(lease::Lease::new(api.clone()));
     let mut methods = HashMap::new();
     macro_rules! service {
         ($name:literal $trait:ident $service:expr; $($method:literal $kind:ident $function:ident;)*) => {
@@ -59,7 +59,7 @@ pub(super) fn all(door: &Door, kv: Arc<kv::Kv>) -> HashMap<&'static str, Method>
         };
     }
     service! {
-        "etcdserverpb.Auth" Auth Arc::new(auth::Auth::new(door.clone()));
+        "etcdserverpb.Auth" Auth Arc::new(auth::Auth::new(api.clone()));
         "AuthEnable" unary auth_enable;
         "AuthDisable" unary auth_disable;
         "AuthStatus" unary auth_status;
@@ -79,7 +79,7 @@ pub(super) fn all(door: &Door, kv: Arc<kv::Kv>) -> HashMap<&'static str, Method>
         "RoleRevokePermission" unary role_revoke_permission;
     }
     service! {
-        "etcdserverpb.Cluster" Cluster Arc::new(cluster::Cluster::new(door.clone()));
+        "etcdserverpb.Cluster" Cluster Arc::new(cluster::Cluster::new(api.clone()));
         "MemberAdd" unary member_add;
         "MemberRemove" unary member_remove;
         "MemberUpdate" unary member_update;
@@ -87,7 +87,7 @@ pub(super) fn all(door: &Door, kv: Arc<kv::Kv>) -> HashMap<&'static str, Method>
         "MemberPromote" unary member_promote;
     }
     service! {
-        "v3electionpb.Election" Election Arc::new(election::Election::new(door.clone()));
+        "v3electionpb.Election" Election Arc::new(election::Election::new(api.clone()));
         "Campaign" unary campaign;
         "Proclaim" unary proclaim;
         "Leader" unary leader;
@@ -111,12 +111,12 @@ pub(super) fn all(door: &Door, kv: Arc<kv::Kv>) -> HashMap<&'static str, Method>
         "LeaseLeases" unary lease_leases;
     }
     service! {
-        "v3lockpb.Lock" Lock Arc::new(lock::Lock::new(door.clone()));
+        "v3lockpb.Lock" Lock Arc::new(lock::Lock::new(api.clone()));
         "Lock" unary lock;
         "Unlock" unary unlock;
     }
     service! {
-        "etcdserverpb.Maintenance" Maintenance Arc::new(maintenance::Maintenance::new(door.clone()));
+        "etcdserverpb.Maintenance" Maintenance Arc::new(maintenance::Maintenance::new(api.clone()));
         "Alarm" unary alarm;
         "Status" unary status;
         "Defragment" unary defragment;
@@ -127,12 +127,12 @@ pub(super) fn all(door: &Door, kv: Arc<kv::Kv>) -> HashMap<&'static str, Method>
         "Downgrade" unary downgrade;
     }
     service! {
-        "grpc.health.v1.Health" Health Arc::new(health::Health(door.clone()));
+        "grpc.health.v1.Health" Health Arc::new(health::Health(api.clone()));
         "Check" unary check;
         "Watch" stream watch;
     }
     methods.insert("/etcdserverpb.Lease/LeaseKeepAlive", keep_alive(lease));
-    methods.insert(watch::PATH, watch::method(door.clone()));
+    methods.insert(watch::PATH, watch::method(api.clone()));
     for (path, _) in etcd_rpc::METHODS.iter().chain(&health::METHODS) {
         assert!(methods.contains_key(path), "the method {path} is not served");
     }

@@ -21,8 +21,8 @@ use tonic::{Code, Status};
 use types::{ErrorCode, LeaseId, Receipt};
 
 use super::{
+    api::{EtcdApi, is_denial, mismatch, refused},
     call::Call,
-    door::{Door, is_denial, mismatch, refused},
     lease,
 };
 
@@ -71,14 +71,14 @@ pub(super) fn of_recipe(mut refused: Status) -> Status {
 
 /// Waits until the lock is acquired. Dropping the future releases the place.
 pub(super) async fn hold(
-    door: &Door,
+    api: &EtcdApi,
     call: Call,
     stopped: Stopped,
     wanted: LockClaim,
 ) -> Result<AcquiredLock, Status> {
     let (answer, answered) = oneshot::channel();
     let acquisition =
-        Acquisition { door: door.clone(), call, stopped, wanted, granted: false, lease: None, token: None };
+        Acquisition { api: api.clone(), call, stopped, wanted, granted: false, lease: None, token: None };
     // A separate task, which has to clean up even if the caller no longer waits.
     gateway::tasks::spawn(acquisition.run(answer));
     answered.await.unwrap_or_else(|_| Err(refused(error::STOPPED)))
@@ -86,12 +86,12 @@ pub(super) async fn hold(
 
 /// Waits without limit for a response about a lock. `None`: the request must be repeated.
 pub(super) async fn wait(
-    door: &Door,
+    api: &EtcdApi,
     call: &Call,
     query: LeaseQuery,
 ) -> Result<Option<(LockState, Receipt)>, Status> {
-    let scope = Scope::new(door.keyspace(), WAIT).with(call.options.clone());
-    match door.handle(call)?.lock_state(scope, query).await {
+    let scope = Scope::new(api.keyspace(), WAIT).with(call.options.clone());
+    match api.handle(call)?.lock_state(scope, query).await {
         Ok(found) => Ok(Some(found)),
         Err(problem) => match problem.code {
             ErrorCode::DeadlineExceeded => Ok(None),
@@ -105,7 +105,7 @@ pub(super) async fn wait(
 }
 
 struct Acquisition {
-    door: Door,
+    api: EtcdApi,
     call: Call,
     stopped: Stopped,
     wanted: LockClaim,
@@ -151,7 +151,7 @@ impl Acquisition {
             Some(lease) => lease,
             None => {
                 let (id, _, receipt) =
-                    lease::grant(&self.door, &self.call, leases::of_session(&self.wanted.name)).await?;
+                    lease::grant(&self.api, &self.call, leases::of_session(&self.wanted.name)).await?;
                 (self.granted, self.call.options.session) = (true, receipt.session);
                 id
             }
@@ -159,7 +159,7 @@ impl Acquisition {
         self.lease = Some(lease);
         let LockClaim { name, value, .. } = &self.wanted;
         let enter = LeaseCommand::Enter { name: name.clone(), lease, value: value.clone() };
-        match lease::change(&self.door, &self.call, enter).await? {
+        match lease::change(&self.api, &self.call, enter).await? {
             (Outcome::Lease(LeaseOutcome::Entered { token, held, .. }), receipt) => {
                 (self.token, self.call.options.session) = (Some(token), receipt.session.clone());
                 Ok(held.then_some(AcquiredLock { lease, token, receipt }))
@@ -173,7 +173,7 @@ impl Acquisition {
         let Some((lease, token)) = self.lease.zip(self.token) else { return Err(mismatch()) };
         loop {
             let query = lock::turn(&self.wanted.name, token);
-            let Some((state, receipt)) = wait(&self.door, &self.call, query).await? else { continue };
+            let Some((state, receipt)) = wait(&self.api, &self.call, query).await? else { continue };
             return match state.holder {
                 Some(holder) if holder.token == token => Ok(AcquiredLock { lease, token, receipt }),
                 _ => Err(refused(lock::SESSION_EXPIRED)),
@@ -195,13 +195,12 @@ impl Acquisition {
         };
         // A caller who has lost the permission for the lock must not stay in its queue. A removed user of etcd's own
         // scheme can still renew the lease, and so leaves anonymously.
-        let mut call = self.call.under(Need::Leases(self.door.keyspace().to_owned().into()));
+        let mut call = self.call.under(Need::Leases(self.api.keyspace().to_owned().into()));
         if call.caller.is_of_old_scheme() {
             let nobody = call.caller.without_certificate();
-            call.caller =
-                self.door.gateway().log_in(&nobody, SentCredential::Nothing).await.unwrap_or(nobody);
+            call.caller = self.api.gateway().log_in(&nobody, SentCredential::Nothing).await.unwrap_or(nobody);
         }
-        if let Err(status) = self.door.ask(&call, Op::Command(command), 0).await {
+        if let Err(status) = self.api.ask(&call, Op::Command(command), 0).await {
             tracing::debug!(%status, %lease, "a place in a lock's queue stays until its lease ends");
         }
     }

@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
 use super::{
-    App, Door, Services,
+    App, EtcdApi, Services,
     auth::Connection,
     http2::{self, Responder},
     opening::PeekedStream,
@@ -22,8 +22,8 @@ use super::{
 
 /// Serves the etcd API of a keyspace on this port. `progress_every` is the interval of progress notifications.
 pub fn serve(port: Port, gateway: Gateway, keyspace: String, progress_every: Duration) -> Server {
-    let door = Door::new(gateway, keyspace, progress_every);
-    Server::start(port, |stopped| App::new(Services::new(door.clone(), stopped), &door))
+    let api = EtcdApi::new(gateway, keyspace, progress_every);
+    Server::start(port, |stopped| App::new(Services::new(api.clone(), stopped), &api))
 }
 
 impl Protocol for App {

@@ -16,7 +16,7 @@ use kafka::{
 };
 use stream::{Producer, Transactional};
 
-use super::{Leader, door::Door};
+use super::{Leader, api::KafkaApi};
 
 /// The reason why a connection ends.
 #[derive(Debug, thiserror::Error)]
@@ -100,7 +100,7 @@ impl Response {
 /// Facts about a connection.
 #[derive(Clone)]
 pub(super) struct Session {
-    door: Arc<Door>,
+    kafka_api: Arc<KafkaApi>,
     host: IpAddr,
     number: u64,
     /// The term in which the connection was accepted.
@@ -110,10 +110,10 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(door: Arc<Door>, host: IpAddr, number: u64) -> Session {
+    pub(super) fn new(kafka_api: Arc<KafkaApi>, host: IpAddr, number: u64) -> Session {
         Session {
-            term: door.keyspace().lead().map(|lead| lead.term),
-            door,
+            term: kafka_api.keyspace().lead().map(|lead| lead.term),
+            kafka_api,
             host,
             number,
             is_librdkafka: Arc::default(),
@@ -122,15 +122,15 @@ impl Session {
 
     /// Makes further requests on behalf of a caller that has logged in.
     pub(super) fn log_in(&mut self, caller: Caller) {
-        self.door = Arc::new(self.door.on_behalf_of(caller));
+        self.kafka_api = Arc::new(self.kafka_api.on_behalf_of(caller));
     }
 
-    pub(super) fn door(&self) -> &Door {
-        &self.door
+    pub(super) fn kafka_api(&self) -> &KafkaApi {
+        &self.kafka_api
     }
 
     pub(super) fn call(&self, frame: Bytes) -> Result<Call, Close> {
-        self.door.metrics().received.inc_by(frame.len() as u64);
+        self.kafka_api.metrics().received.inc_by(frame.len() as u64);
         Ok(Call { request: Request::parse(frame)?, session: self.clone(), received: Instant::now() })
     }
 }
@@ -143,8 +143,8 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) fn door(&self) -> &Door {
-        self.session.door()
+    pub(super) fn kafka_api(&self) -> &KafkaApi {
+        self.session.kafka_api()
     }
 
     pub(super) fn api(&self) -> Api {
@@ -191,14 +191,14 @@ impl Call {
     }
 
     fn finish(&self, pieces: Vec<Bytes>) -> Response {
-        let metrics = self.door().metrics();
+        let metrics = self.kafka_api().metrics();
         metrics.answered(self.api(), self.received.elapsed());
         metrics.sent.inc_by(pieces.iter().map(|piece| piece.len() as u64).sum());
         Response { pieces, reserved: Vec::new() }
     }
 
     pub(super) async fn leader(&self) -> Result<Leader, Failure> {
-        Leader::of(self.door().keyspace()).await
+        Leader::of(self.kafka_api().keyspace()).await
     }
 
     /// Identifies the sender of a request about a transaction. A connection from an earlier term is closed: connection

@@ -13,7 +13,7 @@ use stream::Contract;
 
 use super::{
     Call, Close, Response,
-    door::Door,
+    api::KafkaApi,
     topics::{Admin, each},
 };
 
@@ -25,7 +25,7 @@ pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
     let DescribeConfigsRequest { resources, include_synonyms, include_documentation } = call.decode()?;
     let admin = &Admin::begin(call).await;
     let results = each(resources, |resource| async move {
-        let configs = settings_of(call.door(), admin, &resource).await;
+        let configs = settings_of(call.kafka_api(), admin, &resource).await;
         let (error_code, error_message) = Role::Controller.report(&configs);
         let Resource { resource_type, resource_name, configs: wanted } = resource;
         let mut configs = configs.unwrap_or_default();
@@ -40,11 +40,11 @@ pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
 }
 
 async fn settings_of(
-    door: &Door,
+    kafka_api: &KafkaApi,
     admin: &Admin<'_>,
     resource: &Resource<String>,
 ) -> Result<Vec<DescribedConfig>, Failure> {
-    let (settings, config) = (door.settings(), door.config());
+    let (settings, config) = (kafka_api.settings(), kafka_api.config());
     match resource.resource_type {
         TOPIC => {
             let name = &resource.resource_name;
@@ -68,7 +68,7 @@ async fn alter<C: Wire>(
     edit: fn(Settings, Contract, &[C]) -> Result<Contract, Failure>,
 ) -> Result<Response, Close> {
     let AlterConfigsRequest::<C> { resources, validate_only } = call.decode()?;
-    let (admin, settings) = (&Admin::begin(call).await, call.door().settings());
+    let (admin, settings) = (&Admin::begin(call).await, call.kafka_api().settings());
     let results = each(resources, |Resource { resource_type, resource_name, configs }| async move {
         let altered = if resource_type == TOPIC {
             admin.alter(&resource_name, validate_only, |contract| edit(settings, contract, &configs)).await

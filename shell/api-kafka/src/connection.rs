@@ -44,7 +44,7 @@ pub(super) async fn serve(frames: Frames, session: Session) -> Close {
 impl Connection {
     async fn run(&mut self) -> Result<Infallible, Close> {
         let (caller, first) = login::identify(&mut self.frames, &self.session).await?;
-        let gateway = self.session.door().gateway().clone();
+        let gateway = self.session.kafka_api().gateway().clone();
         let _permit = gateway.connection_of(&caller).map_err(|problem| Close::Refused(problem.into()))?;
         let revoked = gateway.revoked(&caller);
         self.session.log_in(caller.clone());
@@ -89,7 +89,7 @@ impl Connection {
             let frames = frames.inspect(|frame| self.submitted_bytes += frame.len());
             let calls: Vec<_> = frames.map(|frame| self.session.call(frame)).collect::<Result<_, _>>()?;
             calls[0].admit().await?;
-            self.pipeline.push_back(produce::submit(self.session.door(), calls).await?.boxed());
+            self.pipeline.push_back(produce::submit(self.session.kafka_api(), calls).await?.boxed());
             return Ok(());
         }
         while let Some(response) = self.pipeline.next().await {
@@ -151,6 +151,6 @@ async fn dispatch(call: &Call) -> Result<Response, Close> {
         | Api::ListGroups
         | Api::DeleteGroups
         | Api::ConsumerGroupHeartbeat
-        | Api::ConsumerGroupDescribe => call.door().groups().handle(call).await,
+        | Api::ConsumerGroupDescribe => call.kafka_api().groups().handle(call).await,
     }
 }

@@ -36,7 +36,7 @@ pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
         Ok((results, reserved)) => (Ok(results.into_iter()), Some(reserved)),
         Err(failure) => (Err(failure.code(Role::Reader)), None),
     };
-    let mut redirect = Redirect::new(call.door());
+    let mut redirect = Redirect::new(call.kafka_api());
     let mut answer = |part: &FetchPartition| {
         let results = results.as_mut().map_err(|code| *code);
         let answer = match results.and_then(|results| results.next().expect("one for each partition")) {
@@ -74,7 +74,7 @@ pub(super) type Fetched = (Vec<Result<FetchedBatches, Code>>, FetchReservation);
 
 /// Reads the batches. The reservation has `spare_bytes` more than they need.
 pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) -> Result<Fetched, Failure> {
-    let (keyspace, by_id) = (call.door().keyspace(), call.version() >= IDS_FROM);
+    let (keyspace, by_id) = (call.kafka_api().keyspace(), call.version() >= IDS_FROM);
     let leader = call.leader().await?;
     let has_all = |topics: &Topics| request.topics.iter().all(|topic| find(topics, topic, by_id).is_ok());
     let topics = keyspace.recent_topics(has_all).await?;
@@ -96,7 +96,7 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
             Ok(stream.id)
         }));
     }
-    let budget = call.door().gateway().fetch_budget();
+    let budget = call.kafka_api().gateway().fetch_budget();
     let max_bytes = amount(request.max_bytes).min(budget.share_bytes().clamp(1, FETCH_BYTES_MAX));
     let fetch = Fetch {
         wait_ms: if parts.len() < ids.len() { 0 } else { amount(request.max_wait_ms).min(WAIT_MS_MAX) },

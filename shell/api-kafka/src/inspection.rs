@@ -163,7 +163,7 @@ pub(super) async fn producer_of(call: &Call, id: &str) -> Result<i64, Failure> {
     call.transactions().precheck(id).await?;
     call.leader().await?;
     match call
-        .door()
+        .kafka_api()
         .keyspace()
         .query_prechecked(Query::Transaction { id: id.to_owned() }, Read::Eventual)
         .await?
@@ -203,7 +203,7 @@ pub(super) async fn describe_producers(call: &Call) -> Result<Response, Close> {
         let seen = seen.entry(topic.name.clone()).or_default();
         topic.partitions.retain(|index| seen.insert(*index));
     }
-    let (keyspace, readable) = (call.door().keyspace(), call.topics());
+    let (keyspace, readable) = (call.kafka_api().keyspace(), call.topics());
     readable.prepare(topics.iter().map(|topic| topic.name.as_str())).await;
     let mut found = match keyspace.topics(Read::Strong).await {
         Ok(known) => {

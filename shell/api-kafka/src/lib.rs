@@ -3,11 +3,11 @@
 //!
 //! The keyspace's Raft leader leads all partitions, coordinates all groups and transactions, and is the controller.
 
+mod api;
 mod call;
 mod config;
 mod configs;
 mod connection;
-mod door;
 mod fetch;
 mod frames;
 mod groups;
@@ -27,8 +27,8 @@ mod topics;
 mod transactions;
 mod workers;
 
+pub use api::{KafkaOptions, serve};
 use call::{Call, Close, Response};
 pub use config::KafkaDoor;
-pub use door::{KafkaOptions, serve};
 use leader::Leader;
 pub use metrics::KafkaMetrics;

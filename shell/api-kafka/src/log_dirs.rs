@@ -24,8 +24,8 @@ const HIDDEN_PATH: &str = "data_dir";
 pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
     let request: DescribeLogDirsRequest = call.decode()?;
     let mut dir = LogDir { log_dir: HIDDEN_PATH.to_owned(), ..LogDir::default() };
-    if call.door().keyspace().node().may(&Need::Cluster(Action::Monitor)) {
-        let path = call.door().gateway().data_dir();
+    if call.kafka_api().keyspace().node().may(&Need::Cluster(Action::Monitor)) {
+        let path = call.kafka_api().gateway().data_dir();
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         dir.log_dir = path.display().to_string();
         if let Ok(disk) = off_runtime(move || rustix::fs::statvfs(&path)).await {
@@ -43,7 +43,7 @@ pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
 
 /// The sizes of the wanted partitions that exist and are visible; `None` stands for all.
 async fn sizes(call: &Call, wanted: Option<&[Topic<i32>]>) -> Result<Vec<Topic<StoredPartition>>, Failure> {
-    let keyspace = call.door().keyspace();
+    let keyspace = call.kafka_api().keyspace();
     let named = wanted.unwrap_or_default().iter();
     let named: BTreeSet<(&str, i32)> =
         named.flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.as_str(), *index))).collect();

@@ -36,8 +36,8 @@ pub(super) async fn identify(
     frames: &mut Frames,
     session: &Session,
 ) -> Result<(Caller, Option<Bytes>), Close> {
-    let (gateway, node) = (session.door().gateway(), session.door().keyspace().node());
-    let needs_user = session.door().config().sasl;
+    let (gateway, node) = (session.kafka_api().gateway(), session.kafka_api().keyspace().node());
+    let needs_user = session.kafka_api().config().sasl;
     if !needs_user && !gateway.has_stored_users() {
         let caller = gateway.log_in(node.caller(), SentCredential::Nothing).await;
         return Ok((caller.map_err(|problem| refused(problem, ANONYMOUS))?, None));
@@ -138,17 +138,17 @@ impl Exchange<'_> {
     }
 
     async fn plain(&mut self) -> Result<Caller, Close> {
-        let (door, message) = (self.session.door(), self.receive().await?);
+        let (kafka_api, message) = (self.session.kafka_api(), self.receive().await?);
         let (user, password) = sasl::plain(&message).ok_or(Close::Denied(WRONG))?;
         let shown = SentCredential::Password { user, password: password.as_bytes() };
-        let caller = door.gateway().log_in(door.keyspace().node().caller(), shown).await;
+        let caller = kafka_api.gateway().log_in(kafka_api.keyspace().node().caller(), shown).await;
         let caller = caller.map_err(|problem| refused(problem, WRONG))?;
         self.reply(String::new()).await.map(|()| caller)
     }
 
     async fn scram(&mut self, mut login: Login) -> Result<Caller, Close> {
-        let door = self.session.door();
-        let (gateway, client) = (door.gateway(), door.keyspace().node().caller());
+        let kafka_api = self.session.kafka_api();
+        let (gateway, client) = (kafka_api.gateway(), kafka_api.keyspace().node().caller());
         let failed = |problem: Problem| Close::Failed(problem.into());
         let mut message = self.receive().await?;
         let (users, nonce) = (gateway.scram_users(client).await.map_err(failed)?, entropy().map_err(failed)?);

@@ -49,7 +49,7 @@ pub(super) async fn read(
     format: MessageFormat,
 ) -> Result<Fetched, Failure> {
     let (began, wait_ms) = (Instant::now(), request.max_wait_ms);
-    let budget = call.door().gateway().fetch_budget();
+    let budget = call.kafka_api().gateway().fetch_budget();
     let mut reads = 0;
     loop {
         let max_bytes = amount(request.max_bytes).min(budget.share_bytes());

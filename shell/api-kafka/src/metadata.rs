@@ -18,7 +18,7 @@ use types::{NodeId, contract::Read};
 
 use super::{
     Call, Close, Response,
-    door::Door,
+    api::KafkaApi,
     leader::epoch_of,
     permissions::{MANAGE, Permissions},
 };
@@ -31,8 +31,8 @@ const BROKERS: i8 = 1;
 const BATCHED_COORDINATORS_FROM: i16 = 4;
 
 pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
-    let (door, request) = (call.door(), call.decode::<MetadataRequest>()?);
-    let (visible, mut view) = (call.topics(), View::of(door).await);
+    let (kafka_api, request) = (call.kafka_api(), call.decode::<MetadataRequest>()?);
+    let (visible, mut view) = (call.topics(), View::of(kafka_api).await);
     // Version 0 has no null, and asks for all topics with an empty list.
     let topics = match request.topics.filter(|wanted| call.version() > 0 || !wanted.is_empty()) {
         // An empty list would end the subscriptions of consumers with a pattern.
@@ -48,10 +48,10 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
             .map(|stream| view.describe(stream))
             .collect(),
         Some(wanted) => {
-            let creates = door.config().auto_create_topics && request.allow_auto_topic_creation;
+            let creates = kafka_api.config().auto_create_topics && request.allow_auto_topic_creation;
             visible.prepare(wanted.iter().filter_map(|wanted| view.name_of(wanted))).await;
             if creates && view.leader.is_some() && create_missing(call, &view.topics, &wanted).await {
-                view = View::of(door).await;
+                view = View::of(kafka_api).await;
             }
             let mut seen = BTreeSet::new();
             let described =
@@ -75,7 +75,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
     Ok(call.respond(&MetadataResponse {
         controller_id: view.partition.leader_id,
         brokers: brokers.into_iter().map(Into::into).collect(),
-        cluster_id: cluster_id(door),
+        cluster_id: cluster_id(kafka_api),
         topics,
         ..MetadataResponse::default()
     }))
@@ -83,7 +83,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
 
 /// Returns whether a topic was missing. A topic that could not be created is reported as having no leader yet.
 async fn create_missing(call: &Call, topics: &Topics, wanted: &[WantedTopic]) -> bool {
-    let (door, creatable, mut creations) = (call.door(), call.topics().with(MANAGE), Vec::new());
+    let (kafka_api, creatable, mut creations) = (call.kafka_api(), call.topics().with(MANAGE), Vec::new());
     let is_missing = |name: &&str| topics.get(name).is_none() && call.topics().allows(name);
     creatable.prepare(wanted.iter().filter_map(|wanted| wanted.name.as_deref()).filter(is_missing)).await;
     for name in wanted.iter().filter_map(|wanted| wanted.name.as_ref()) {
@@ -91,10 +91,12 @@ async fn create_missing(call: &Call, topics: &Topics, wanted: &[WantedTopic]) ->
             && topics.get(name).is_none()
             && creatable.allows(name)
             && let Ok(contract) =
-                door.settings().create(&NewTopic { name: name.clone(), ..NewTopic::default() })
+                kafka_api.settings().create(&NewTopic { name: name.clone(), ..NewTopic::default() })
         {
             creations.push(
-                door.keyspace().change(Change::Create { stream: name.clone(), contract: contract.into() }),
+                kafka_api
+                    .keyspace()
+                    .change(Change::Create { stream: name.clone(), contract: contract.into() }),
             );
         }
     }
@@ -103,14 +105,14 @@ async fn create_missing(call: &Call, topics: &Topics, wanted: &[WantedTopic]) ->
 
 pub(super) async fn describe_cluster(call: &Call) -> Result<Response, Close> {
     let request: DescribeClusterRequest = call.decode()?;
-    let view = View::of(call.door()).await;
+    let view = View::of(call.kafka_api()).await;
     Ok(call.respond(&DescribeClusterResponse {
         error_code: if request.endpoint_type == BROKERS {
             Code::NONE
         } else {
             Code::MISMATCHED_ENDPOINT_TYPE
         },
-        cluster_id: cluster_id(call.door()),
+        cluster_id: cluster_id(call.kafka_api()),
         controller_id: view.partition.leader_id,
         brokers: view.brokers,
         ..DescribeClusterResponse::default()
@@ -129,7 +131,7 @@ pub(super) async fn find_coordinator(call: &Call) -> Result<Response, Close> {
     if let Some(permissions) = permissions {
         permissions.prepare(keys.iter().map(String::as_str)).await;
     }
-    let leader = View::of(call.door()).await.leader;
+    let leader = View::of(call.kafka_api()).await.leader;
     let find = |key: String| {
         let (error_code, error_message) = match permissions.map(|permissions| permissions.permit(&key)) {
             None => (Code::INVALID_REQUEST, None),
@@ -154,8 +156,8 @@ pub(super) async fn find_coordinator(call: &Call) -> Result<Response, Close> {
     }))
 }
 
-fn cluster_id(door: &Door) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(door.gateway().cluster().0)
+fn cluster_id(kafka_api: &KafkaApi) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(kafka_api.gateway().cluster().0)
 }
 
 fn node_of(broker: &Broker) -> NodeId {
@@ -163,15 +165,16 @@ fn node_of(broker: &Broker) -> NodeId {
 }
 
 /// The brokers, the leader among them and its epoch, as this node knows them.
-fn known_brokers(door: &Door) -> (Vec<Broker>, Option<Broker>, i32) {
-    let (leader, epoch) = door.keyspace().lead().map_or((None, 0), |lead| (lead.leader, epoch_of(lead.term)));
-    let brokers = door.brokers(leader);
+fn known_brokers(kafka_api: &KafkaApi) -> (Vec<Broker>, Option<Broker>, i32) {
+    let (leader, epoch) =
+        kafka_api.keyspace().lead().map_or((None, 0), |lead| (lead.leader, epoch_of(lead.term)));
+    let brokers = kafka_api.brokers(leader);
     let leader = brokers.iter().find(|broker| Some(node_of(broker)) == leader).cloned();
     (brokers, leader, epoch)
 }
 
-fn known_leader(door: &Door) -> (Option<Broker>, i32) {
-    let (_, leader, epoch) = known_brokers(door);
+fn known_leader(kafka_api: &KafkaApi) -> (Option<Broker>, i32) {
+    let (_, leader, epoch) = known_brokers(kafka_api);
     (leader, epoch)
 }
 
@@ -188,18 +191,21 @@ struct View {
 }
 
 impl View {
-    async fn of(door: &Door) -> View {
-        let (topics, is_confirmed) = match door.keyspace().topics(Read::Strong).await {
+    async fn of(kafka_api: &KafkaApi) -> View {
+        let (topics, is_confirmed) = match kafka_api.keyspace().topics(Read::Strong).await {
             Ok(topics) => (topics, true),
-            Err(_) => (door.keyspace().topics(Read::Eventual).await.unwrap_or_default(), false),
+            Err(_) => (kafka_api.keyspace().topics(Read::Eventual).await.unwrap_or_default(), false),
         };
-        let (replicas, leader, epoch) = known_brokers(door);
+        let (replicas, leader, epoch) = known_brokers(kafka_api);
         let leader = leader.filter(|_| is_confirmed);
         // A node that is cut off lists all brokers, so that its clients can find the others.
         let (brokers, offline): (Vec<_>, _) = replicas.iter().cloned().partition(|broker| {
             leader.as_ref().is_none_or(|leader| leader == broker)
-                || node_of(broker) == door.gateway().node_id()
-                || door.gateway().known_members().is_some_and(|members| members.is_connected(node_of(broker)))
+                || node_of(broker) == kafka_api.gateway().node_id()
+                || kafka_api
+                    .gateway()
+                    .known_members()
+                    .is_some_and(|members| members.is_connected(node_of(broker)))
         });
         let ids = |brokers: &[Broker]| brokers.iter().map(|broker| broker.node_id).collect();
         let (error_code, leader_id, leader_epoch) = match &leader {
@@ -260,19 +266,20 @@ impl View {
 
 /// Names the new leader in a response to Produce or Fetch, which saves the client a Metadata request (KIP-951).
 pub(super) struct Redirect<'a> {
-    door: &'a Door,
+    kafka_api: &'a KafkaApi,
     known: Option<(Option<Broker>, i32)>,
 }
 
 impl Redirect<'_> {
-    pub(super) fn new(door: &Door) -> Redirect<'_> {
-        Redirect { door, known: None }
+    pub(super) fn new(kafka_api: &KafkaApi) -> Redirect<'_> {
+        Redirect { kafka_api, known: None }
     }
 
     /// The hint for a partition with this error.
     pub(super) fn after(&mut self, error: Code) -> CurrentLeader {
         if matches!(error, Code::NOT_LEADER_OR_FOLLOWER | Code::FENCED_LEADER_EPOCH)
-            && let (Some(leader), leader_epoch) = self.known.get_or_insert_with(|| known_leader(self.door))
+            && let (Some(leader), leader_epoch) =
+                self.known.get_or_insert_with(|| known_leader(self.kafka_api))
         {
             return CurrentLeader { leader_id: leader.node_id, leader_epoch: *leader_epoch };
         }

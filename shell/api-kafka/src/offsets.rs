@@ -17,7 +17,7 @@ use stream::{Answer, Bounds, Partition, Query, consume::seek};
 use types::contract::Read;
 
 use super::{
-    Call, Close, Leader, Response, door::Door, fetch::READ_COMMITTED, leader::epoch_of,
+    Call, Close, Leader, Response, api::KafkaApi, fetch::READ_COMMITTED, leader::epoch_of,
     permissions::Permissions,
 };
 
@@ -73,7 +73,7 @@ pub(super) async fn epoch_ends(call: &Call) -> Result<Response, Close> {
 
 /// The local replica of a leader that was confirmed during the request.
 struct Log<'a> {
-    door: &'a Door,
+    kafka_api: &'a KafkaApi,
     readable: Permissions<'a>,
     leader: Leader,
     topics: Arc<Topics>,
@@ -84,7 +84,7 @@ impl Log<'_> {
         let leader = call.leader().await.map_err(code)?;
         leader.query(Query::Version).await.map_err(code)?;
         Ok(Log {
-            door: call.door(),
+            kafka_api: call.kafka_api(),
             readable: call.topics(),
             topics: leader.topics().await.map_err(code)?,
             leader,
@@ -98,7 +98,7 @@ impl Log<'_> {
     }
 
     async fn query(&self, query: Query) -> Result<Answer, Code> {
-        self.door.keyspace().query(query, Read::Eventual).await.map_err(code)
+        self.kafka_api.keyspace().query(query, Read::Eventual).await.map_err(code)
     }
 
     /// `bounds` keeps the bounds of the topic's partitions between calls.
@@ -157,8 +157,8 @@ impl Log<'_> {
     ) -> Result<ListedOffset, Code> {
         let options = Options { read: Some(Read::Eventual), ..Options::default() };
         let (node, budget) =
-            (self.door.keyspace().node().clone(), self.door.gateway().fetch_budget().clone());
-        let streams = NodeStreams::new(node, budget, self.door.config().keyspace.clone(), options);
+            (self.kafka_api.keyspace().node().clone(), self.kafka_api.gateway().fetch_budget().clone());
+        let streams = NodeStreams::new(node, budget, self.kafka_api.config().keyspace.clone(), options);
         let found = seek(&streams, at, time_ms, committed).await.map_err(code)?;
         Ok(found.map_or_else(ListedOffset::default, |found| ListedOffset {
             timestamp: found.timestamp_ms,

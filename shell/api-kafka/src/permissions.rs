@@ -74,7 +74,7 @@ fn requirement(api: Api) -> Requirement {
 impl Call {
     /// Closes the connection of a client that may do nothing, as a broker does that expects a login.
     pub(super) async fn admit(&self) -> Result<(), Close> {
-        let node = self.door().keyspace().node();
+        let node = self.kafka_api().keyspace().node();
         if matches!(requirement(self.api()), Requirement::Open) || node.may(&Need::Known) {
             return Ok(());
         }
@@ -84,10 +84,10 @@ impl Call {
     /// Checks a request about users or ACLs.
     pub(super) async fn check_administrator(&self) -> Result<(), Problem> {
         let need = match requirement(self.api()) {
-            Requirement::Admin => Need::Admin(self.door().config().keyspace.as_str().into()),
+            Requirement::Admin => Need::Admin(self.kafka_api().config().keyspace.as_str().into()),
             Requirement::Open | Requirement::Named(_) => Need::Root,
         };
-        self.door().keyspace().node().check(&[need]).await
+        self.kafka_api().keyspace().node().check(&[need]).await
     }
 
     pub(super) fn topics(&self) -> Permissions<'_> {
@@ -107,8 +107,14 @@ impl Call {
             Requirement::Named(actions) => actions[column],
             Requirement::Open | Requirement::Admin => UNUSED,
         };
-        let door = self.door();
-        Permissions { node: door.keyspace().node(), keyspace: &door.config().keyspace, kind, actions, code }
+        let kafka_api = self.kafka_api();
+        Permissions {
+            node: kafka_api.keyspace().node(),
+            keyspace: &kafka_api.config().keyspace,
+            kind,
+            actions,
+            code,
+        }
     }
 }
 

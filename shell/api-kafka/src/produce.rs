@@ -21,7 +21,7 @@ use stream::{
 };
 
 use super::{
-    Call, Close, Leader, Response, door::Door, inspection, keyspace::TIME_LIMIT, message_sets,
+    Call, Close, Leader, Response, api::KafkaApi, inspection, keyspace::TIME_LIMIT, message_sets,
     metadata::Redirect,
 };
 
@@ -54,7 +54,7 @@ struct UncheckedBatch {
 
 /// Queues the batches of consecutive requests of one version, and returns the future of their responses.
 pub(super) async fn submit(
-    door: &Door,
+    kafka_api: &KafkaApi,
     calls: Vec<Call>,
 ) -> Result<impl Future<Output = Result<Response, Close>> + use<>, Close> {
     let joins = calls.iter().all(|call| call.version() >= JOINS_FROM);
@@ -62,14 +62,14 @@ pub(super) async fn submit(
     let requests: Requests = requests.collect::<Result<_, _>>()?;
     let timeout_ms = requests.iter().map(|(_, request)| request.timeout_ms.unsigned_abs()).min().unwrap_or(0);
 
-    let context = context(door, &requests).await;
+    let context = context(kafka_api, &requests).await;
     let (call, _) = &requests[0];
     call.topics()
         .prepare(requests.iter().flat_map(|(_, request)| &request.topics).map(|topic| topic.name.as_str()))
         .await;
     let producers = transactional_producers(call, &requests).await;
     let topics = context.as_ref().map(|(_, topics)| &**topics);
-    let checked = check(door, admit(&requests, door.settings(), topics, producers.as_ref())).await;
+    let checked = check(kafka_api, admit(&requests, kafka_api.settings(), topics, producers.as_ref())).await;
     let mut batches = Vec::with_capacity(checked.len());
     let refusals: Vec<_> = checked.into_iter().map(|batch| batch.map(|batch| batches.push(batch))).collect();
     let (term, mut entries) = (context.ok().map(|(leader, _)| leader.term()), Vec::new());
@@ -77,7 +77,7 @@ pub(super) async fn submit(
         let (count, longest) = (batches.len(), TIME_LIMIT + TIME_PER_ENTRY * earlier);
         let time_limit = Duration::from_millis(timeout_ms.into()).clamp(TIME_LIMIT_MIN, longest);
         let command = Command { term, change: Change::Produce { batches, joins } };
-        entries.push((count, door.keyspace().submit(command, time_limit).await));
+        entries.push((count, kafka_api.keyspace().submit(command, time_limit).await));
     }
 
     Ok(async move {
@@ -103,12 +103,12 @@ pub(super) async fn submit(
     })
 }
 
-async fn context(door: &Door, requests: &Requests) -> Result<(Leader, Arc<Topics>), Failure> {
+async fn context(kafka_api: &KafkaApi, requests: &Requests) -> Result<(Leader, Arc<Topics>), Failure> {
     let has_all = |topics: &Topics| {
         let mut named = requests.iter().flat_map(|(_, request)| &request.topics);
         named.all(|topic| topics.get(&topic.name).is_some())
     };
-    Ok((Leader::of(door.keyspace()).await?, door.keyspace().recent_topics(has_all).await?))
+    Ok((Leader::of(kafka_api.keyspace()).await?, kafka_api.keyspace().recent_topics(has_all).await?))
 }
 
 /// A batch names its transaction only by its producer, so that producer must be the one of the request's transactional
@@ -193,7 +193,10 @@ fn explained(refusal: Refusal) -> Failure {
 }
 
 /// Checks checksums and records. A small compressed batch can take long, so the work has a deadline.
-async fn check(door: &Door, batches: Vec<Result<UncheckedBatch, Failure>>) -> Vec<Result<Batch, Failure>> {
+async fn check(
+    kafka_api: &KafkaApi,
+    batches: Vec<Result<UncheckedBatch, Failure>>,
+) -> Vec<Result<Batch, Failure>> {
     let is_plain = |bytes: &Bytes| Header::parse(bytes).and_then(|header| header.codec()) == Ok(Codec::None);
     let plain_bytes: Option<usize> = batches
         .iter()
@@ -221,7 +224,7 @@ async fn check(door: &Door, batches: Vec<Result<UncheckedBatch, Failure>>) -> Ve
     if plain_bytes.is_some_and(|bytes| bytes <= INLINE_BYTES_MAX) {
         work()
     } else {
-        door.verifiers().run(work).await
+        kafka_api.verifiers().run(work).await
     }
 }
 
@@ -246,7 +249,7 @@ fn respond(
     request: &ProduceRequest,
     results: &mut impl Iterator<Item = Result<BatchPosition, Failure>>,
 ) -> Result<Response, Close> {
-    let (mut redirect, mut last_failure) = (Redirect::new(call.door()), None);
+    let (mut redirect, mut last_failure) = (Redirect::new(call.kafka_api()), None);
     let mut answer = |index| match results.next().expect("one for each batch") {
         Ok(produced) => ProducedPartition {
             index,
@@ -257,7 +260,7 @@ fn respond(
         },
         Err(failure) => {
             let (error_code, error_message) = (failure.code(Role::Appender), Some(failure.to_string()));
-            call.door().metrics().batch_failed(error_code);
+            call.kafka_api().metrics().batch_failed(error_code);
             let record_errors = record_errors(&failure);
             last_failure = Some(failure);
             let current_leader = redirect.after(error_code);

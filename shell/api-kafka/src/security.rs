@@ -32,7 +32,7 @@ fn failure(problem: Problem) -> Failure {
 
 /// The users and roles that the caller administers.
 async fn administered(call: &Call) -> Result<Record, Failure> {
-    let gateway = call.door().gateway();
+    let gateway = call.kafka_api().gateway();
     if !gateway.is_enforced() {
         return Err(Code::SECURITY_DISABLED.because(if gateway.has_stored_users() {
             "ACLs need enforced access; use quorate role grant, or run quorate access enable"
@@ -41,12 +41,12 @@ async fn administered(call: &Call) -> Result<Record, Failure> {
         }));
     }
     call.check_administrator().await.map_err(failure)?;
-    call.door().keyspace().node().users().await.map_err(failure)
+    call.kafka_api().keyspace().node().users().await.map_err(failure)
 }
 
 /// The verifiers, and the names of the users whom the caller may see.
 async fn credentials(call: &Call) -> Result<(Users, BTreeSet<String>), Failure> {
-    let (gateway, node) = (call.door().gateway(), call.door().keyspace().node());
+    let (gateway, node) = (call.kafka_api().gateway(), call.kafka_api().keyspace().node());
     if !gateway.is_enforced() {
         let users = kafka_users::read(node).await.map_err(failure)?;
         let names = users.names().cloned().collect();
@@ -93,7 +93,7 @@ pub(super) async fn alter_users(call: &Call) -> Result<Response, Close> {
         let (error_code, error_message) = Role::Controller.report(result);
         NamedResult { name: name.to_owned(), error_code, error_message }
     };
-    let altered: Result<_, Failure> = if call.door().gateway().is_enforced() {
+    let altered: Result<_, Failure> = if call.kafka_api().gateway().is_enforced() {
         async {
             let (visible, mut results) = (administered(call).await?, Vec::new());
             for (name, changes) in &by_user {
@@ -103,7 +103,7 @@ pub(super) async fn alter_users(call: &Call) -> Result<Response, Close> {
         }
         .await
     } else {
-        kafka_users::change(call.door().keyspace().node(), |users| users.alter(&request))
+        kafka_users::change(call.kafka_api().keyspace().node(), |users| users.alter(&request))
             .await
             .map_err(failure)
     };
@@ -121,8 +121,8 @@ async fn alter_user(
     name: &str,
     changes: &[CredentialChange<'_>],
 ) -> Result<(), Failure> {
-    let node = call.door().keyspace().node();
-    let owner = (!node.may(&Need::Root)).then_some(call.door().config().keyspace.as_str());
+    let node = call.kafka_api().keyspace().node();
+    let owner = (!node.may(&Need::Root)).then_some(call.kafka_api().config().keyspace.as_str());
     // The closure can only fail with a `Problem`, so Kafka's own code for invalid changes leaves it this way.
     let invalid = OnceLock::new();
     let changed = node.change_users(|record| {
@@ -142,7 +142,8 @@ pub(super) async fn describe_acls(call: &Call) -> Result<Response, Close> {
     let filter: AclFilter = call.decode()?;
     let record = administered(call).await;
     let (error_code, error_message) = Role::Controller.report(&record);
-    let resources = record.map(|record| Acls::of(&record, &call.door().config().keyspace).describe(&filter));
+    let resources =
+        record.map(|record| Acls::of(&record, &call.kafka_api().config().keyspace).describe(&filter));
     let resources = resources.unwrap_or_default();
     Ok(call.respond(&DescribeAclsResponse { throttle_time_ms: 0, error_code, error_message, resources }))
 }
@@ -151,7 +152,7 @@ pub(super) async fn describe_acls(call: &Call) -> Result<Response, Close> {
 pub(super) async fn create_acls(call: &Call) -> Result<Response, Close> {
     let AclsRequest::<Acl> { acls } = call.decode()?;
     let planned = match administered(call).await {
-        Ok(record) => Acls::of(&record, &call.door().config().keyspace).create(&acls),
+        Ok(record) => Acls::of(&record, &call.kafka_api().config().keyspace).create(&acls),
         Err(failure) => vec![Err(failure); acls.len()],
     };
     let changes: Vec<Change> = planned.iter().flatten().flatten().cloned().collect();
@@ -184,7 +185,7 @@ async fn delete(call: &Call, filters: &[AclFilter]) -> Result<Vec<Vec<Acl>>, Fai
             Code::POLICY_VIOLATION.because(format!("no ACL was deleted: send at most {FILTERS_MAX} filters"))
         );
     }
-    let (mut acls, mut changes) = (Acls::of(&record, &call.door().config().keyspace), Vec::new());
+    let (mut acls, mut changes) = (Acls::of(&record, &call.kafka_api().config().keyspace), Vec::new());
     let deleted = filters.iter().map(|filter| acls.delete(filter, &mut changes)).collect();
     apply(call, changes).await.map(|()| deleted)
 }
@@ -193,5 +194,5 @@ async fn apply(call: &Call, changes: Vec<Change>) -> Result<(), Failure> {
     if changes.is_empty() {
         return Ok(());
     }
-    call.door().keyspace().node().change_users(|_| Ok(changes.clone())).await.map(drop).map_err(failure)
+    call.kafka_api().keyspace().node().change_users(|_| Ok(changes.clone())).await.map(drop).map_err(failure)
 }

@@ -18,7 +18,7 @@ use kafka::{
 use stream::{Answer, Change, ChangeResult, Cleanup, Contract, Query, Refusal, Stream, limits::STREAMS_MAX};
 use types::contract::Read;
 
-use super::{Call, Close, Response, door::Door, permissions::Permissions};
+use super::{Call, Close, Response, api::KafkaApi, permissions::Permissions};
 
 /// Maximum number of changes of one request that run at a time.
 const CONCURRENT_MAX: usize = 16;
@@ -27,7 +27,7 @@ const ATTEMPTS_MAX: usize = 16;
 
 /// An administrative request, with the topics at its start. Without a majority all its parts fail at once.
 pub(super) struct Admin<'a> {
-    door: &'a Door,
+    kafka_api: &'a KafkaApi,
     permissions: Permissions<'a>,
     topics: Result<Arc<Topics>, Failure>,
 }
@@ -101,9 +101,9 @@ pub(super) async fn trim(call: &Call) -> Result<Response, Close> {
 impl Admin<'_> {
     pub(super) async fn begin(call: &Call) -> Admin<'_> {
         Admin {
-            door: call.door(),
+            kafka_api: call.kafka_api(),
             permissions: call.topics(),
-            topics: call.door().keyspace().topics(Read::Strong).await,
+            topics: call.kafka_api().keyspace().topics(Read::Strong).await,
         }
     }
 
@@ -118,7 +118,8 @@ impl Admin<'_> {
     }
 
     async fn create(&self, topic: &NewTopic, validate_only: bool) -> Result<CreatedTopic, Failure> {
-        let (topics, contract) = (self.topics_for(&topic.name).await?, self.door.settings().create(topic)?);
+        let (topics, contract) =
+            (self.topics_for(&topic.name).await?, self.kafka_api.settings().create(topic)?);
         if topics.get(&topic.name).is_some() {
             return Err(Refusal::Exists(topic.name.clone()).into());
         }
@@ -130,15 +131,15 @@ impl Admin<'_> {
         };
         let created = CreatedTopic {
             num_partitions: contract.partitions.cast_signed(),
-            replication_factor: self.door.replicas() as i16,
-            configs: self.door.settings().describe(&contract).into_iter().map(config).collect(),
+            replication_factor: self.kafka_api.replicas() as i16,
+            configs: self.kafka_api.settings().describe(&contract).into_iter().map(config).collect(),
             ..CreatedTopic::default()
         };
         if validate_only {
             return Ok(created);
         }
         match self
-            .door
+            .kafka_api
             .keyspace()
             .change(Change::Create { stream: topic.name.clone(), contract: contract.into() })
             .await?
@@ -162,7 +163,10 @@ impl Admin<'_> {
                 stream
             }
         };
-        self.door.keyspace().change(Change::Delete { stream: stream.name.clone(), version: None }).await?;
+        self.kafka_api
+            .keyspace()
+            .change(Change::Delete { stream: stream.name.clone(), version: None })
+            .await?;
         Ok(stream.name.clone())
     }
 
@@ -175,7 +179,7 @@ impl Admin<'_> {
             );
         }
         let before = (part.offset != -1).then_some(part.offset.cast_unsigned());
-        match self.door.keyspace().change(Change::Trim { at, before }).await? {
+        match self.kafka_api.keyspace().change(Change::Trim { at, before }).await? {
             ChangeResult::Trimmed { start } => Ok(start),
             _ => Err(unexpected().into()),
         }
@@ -189,7 +193,7 @@ impl Admin<'_> {
         edit: impl Fn(Contract) -> Result<Contract, Failure>,
     ) -> Result<(), Failure> {
         let (keyspace, mut current) =
-            (self.door.keyspace(), self.topics_for(topic).await?.require(topic)?.clone());
+            (self.kafka_api.keyspace(), self.topics_for(topic).await?.require(topic)?.clone());
         for _ in 0..ATTEMPTS_MAX {
             let Stream { name, id, version, contract } = current;
             let contract = edit(contract)?.into();

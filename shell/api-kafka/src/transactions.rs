@@ -27,14 +27,14 @@ pub(super) async fn init_producer(call: &Call) -> Result<Response, Close> {
 async fn init(call: &Call, request: InitProducerIdRequest) -> Result<ChangeResult, Failure> {
     let Some(id) = request.transactional_id else {
         // A producer without a transactional ID asks any broker, and has no coordinator to look for.
-        return call.door().keyspace().change(Change::NewProducer).await.map_err(|failure| {
-            match failure.code(Role::Coordinator) {
+        return call.kafka_api().keyspace().change(Change::NewProducer).await.map_err(
+            |failure| match failure.code(Role::Coordinator) {
                 Code::NOT_COORDINATOR | Code::COORDINATOR_NOT_AVAILABLE => {
                     Code::COORDINATOR_LOAD_IN_PROGRESS.because(failure.to_string())
                 }
                 _ => failure.denied_with(Code::CLUSTER_AUTHORIZATION_FAILED),
-            }
-        });
+            },
+        );
     };
     call.transactions().check_write(&id).await?;
     let timeout_ms = u64::from(request.transaction_timeout_ms.cast_unsigned());

@@ -103,7 +103,7 @@ impl NodeHandle {
         let value = with_new_secret(restored)?;
         let put = FactOp::Put { value, revision: known.revision };
         let stored = self.ask_as_server(&name, put, time_limit).await?;
-        self.running().keeper.confirm(&name, stored.revision, true).await;
+        self.running().access.confirm(&name, stored.revision, true).await;
         Ok(())
     }
 

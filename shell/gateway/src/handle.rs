@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use types::{LeaseId, NodeId, Problem, SYSTEM_KEYSPACE, SessionToken};
 
 use crate::{
-    access::{Keeper, audit::Audit},
+    access::{AccessState, audit::Audit},
     admission::{self, FreeMemory, Paces},
     caller::Caller,
     gate::{Administration, Clearance, Gate, Pass, PermittedWatch, WatchHandle, WatchSet, sees, waits},
@@ -72,7 +72,7 @@ pub(crate) struct RunningNode {
     pub(crate) members: Arc<Members>,
     /// The members in the configuration, with their addresses for clients.
     pub(crate) configured: Vec<Member>,
-    pub(crate) keeper: Arc<Keeper>,
+    pub(crate) access: Arc<AccessState>,
     pub(crate) audit: Arc<Audit>,
     pub(crate) traffic: Arc<TrafficCounters>,
     gate: Arc<Gate>,
@@ -89,12 +89,12 @@ impl RunningNode {
         configured: Vec<Member>,
         memory: FreeMemory,
         metrics: Arc<Metrics>,
-        keeper: Arc<Keeper>,
+        access: Arc<AccessState>,
         audit: Arc<Audit>,
     ) -> RunningNode {
         RunningNode {
-            gate: Arc::new(Gate::new(link.clone(), keeper.clone(), audit.clone(), metrics.clone())),
-            keeper,
+            gate: Arc::new(Gate::new(link.clone(), access.clone(), audit.clone(), metrics.clone())),
+            access,
             audit,
             link,
             members,

@@ -60,7 +60,7 @@ impl Gateway {
     /// If a function is set already.
     pub fn share_status(&self, source: StatusSource) {
         assert!(
-            self.keeper().peers.status_source.set(source).is_ok(),
+            self.access().peers.status_source.set(source).is_ok(),
             "a server has one source of its status"
         );
     }
@@ -93,7 +93,7 @@ impl NodeHandle {
             return None;
         }
         self.pass().check_own("read status", Need::Cluster(Action::Monitor)).await.ok()?;
-        let peers = &self.running().keeper.peers;
+        let peers = &self.running().access.peers;
         peers.ask(&[peer], Question::Status, Instant::now() + time_limit).await.remove(&peer)
     }
 }

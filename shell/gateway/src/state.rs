@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use types::{ClusterId, NodeId, Problem, Timing};
 
 use crate::{
-    access::{AccessCollector, AccessOptions, Keeper, audit::Audit, starting},
+    access::{AccessCollector, AccessOptions, AccessState, audit::Audit, starting},
     admission::FreeMemory,
     caller::Caller,
     credentials::{Credentials, ExpiryCollector},
@@ -69,7 +69,7 @@ struct Inner {
     options: GatewayOptions,
     node: OnceLock<Arc<RunningNode>>,
     credentials: Arc<Credentials>,
-    keeper: Arc<Keeper>,
+    access: Arc<AccessState>,
     audit: Arc<Audit>,
     started: Instant,
     metrics: Arc<Metrics>,
@@ -84,13 +84,13 @@ impl Gateway {
         metrics
             .register(|registry| registry.register_collector(Box::new(ExpiryCollector(credentials.clone()))));
         let audit = Arc::new(Audit::new(options.node, &options.data_dir));
-        let access = std::mem::take(&mut options.access);
-        let keeper = Arc::new(Keeper::new(options.node, &options.data_dir, access, audit.clone()));
-        keeper.mark_if_unproven();
-        let collector = AccessCollector(Arc::downgrade(&keeper));
+        let setup = std::mem::take(&mut options.access);
+        let access = Arc::new(AccessState::new(options.node, &options.data_dir, setup, audit.clone()));
+        access.mark_if_unproven();
+        let collector = AccessCollector(Arc::downgrade(&access));
         metrics.register(|registry| registry.register_collector(Box::new(collector)));
         Gateway(Arc::new(Inner {
-            keeper,
+            access,
             audit,
             options,
             node: OnceLock::new(),
@@ -106,7 +106,7 @@ impl Gateway {
     /// Admits requests to this host's node from now on. Returns the handle for the server's own work.
     pub fn open(&self, host: &Host) -> NodeHandle {
         self.0.audit.open(host.link().clone());
-        self.0.keeper.open(host.link().clone(), host.transport().map(PeerTransport::handle));
+        self.0.access.open(host.link().clone(), host.transport().map(PeerTransport::handle));
         let memory = FreeMemory::watch(self.0.options.memory_reserve_bytes);
         let node = Arc::new(RunningNode::new(
             host.link().clone(),
@@ -114,7 +114,7 @@ impl Gateway {
             self.0.options.members.clone(),
             memory,
             self.0.metrics.clone(),
-            self.0.keeper.clone(),
+            self.0.access.clone(),
             self.0.audit.clone(),
         ));
         assert!(self.0.node.set(node.clone()).is_ok(), "a server starts its node once");
@@ -161,8 +161,8 @@ impl Gateway {
         self.0.node.get().map_or(Ok(()), |node| node.check_memory())
     }
 
-    pub(crate) fn keeper(&self) -> &Arc<Keeper> {
-        &self.0.keeper
+    pub(crate) fn access(&self) -> &Arc<AccessState> {
+        &self.0.access
     }
 
     pub(crate) fn audit(&self) -> &Arc<Audit> {

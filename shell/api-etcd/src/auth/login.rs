@@ -9,7 +9,7 @@ use axum::http::{Extensions, HeaderMap};
 use gateway::{Caller, ConnectionPermit, access::SentCredential};
 use tonic::Status;
 
-use crate::door::{Door, status};
+use crate::api::{EtcdApi, status};
 
 /// Metadata with a token: gRPC's, and the JSON gateway's.
 const TOKEN_HEADERS: [&str; 2] = ["token", "authorization"];
@@ -39,7 +39,7 @@ impl Connection {
     }
 
     /// The caller of a call of the method at this path.
-    pub async fn caller(&self, door: &Door, path: &str, headers: &HeaderMap) -> Result<Caller, Status> {
+    pub async fn caller(&self, api: &EtcdApi, path: &str, headers: &HeaderMap) -> Result<Caller, Status> {
         match path {
             // A client with an expired token must be able to get another. Each watch logs in when it is requested.
             "/etcdserverpb.Auth/Authenticate"
@@ -54,17 +54,17 @@ impl Connection {
             | "/etcdserverpb.Maintenance/Status"
             | "/etcdserverpb.Maintenance/Alarm"
             | "/metrics"
-                if !door.gateway().is_enforced() =>
+                if !api.gateway().is_enforced() =>
             {
                 Ok(self.caller.without_certificate())
             }
-            _ => self.log_in(door, headers).await,
+            _ => self.log_in(api, headers).await,
         }
     }
 
     /// Logs in the user of the token, or else of the certificate, or else nobody.
-    pub async fn log_in(&self, door: &Door, headers: &HeaderMap) -> Result<Caller, Status> {
-        let gateway = door.gateway();
+    pub async fn log_in(&self, api: &EtcdApi, headers: &HeaderMap) -> Result<Caller, Status> {
+        let gateway = api.gateway();
         let token = TOKEN_HEADERS.iter().find_map(|name| headers.get(*name));
         let shown = token.map_or(SentCredential::Nothing, |token| {
             // Bytes that are no text are an invalid token like any other.

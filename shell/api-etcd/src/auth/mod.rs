@@ -25,37 +25,37 @@ use types::ErrorCode;
 
 pub(super) use self::login::Connection;
 use super::{
+    api::{EtcdApi, refused, status, status_as},
     call::{Call, caller_of},
-    door::{Door, refused, status, status_as},
 };
 
 /// The service `Auth`.
 #[derive(Debug)]
 pub(super) struct Auth {
-    door: Door,
+    api: EtcdApi,
 }
 
 impl Auth {
-    pub fn new(door: Door) -> Auth {
-        Auth { door }
+    pub fn new(api: EtcdApi) -> Auth {
+        Auth { api }
     }
 
     /// Checks that the caller is an administrator of the keyspace.
     async fn check_admin(&self, call: &Call) -> Result<(), Status> {
-        self.door.check_role(call, users::admin(&self.door)).await
+        self.api.check_role(call, users::admin(&self.api)).await
     }
 
     /// The caller's name, if it can be one of the users that etcd's clients see.
     fn own_name<'a>(&self, call: &'a Call) -> Option<&'a str> {
-        call.caller.user().filter(|_| self.door.gateway().is_enforced() || call.caller.is_of_old_scheme())
+        call.caller.user().filter(|_| self.api.gateway().is_enforced() || call.caller.is_of_old_scheme())
     }
 
     /// Header of a response about users and roles, with the keyspace's revision as in etcd.
     async fn header(&self, call: &Call) -> Option<pb::ResponseHeader> {
         let call = call.clone().serializable().under(Need::Known);
-        Some(match self.door.query(&call, Query::Get { key: b"auth".to_vec() }).await {
-            Ok((_, receipt)) => self.door.header(&receipt),
-            Err(_) => self.door.plain_header(),
+        Some(match self.api.query(&call, Query::Get { key: b"auth".to_vec() }).await {
+            Ok((_, receipt)) => self.api.header(&receipt),
+            Err(_) => self.api.plain_header(),
         })
     }
 
@@ -68,7 +68,7 @@ impl Auth {
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         // The change may end the caller's own login.
         let header = self.header(call).await;
-        users::change(&self.door, call, &what, change).await?;
+        users::change(&self.api, call, &what, change).await?;
         Ok(header)
     }
 
@@ -77,7 +77,7 @@ impl Auth {
         if password.is_empty() && !hashed.is_empty() {
             return given_hash(hashed).map_err(refused);
         }
-        let hash = self.door.gateway().hash_password(password.as_bytes()).await;
+        let hash = self.api.gateway().hash_password(password.as_bytes()).await;
         Ok(hash.map_err(|problem| status(&problem))?.0)
     }
 }
@@ -108,7 +108,7 @@ impl auth_server::Auth for Auth {
     async fn auth_enable(&self, request: Request<pb::AuthEnableRequest>) -> Answer<pb::AuthEnableResponse> {
         let (call, _) = plain(request);
         self.check_admin(&call).await?;
-        let is_enforced = self.door.gateway().is_enforced();
+        let is_enforced = self.api.gateway().is_enforced();
         let secret = entropy().map_err(|problem| status(&problem))?;
         let enable = |store: &mut Store| {
             if is_enforced {
@@ -126,8 +126,8 @@ impl auth_server::Auth for Auth {
         request: Request<pb::AuthDisableRequest>,
     ) -> Answer<pb::AuthDisableResponse> {
         let (call, _) = plain(request);
-        let need = if self.door.gateway().is_enforced() { Need::Root } else { users::admin(&self.door) };
-        self.door.check_role(&call, need).await?;
+        let need = if self.api.gateway().is_enforced() { Need::Root } else { users::admin(&self.api) };
+        self.api.check_role(&call, need).await?;
         let disable = |store: &mut Store| {
             store.disable();
             Ok(())
@@ -139,9 +139,9 @@ impl auth_server::Auth for Auth {
     async fn auth_status(&self, request: Request<pb::AuthStatusRequest>) -> Answer<pb::AuthStatusResponse> {
         let (call, _) = plain(request);
         self.check_admin(&call).await?;
-        let store = users::read(&self.door, &call).await?;
-        let auth_revision = match self.door.gateway().is_enforced() {
-            true => self.door.node(&call.caller)?.access_revision(),
+        let store = users::read(&self.api, &call).await?;
+        let auth_revision = match self.api.gateway().is_enforced() {
+            true => self.api.node(&call.caller)?.access_revision(),
             false => store.revision(),
         };
         let header = self.header(&call).await;
@@ -153,10 +153,10 @@ impl auth_server::Auth for Auth {
         request: Request<pb::AuthenticateRequest>,
     ) -> Answer<pb::AuthenticateResponse> {
         let (call, pb::AuthenticateRequest { name, password }) = plain(request);
-        let gateway = self.door.gateway();
+        let gateway = self.api.gateway();
         let mut failure = AUTH_FAILED;
         if !gateway.is_enforced() {
-            let store = users::read(&self.door, &call).await?;
+            let store = users::read(&self.api, &call).await?;
             if !store.is_enabled() {
                 failure = AUTH_NOT_ENABLED;
             } else if store.user(&name).is_some_and(|user| user.password.is_none()) {
@@ -195,7 +195,7 @@ impl auth_server::Auth for Auth {
         if self.own_name(&call) != Some(name.as_str()) {
             self.check_admin(&call).await?;
         }
-        let store = users::read(&self.door, &call).await?;
+        let store = users::read(&self.api, &call).await?;
         let roles = store.user(&name).ok_or_else(|| refused(USER_NOT_FOUND))?.roles.iter().cloned().collect();
         Ok(Response::new(pb::AuthUserGetResponse { header: self.header(&call).await, roles }))
     }
@@ -203,7 +203,7 @@ impl auth_server::Auth for Auth {
     async fn user_list(&self, request: Request<pb::AuthUserListRequest>) -> Answer<pb::AuthUserListResponse> {
         let (call, _) = plain(request);
         self.check_admin(&call).await?;
-        let users = users::read(&self.door, &call).await?.users();
+        let users = users::read(&self.api, &call).await?.users();
         Ok(Response::new(pb::AuthUserListResponse { header: self.header(&call).await, users }))
     }
 
@@ -265,13 +265,13 @@ impl auth_server::Auth for Auth {
         let mut store = None;
         if let Some(name) = self.own_name(&call) {
             let has_role = |store: &Store| store.user(name).is_some_and(|user| user.roles.contains(&role));
-            store = Some(users::read(&self.door, &call).await?).filter(has_role);
+            store = Some(users::read(&self.api, &call).await?).filter(has_role);
         }
         let store = match store {
             Some(store) => store,
             None => {
                 self.check_admin(&call).await?;
-                users::read(&self.door, &call).await?
+                users::read(&self.api, &call).await?
             }
         };
         let perm = store.role(&role).map_err(refused)?;
@@ -281,7 +281,7 @@ impl auth_server::Auth for Auth {
     async fn role_list(&self, request: Request<pb::AuthRoleListRequest>) -> Answer<pb::AuthRoleListResponse> {
         let (call, _) = plain(request);
         self.check_admin(&call).await?;
-        let roles = users::read(&self.door, &call).await?.roles();
+        let roles = users::read(&self.api, &call).await?.roles();
         Ok(Response::new(pb::AuthRoleListResponse { header: self.header(&call).await, roles }))
     }
 

@@ -12,8 +12,8 @@ use tonic::Status;
 use types::{ErrorCode, Problem};
 
 use crate::{
+    api::{EtcdApi, refused},
     call::Call,
-    door::{Door, refused},
 };
 
 /// A change of the users and roles.
@@ -32,15 +32,15 @@ impl From<Problem> for ChangeError {
 }
 
 /// The permission to manage the users.
-pub(super) fn admin(door: &Door) -> Need<'static> {
-    Need::Admin(door.keyspace().to_owned().into())
+pub(super) fn admin(api: &EtcdApi) -> Need<'static> {
+    Need::Admin(api.keyspace().to_owned().into())
 }
 
 /// The newest users and roles. The caller of this function checks the permission.
-pub(super) async fn read(door: &Door, call: &Call) -> Result<Store, Status> {
-    let node = door.node(&call.caller)?;
-    let store = match door.gateway().is_enforced() {
-        true => node.users().await.map(|record| Store::of_record(&record, door.keyspace())),
+pub(super) async fn read(api: &EtcdApi, call: &Call) -> Result<Store, Status> {
+    let node = api.node(&call.caller)?;
+    let store = match api.gateway().is_enforced() {
+        true => node.users().await.map(|record| Store::of_record(&record, api.keyspace())),
         false => node.etcd_users().await,
     };
     store.map_err(|problem| call.status(&problem))
@@ -48,12 +48,12 @@ pub(super) async fn read(door: &Door, call: &Call) -> Result<Store, Status> {
 
 /// Changes the users and roles atomically. `change` may run on several versions. `what` describes a change of the
 /// API's own users for the audit log.
-pub(super) async fn change(door: &Door, call: &Call, what: &str, change: Edit<'_>) -> Result<(), Status> {
-    let node = door.node(&call.caller)?;
-    let changed = if door.gateway().is_enforced() {
+pub(super) async fn change(api: &EtcdApi, call: &Call, what: &str, change: Edit<'_>) -> Result<(), Status> {
+    let node = api.node(&call.caller)?;
+    let changed = if api.gateway().is_enforced() {
         let broken_rule = OnceLock::new();
         let changed = node.change_users(|record: &Record| {
-            changes(record, door.keyspace(), change).map_err(|rule| {
+            changes(record, api.keyspace(), change).map_err(|rule| {
                 let message = broken_rule.get_or_init(|| rule).message.to_string();
                 Problem::not_applied(ErrorCode::InvalidArgument, message, "correct the request")
             })

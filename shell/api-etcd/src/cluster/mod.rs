@@ -18,8 +18,8 @@ use types::{
 };
 
 use super::{
+    api::{EtcdApi, mismatch, refused, status},
     call::Call,
-    door::{Door, mismatch, refused, status},
     receipt::answer,
 };
 use crate::member_id::{member_id, node_of};
@@ -30,19 +30,19 @@ const JOIN_TOKEN: &str = "quorate-join-token";
 /// The service `Cluster`.
 #[derive(Debug)]
 pub(super) struct Cluster {
-    door: Door,
+    api: EtcdApi,
 }
 
 impl Cluster {
-    pub fn new(door: Door) -> Cluster {
-        Cluster { door }
+    pub fn new(api: EtcdApi) -> Cluster {
+        Cluster { api }
     }
 
     /// Checks the permission for a change, and reads the newest topology.
     async fn begin<T: Sync>(&self, request: &Request<T>) -> Result<ChangeCall<'_>, Status> {
         let call = Call::of(request)?;
-        self.door.check_role(&call, Need::Cluster(Action::Operate)).await?;
-        let gateway = self.door.gateway();
+        self.api.check_role(&call, Need::Cluster(Action::Operate)).await?;
+        let gateway = self.api.gateway();
         if !gateway.allows_etcd_member_changes() && !gateway.etcd_has_auth() {
             return Err(Status::permission_denied(
                 "quorate: the members were not changed, because authentication is off; enable it and call as root, \
@@ -51,23 +51,23 @@ impl Cluster {
         }
         let end = Instant::now() + call.time_limit;
         let before = self.newest(&call).await?;
-        let members = members::listed(self.door.gateway(), Some(&before.topology));
-        Ok(ChangeCall { door: &self.door, call, end, before, members })
+        let members = members::listed(self.api.gateway(), Some(&before.topology));
+        Ok(ChangeCall { api: &self.api, call, end, before, members })
     }
 
     async fn newest(&self, call: &Call) -> Result<TopologyAnswer, Status> {
-        let shown = self.door.node(&call.caller)?.show_nodes(false, call.time_limit).await;
+        let shown = self.api.node(&call.caller)?.show_nodes(false, call.time_limit).await;
         Ok(shown.map_err(|problem| call.status(&problem))?.0)
     }
 
     fn members(&self, topology: &Topology) -> Vec<pb::Member> {
-        members::listed(self.door.gateway(), Some(topology))
+        members::listed(self.api.gateway(), Some(topology))
     }
 }
 
 /// A permitted call that changes the members.
 struct ChangeCall<'a> {
-    door: &'a Door,
+    api: &'a EtcdApi,
     call: Call,
     end: Instant,
     before: TopologyAnswer,
@@ -97,7 +97,7 @@ impl ChangeCall<'_> {
 
     async fn submit(&self, change: TopologyChange) -> Result<(Topology, Receipt), Status> {
         let is_promotion = matches!(change, TopologyChange::Promote(_));
-        let changed = self.door.node(&self.call.caller)?.change_nodes(change, false, self.time_left()).await;
+        let changed = self.api.node(&self.call.caller)?.change_nodes(change, false, self.time_left()).await;
         // A majority has just answered the read, so these errors concern the change itself.
         let refusal = |problem: Problem| match (problem.code, problem.applied) {
             (ErrorCode::NoQuorum, Applied::NotApplied) => refused(error::UNHEALTHY),
@@ -112,7 +112,7 @@ impl ChangeCall<'_> {
     /// Waits for a part of the remaining time until a node has handed over its data, since etcd's users stop a member
     /// once its removal returns. A node does not wait for its own removal, which ends its process.
     async fn await_removal(&self, node: NodeId) {
-        if let Some(view) = self.door.view().filter(|_| node != self.door.gateway().node_id()) {
+        if let Some(view) = self.api.view().filter(|_| node != self.api.gateway().node_id()) {
             let (mut topology, end) = (view.topology().clone(), self.end - self.time_left() / 4);
             // The removal is recorded, and continues after the call.
             drop(timeout_at(end, topology.wait_for(|topology| !topology.nodes.contains_key(&node))).await);
@@ -128,18 +128,18 @@ impl cluster_server::Cluster for Cluster {
     ) -> Result<Response<pb::MemberListResponse>, Status> {
         let call = Call::of(&request)?.under(Need::Known);
         if !request.into_inner().linearizable {
-            if self.door.gateway().is_enforced() {
-                self.door.check(&call, &call.needs).await?;
+            if self.api.gateway().is_enforced() {
+                self.api.check(&call, &call.needs).await?;
             }
-            let topology = self.door.view().map(|view| view.topology().borrow().clone());
-            let members = members::listed(self.door.gateway(), topology.as_deref());
-            let header = Some(self.door.plain_header());
+            let topology = self.api.view().map(|view| view.topology().borrow().clone());
+            let members = members::listed(self.api.gateway(), topology.as_deref());
+            let header = Some(self.api.plain_header());
             return Ok(Response::new(pb::MemberListResponse { header, members }));
         }
         // The header has the keyspace's revision, and the members come from the meta group.
-        let revision = self.door.query(&call, Query::Txn(Txn::default()));
+        let revision = self.api.query(&call, Query::Txn(Txn::default()));
         let ((_, receipt), newest) = tokio::try_join!(revision, self.newest(&call))?;
-        let (header, members) = (Some(self.door.header(&receipt)), self.members(&newest.topology));
+        let (header, members) = (Some(self.api.header(&receipt)), self.members(&newest.topology));
         Ok(answer(pb::MemberListResponse { header, members }, receipt))
     }
 
@@ -156,13 +156,13 @@ impl cluster_server::Cluster for Cluster {
             call.submit(TopologyChange::AddNext { addresses, is_learner, invitation }).await?;
         let (node, _) =
             topology.invitations.iter().find(|(_, open)| open.id == invitation).ok_or_else(mismatch)?;
-        let token = self.door.gateway().join_token(&call.call.caller, *node, &topology).await;
+        let token = self.api.gateway().join_token(&call.call.caller, *node, &topology).await;
         let token = token.map_err(|problem| call.call.status(&problem))?;
         let mut token = AsciiMetadataValue::try_from(token.to_text().trim()).map_err(|_| mismatch())?;
         token.set_sensitive(true);
         let members = self.members(&topology);
         let member = members.iter().find(|member| member.id == member_id(*node)).cloned();
-        let header = Some(self.door.plain_header());
+        let header = Some(self.api.plain_header());
         let mut response = answer(pb::MemberAddResponse { header, member, members }, receipt);
         response.metadata_mut().insert(JOIN_TOKEN, token);
         Ok(response)
@@ -179,7 +179,7 @@ impl cluster_server::Cluster for Cluster {
         let departure = Departure { is_lost, accepts_data_loss: false, allows_below_three: true };
         let (topology, receipt) = call.submit(TopologyChange::Remove(node, departure)).await?;
         call.await_removal(node).await;
-        let (header, members) = (Some(self.door.plain_header()), self.members(&topology));
+        let (header, members) = (Some(self.api.plain_header()), self.members(&topology));
         Ok(answer(pb::MemberRemoveResponse { header, members }, receipt))
     }
 
@@ -192,7 +192,7 @@ impl cluster_server::Cluster for Cluster {
         let addresses = call.addresses(&peer_ur_ls, Some(id))?;
         let (node, _) = call.member(id)?;
         let (topology, receipt) = call.submit(TopologyChange::Update(node, addresses)).await?;
-        let (header, members) = (Some(self.door.plain_header()), self.members(&topology));
+        let (header, members) = (Some(self.api.plain_header()), self.members(&topology));
         Ok(answer(pb::MemberUpdateResponse { header, members }, receipt))
     }
 
@@ -206,7 +206,7 @@ impl cluster_server::Cluster for Cluster {
             return Err(refused(error::MEMBER_NOT_LEARNER));
         }
         let (topology, receipt) = call.submit(TopologyChange::Promote(node)).await?;
-        let (header, members) = (Some(self.door.plain_header()), self.members(&topology));
+        let (header, members) = (Some(self.api.plain_header()), self.members(&topology));
         Ok(answer(pb::MemberPromoteResponse { header, members }, receipt))
     }
 }

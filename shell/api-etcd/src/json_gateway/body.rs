@@ -16,7 +16,7 @@ use tokio::{
 use tonic::{Code, Status};
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
-use crate::door::refused;
+use crate::api::refused;
 
 /// Largest message as JSON: base64 turns three bytes into four, and field names need space too.
 const MESSAGE_BYTES_MAX: usize = ETCD_REQUEST_BYTES_MAX / 3 * 4 + 64 * 1024;

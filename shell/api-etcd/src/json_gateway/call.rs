@@ -84,7 +84,7 @@ impl JsonMethod {
     async fn try_call(self, gateway: JsonGateway, request: Request) -> Result<Response, Status> {
         let mut head = tonic::Request::from_parts(metadata(request.headers()), Default::default(), ());
         head.extensions_mut().insert(gateway.connection);
-        let mut messages = Messages::new(request.into_body(), gateway.door.gateway().body_room().clone());
+        let mut messages = Messages::new(request.into_body(), gateway.api.gateway().body_room().clone());
         let mut grpc = Grpc::new(gateway.grpc).max_decoding_message_size(ANSWER_BYTES_MAX);
         let Ok(()) = grpc.ready().await;
         let path = PathAndQuery::from_static(self.path);

@@ -31,19 +31,19 @@ use tonic::Status;
 use tower::Service;
 
 use self::call::{JsonMethod, Kind};
-use super::{Door, Services, auth::Connection, call::Call, calls::AnyBody};
+use super::{EtcdApi, Services, auth::Connection, call::Call, calls::AnyBody};
 
 /// The API's services over HTTP. gRPC calls pass unchanged; other requests go through the gateway.
 #[derive(Clone)]
 pub(super) struct App {
     grpc: Services,
     web: Router,
-    door: Door,
+    api: EtcdApi,
 }
 
 impl App {
     /// An application with these services.
-    pub(super) fn new(grpc: Services, door: &Door) -> App {
+    pub(super) fn new(grpc: Services, api: &EtcdApi) -> App {
         let web = Router::new()
             .nest("/v3", routes())
             // Prefix that etcd 3.3 introduced and 3.5 still serves.
@@ -53,8 +53,8 @@ impl App {
             .route("/metrics", get(metrics))
             .fallback(|| async { (StatusCode::NOT_FOUND, "404 page not found\n") })
             .method_not_allowed_fallback(no_method)
-            .layer(middleware::from_fn_with_state(door.clone(), reject_other_sites));
-        App { grpc, web, door: door.clone() }
+            .layer(middleware::from_fn_with_state(api.clone(), reject_other_sites));
+        App { grpc, web, api: api.clone() }
     }
 
     /// Responds to a request.
@@ -63,9 +63,9 @@ impl App {
         if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
             // As in etcd, a certificate identifies the user of gRPC calls only: calls through the gateway have a token,
             // or no user.
-            let (grpc, door, connection) =
-                (self.grpc.clone(), self.door.clone(), connection.without_certificate());
-            request.extensions_mut().insert(JsonGateway { grpc, door, connection });
+            let (grpc, api, connection) =
+                (self.grpc.clone(), self.api.clone(), connection.without_certificate());
+            request.extensions_mut().insert(JsonGateway { grpc, api, connection });
             // Boxed, so that the future of a gRPC call stays small.
             let Ok(response) = Box::pin(self.web.clone().call(request)).await;
             return response.map(Either::Right);
@@ -78,14 +78,14 @@ impl App {
 #[derive(Clone)]
 struct JsonGateway {
     grpc: Services,
-    door: Door,
+    api: EtcdApi,
     connection: Connection,
 }
 
 async fn metrics(Extension(gateway): Extension<JsonGateway>, headers: HeaderMap) -> Response {
     let text = async {
-        let call = Call::plain(gateway.connection.caller(&gateway.door, "/metrics", &headers).await?);
-        gateway.door.gateway().metrics_text(&call.caller).await.map_err(|problem| call.status(&problem))
+        let call = Call::plain(gateway.connection.caller(&gateway.api, "/metrics", &headers).await?);
+        gateway.api.gateway().metrics_text(&call.caller).await.map_err(|problem| call.status(&problem))
     };
     match text.await {
         Ok(text) => ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response(),
@@ -164,8 +164,8 @@ fn routes() -> Router {
 
 /// Rejects requests that web browsers send on behalf of other sites. Browsers cannot send gRPC's content type
 /// without a preflight request, which is rejected.
-async fn reject_other_sites(State(door): State<Door>, request: Request, next: Next) -> Response {
-    match door.gateway().sites().check(request.uri(), request.headers()) {
+async fn reject_other_sites(State(api): State<EtcdApi>, request: Request, next: Next) -> Response {
+    match api.gateway().sites().check(request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,
         Err(problem) => failure::response(&Status::permission_denied(format!(
             "quorate: {}; {}",

@@ -20,7 +20,7 @@ use types::contract::{Read, Replication};
 
 use super::{
     super::{
-        door::{TIME_LIMIT_DEFAULT, status},
+        api::{TIME_LIMIT_DEFAULT, status},
         maintenance::alarms,
     },
     JsonGateway,
@@ -139,12 +139,12 @@ async fn run(gateway: &JsonGateway, checks: &[Check], asked: &[(String, String)]
 
 /// The reason for a failure, as any client may see it.
 fn public(gateway: &JsonGateway, reason: String) -> String {
-    if gateway.door.gateway().is_enforced() { "reason withheld".to_owned() } else { reason }
+    if gateway.api.gateway().is_enforced() { "reason withheld".to_owned() } else { reason }
 }
 
 async fn node_status(gateway: &JsonGateway) -> Result<(NodeStatus, ReplicaView), Status> {
-    let known = gateway.door.gateway().probe_status().await;
-    gateway.door.with_replica(known.map_err(|problem| status(&problem))?)
+    let known = gateway.api.gateway().probe_status().await;
+    gateway.api.with_replica(known.map_err(|problem| status(&problem))?)
 }
 
 /// The format of Go's `http.Error`, which adds a line end.
@@ -177,7 +177,7 @@ impl Check {
             },
             Check::SerializableRead => read(gateway, true).await,
             Check::LinearizableRead => read(gateway, false).await,
-            Check::NonLearner if gateway.door.is_learner() => {
+            Check::NonLearner if gateway.api.is_learner() => {
                 return Err("this member is a learner".to_owned());
             }
             Check::NonLearner => Ok(()),
@@ -188,10 +188,10 @@ impl Check {
 
 /// Reads a key. A node with a stopped thread fails the check, although it may still serve reads.
 async fn read(gateway: &JsonGateway, serializable: bool) -> Result<(), Status> {
-    if let Some(stall) = gateway.door.gateway().stalls().into_iter().next() {
+    if let Some(stall) = gateway.api.gateway().stalls().into_iter().next() {
         return Err(Status::unavailable(stall));
     }
-    let (door, level) = (&gateway.door, serializable.then_some(Read::Eventual));
-    let read = door.gateway().probe_read(door.keyspace(), level, TIME_LIMIT_DEFAULT).await;
+    let (api, level) = (&gateway.api, serializable.then_some(Read::Eventual));
+    let read = api.gateway().probe_read(api.keyspace(), level, TIME_LIMIT_DEFAULT).await;
     read.map_err(|problem| status(&problem))
 }

@@ -28,15 +28,15 @@ use types::Receipt;
 pub(super) use self::memory::MemoryReservation;
 use self::{long::KEPT_BYTES, memory::ResponseMemory, reading::RangeReader, stream::Pieces};
 use super::{
+    api::{EtcdApi, is_denial, mismatch, refused},
     call::Call,
-    door::{Door, is_denial, mismatch, refused},
     receipt::{ResponseExtras, answer},
 };
 
 /// The service `KV`.
 #[derive(Debug)]
 pub(super) struct Kv {
-    door: Door,
+    api: EtcdApi,
     rooms: ResponseMemory,
 }
 
@@ -49,8 +49,8 @@ type CommandOutcome = Option<Outcome>;
 type CallResult<T> = Result<(T, ResponseExtras), Status>;
 
 impl Kv {
-    pub fn new(door: Door) -> Kv {
-        Kv { door, rooms: ResponseMemory::new() }
+    pub fn new(api: EtcdApi) -> Kv {
+        Kv { api, rooms: ResponseMemory::new() }
     }
 
     /// The error for an invalid request. A caller without permission for its keys is denied instead.
@@ -60,9 +60,9 @@ impl Kv {
         request: &impl KeyRequest,
         error: Refused,
     ) -> BoxFuture<'a, Status> {
-        let needs = request.needs(self.door.keyspace());
+        let needs = request.needs(self.api.keyspace());
         Box::pin(async move {
-            let checked = if needs.is_empty() { Ok(()) } else { self.door.check(call, &needs).await };
+            let checked = if needs.is_empty() { Ok(()) } else { self.api.check(call, &needs).await };
             checked.err().filter(is_denial).unwrap_or_else(|| refused(error))
         })
     }
@@ -71,7 +71,7 @@ impl Kv {
     async fn decode(&self, call: &Call, request: &pb::RangeRequest) -> Result<Range, Status> {
         match Range::of(request) {
             Ok(range) if range.revision().is_some() => {
-                Box::pin(self.door.check(call, &request.needs(self.door.keyspace()))).await?;
+                Box::pin(self.api.check(call, &request.needs(self.api.keyspace()))).await?;
                 Ok(range)
             }
             Ok(range) => Ok(range),
@@ -81,7 +81,7 @@ impl Kv {
 
     /// Sends a change to the node. `bytes` is the length of its message.
     async fn change(&self, call: &Call, op: Op, bytes: usize) -> Result<(CommandOutcome, Receipt), Status> {
-        let Reply { body, receipt } = self.door.ask(call, op, bytes).await?;
+        let Reply { body, receipt } = self.api.ask(call, op, bytes).await?;
         let outcome = match body {
             ReplyBody::Accepted => return Ok((None, receipt)),
             ReplyBody::Outcome(outcome) => outcome,
@@ -101,7 +101,7 @@ impl Kv {
             return Box::pin(self.read_pages(call, range)).await;
         };
         let call = if range.serializable() { call.serializable() } else { call };
-        let (node, scope) = self.door.target(&call)?;
+        let (node, scope) = self.api.target(&call)?;
         let (row, receipt) = node.get(scope, key).await.map_err(|problem| call.status(&problem))?;
         let (count, mut filling, mut room) =
             (row.is_some().into(), ResponseBuilder::new(range), self.rooms.open());
@@ -112,13 +112,13 @@ impl Kv {
         }));
         room.fit(filling.keys(), filling.bytes())?;
         Ok((
-            filling.finish(Some(self.door.header(&receipt)), count),
+            filling.finish(Some(self.api.header(&receipt)), count),
             ResponseExtras::new(receipt).with_room(room),
         ))
     }
 
     async fn read_pages(&self, call: Call, range: Range) -> CallResult<pb::RangeResponse> {
-        let mut reading = RangeReader::begin(&self.door, call, range.clone()).await?;
+        let mut reading = RangeReader::begin(&self.api, call, range.clone()).await?;
         let in_key_order = range.is_in_key_order();
         let mut room = self.rooms.open();
         let mut filling = ResponseBuilder::new(range);
@@ -129,14 +129,14 @@ impl Kv {
             fill(&mut filling, &mut reading, &mut room)?;
             if in_key_order && filling.bytes() > KEPT_BYTES && !reading.is_at_end() {
                 let receipt = reading.receipt().clone();
-                let body = Box::pin(long::body(reading, filling, self.door.header(&receipt), room)).await?;
+                let body = Box::pin(long::body(reading, filling, self.api.header(&receipt), room)).await?;
                 return Ok((pb::RangeResponse::default(), ResponseExtras::new(receipt).with_long_body(body)));
             }
         }
         let count = reading.count().await?;
         let receipt = reading.receipt().clone();
         Ok((
-            filling.finish(Some(self.door.header(&receipt)), count),
+            filling.finish(Some(self.api.header(&receipt)), count),
             ResponseExtras::new(receipt).with_room(room),
         ))
     }
@@ -147,7 +147,7 @@ impl Kv {
             Err(error) => return Err(self.invalid(&call, &put, error).await),
         };
         let (done, receipt) = self.change(&call, call.command(command), put.encoded_len()).await?;
-        let header = Some(self.door.header(&receipt));
+        let header = Some(self.api.header(&receipt));
         let response = match done {
             None => Some(pb::PutResponse { header, prev_kv: None }),
             Some(outcome) => change::put_response(&put, header, outcome),
@@ -165,7 +165,7 @@ impl Kv {
             Err(error) => return Err(self.invalid(&call, &delete, error).await),
         };
         let (done, receipt) = self.change(&call, call.command(command), delete.encoded_len()).await?;
-        let header = Some(self.door.header(&receipt));
+        let header = Some(self.api.header(&receipt));
         let response = match done {
             None => Some(pb::DeleteRangeResponse { header, ..pb::DeleteRangeResponse::default() }),
             Some(outcome) => change::delete_response(header, outcome),
@@ -180,11 +180,11 @@ impl Kv {
         };
         // In a transaction, etcd's own users need no permission for the other keys of a lease.
         if call.caller.is_of_old_scheme() {
-            call.needs = message.needs(self.door.keyspace());
+            call.needs = message.needs(self.api.keyspace());
         }
         let call = if txn::is_serializable(&message) { call.serializable() } else { call };
         let (done, receipt) = self.change(&call, call.txn(txn), message.encoded_len()).await?;
-        let header = Some(self.door.header(&receipt));
+        let header = Some(self.api.header(&receipt));
         let response = match done {
             None => Some(pb::TxnResponse { header, ..pb::TxnResponse::default() }),
             Some(Outcome::Txn(TxnOutcome::Done { revision, succeeded, results })) => {
@@ -208,7 +208,7 @@ impl kv_server::Kv for Kv {
     async fn range_stream(&self, request: Request<pb::RangeRequest>) -> Result<Response<Pieces>, Status> {
         let call = Call::of(&request)?;
         let range = self.decode(&call, request.get_ref()).await?;
-        let (pieces, receipt) = stream::begin(&self.door, call, range, self.rooms.open()).await?;
+        let (pieces, receipt) = stream::begin(&self.api, call, range, self.rooms.open()).await?;
         Ok(answer(pieces, receipt))
     }
 
@@ -232,15 +232,15 @@ impl kv_server::Kv for Kv {
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
         let call = Call::of(&request)?;
-        let compaction = change::compact(request.get_ref().revision, self.door.cluster_version());
+        let compaction = change::compact(request.get_ref().revision, self.api.cluster_version());
         let receipt = match compaction.map_err(refused)? {
             Compaction::To(command) => self.change(&call, call.command(command), 0).await?.1,
             Compaction::ToTheBeginning(txn) => {
-                let call = call.under(Need::Compaction(self.door.keyspace().to_owned().into()));
+                let call = call.under(Need::Compaction(self.api.keyspace().to_owned().into()));
                 self.change(&call, Op::from(txn), 0).await?.1
             }
         };
-        let header = Some(self.door.header(&receipt));
+        let header = Some(self.api.header(&receipt));
         Ok(answer(pb::CompactionResponse { header }, receipt))
     }
 }

@@ -18,14 +18,14 @@ use types::{
 };
 
 use super::super::{
+    api::{EtcdApi, mismatch, refused},
     call::Call,
-    door::{Door, mismatch, refused},
 };
 
 /// A range that is being read.
 #[derive(Clone, Debug)]
 pub(super) struct RangeReader {
-    door: Door,
+    api: EtcdApi,
     /// Options of the pages after the first.
     call: Call,
     range: Range,
@@ -42,7 +42,7 @@ pub(super) struct RangeReader {
 
 impl RangeReader {
     /// Reads the first page, which may be empty.
-    pub async fn begin(door: &Door, call: Call, range: Range) -> Result<RangeReader, Status> {
+    pub async fn begin(api: &EtcdApi, call: Call, range: Range) -> Result<RangeReader, Status> {
         let call = if range.serializable() { call.serializable() } else { call };
         let query = match (range.keys(), range.revision()) {
             // A response also has the newest revision, which a page of the history lacks. So with a requested
@@ -50,7 +50,7 @@ impl RangeReader {
             (Keys::One(key), _) => Query::Get { key },
             (Keys::Range(_), Some(_)) => Query::Txn(Txn::default()),
             (Keys::Range(keys), None) if range.count_only() => {
-                Query::Count { range: keys, limit: count_limit(door.cluster_version()) }
+                Query::Count { range: keys, limit: count_limit(api.cluster_version()) }
             }
             (Keys::Range(keys), None) => {
                 Query::Range { range: keys, limit: page_limit(&range, 0), keys_only: range.without_values() }
@@ -59,14 +59,14 @@ impl RangeReader {
         // This node's own replica serves the pages, so no request goes to the leader.
         let is_here = call.options.read == Some(Read::Eventual);
         let is_short = matches!(query, Query::Get { .. } | Query::Txn(_));
-        let (node, scope) = door.target(&call)?;
+        let (node, scope) = api.target(&call)?;
         let scope = scope.reserving(if is_here || is_short { 0 } else { RANGE_BYTES_MAX });
         let (answer, receipt) = node.query(scope, query).await.map_err(|problem| call.status(&problem))?;
         let mut following = call;
         following.options.read = Some(Read::Causal);
         following.options.session = receipt.session.clone();
         let mut reading = RangeReader {
-            door: door.clone(),
+            api: api.clone(),
             call: following,
             page: Vec::new(),
             next: None,
@@ -169,12 +169,12 @@ impl RangeReader {
 
     fn count_query(&self, start: Vec<u8>) -> Query {
         let range = KeyRange { start, end: self.range.key_range().end };
-        Query::Count { range, limit: count_limit(self.door.cluster_version()) }
+        Query::Count { range, limit: count_limit(self.api.cluster_version()) }
     }
 
     async fn read_at_revision(&mut self, query: Query) -> Result<(), Status> {
         let query = Query::At { revision: self.revision, query: Box::new(query) };
-        let (answer, _) = self.door.query(&self.call, query).await?;
+        let (answer, _) = self.api.query(&self.call, query).await?;
         self.take_answer(answer)
     }
 

@@ -15,7 +15,7 @@ use types::{
     limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
 };
 
-use super::{super::call::Call, Door, MemoryReservation, RangeReader};
+use super::{super::call::Call, EtcdApi, MemoryReservation, RangeReader};
 
 /// The pieces of one response.
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
@@ -30,7 +30,7 @@ struct Remainder {
 
 /// Reads the first piece, and returns a stream of all pieces.
 pub(super) async fn begin(
-    door: &Door,
+    api: &EtcdApi,
     call: Call,
     range: Range,
     mut room: MemoryReservation,
@@ -41,9 +41,9 @@ pub(super) async fn begin(
         ));
     }
     room.fit(2 * RANGE_ITEMS_MAX as usize, RANGE_BYTES_MAX)?;
-    let reading = RangeReader::begin(door, call, range.clone()).await?;
+    let reading = RangeReader::begin(api, call, range.clone()).await?;
     let receipt = reading.receipt().clone();
-    let header = door.header(&receipt);
+    let header = api.header(&receipt);
     let left = Remainder { reading, filling: ResponseBuilder::new(range), header, _room: room };
     let pieces = stream::try_unfold(Some(left), |left| async {
         match left {

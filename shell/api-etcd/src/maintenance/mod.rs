@@ -26,8 +26,8 @@ use snapshot::SnapshotTurns;
 use walk::Walk;
 
 use super::{
+    api::{EtcdApi, refused, status},
     call::{Call, caller_of},
-    door::{Door, refused, status},
 };
 
 /// Metadata with Quorate's own version, besides that of etcd's API.
@@ -42,36 +42,36 @@ const LEADER_POLL: Duration = Duration::from_millis(20);
 /// The service `Maintenance`.
 #[derive(Debug)]
 pub(super) struct Maintenance {
-    door: Door,
+    api: EtcdApi,
     snapshots: SnapshotTurns,
 }
 
 impl Maintenance {
-    pub fn new(door: Door) -> Maintenance {
-        Maintenance { door, snapshots: SnapshotTurns::default() }
+    pub fn new(api: EtcdApi) -> Maintenance {
+        Maintenance { api, snapshots: SnapshotTurns::default() }
     }
 
     fn keyspace(&self) -> Cow<'static, str> {
-        self.door.keyspace().to_owned().into()
+        self.api.keyspace().to_owned().into()
     }
 
     /// Checks the permission for a call, whose requests then need no other.
     async fn admit(&self, call: Call, need: Need<'static>) -> Result<Call, Status> {
-        self.door.check_role(&call, need.clone()).await?;
+        self.api.check_role(&call, need.clone()).await?;
         Ok(call.under(need))
     }
 
     /// A call for the status of the keyspace's replica. etcd's clients make such calls with any user.
     fn status_call<T>(&self, request: &Request<T>) -> Call {
         let call = Call::plain(caller_of(request.extensions()));
-        if self.door.gateway().is_enforced() { call.under(Need::Visible(self.keyspace())) } else { call }
+        if self.api.gateway().is_enforced() { call.under(Need::Visible(self.keyspace())) } else { call }
     }
 
     fn header_of(&self, replica: &ReplicaView) -> pb::ResponseHeader {
         pb::ResponseHeader {
             revision: revision::shown(replica.revision),
             raft_term: replica.term,
-            ..self.door.plain_header()
+            ..self.api.plain_header()
         }
     }
 }
@@ -82,7 +82,7 @@ impl maintenance_server::Maintenance for Maintenance {
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let (known, replica) = self.door.known(&self.status_call(&request)).await?;
+        let (known, replica) = self.api.known(&self.status_call(&request)).await?;
         let alarms = alarms::raised(&known, &replica);
         let mut errors: Vec<String> = Vec::new();
         if !replica.serves {
@@ -97,7 +97,7 @@ impl maintenance_server::Maintenance for Maintenance {
                 .iter()
                 .map(|alarm| format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name())),
         );
-        let file = self.door.gateway().data_dir().join(storage::STATE_FILE);
+        let file = self.api.gateway().data_dir().join(storage::STATE_FILE);
         let db_size = std::fs::metadata(file).map_or(0, |metadata| metadata.len());
         let answer = pb::StatusResponse {
             header: Some(self.header_of(&replica)),
@@ -109,7 +109,7 @@ impl maintenance_server::Maintenance for Maintenance {
             raft_applied_index: replica.applied_index,
             errors,
             db_size_in_use: signed(replica.bytes),
-            is_learner: self.door.is_learner(),
+            is_learner: self.api.is_learner(),
             storage_version: String::new(),
             db_size_quota: replica.quota_bytes.map_or(0, signed),
             downgrade_info: None,
@@ -118,14 +118,14 @@ impl maintenance_server::Maintenance for Maintenance {
         response
             .metadata_mut()
             .insert(OWN_VERSION, AsciiMetadataValue::from_static(env!("CARGO_PKG_VERSION")));
-        if let Ok(keyspace) = self.door.keyspace().parse() {
+        if let Ok(keyspace) = self.api.keyspace().parse() {
             response.metadata_mut().insert(etcd_rpc::KEYSPACE_METADATA, keyspace);
         }
         Ok(response)
     }
 
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
-        let (known, replica) = self.door.known(&self.status_call(&request)).await?;
+        let (known, replica) = self.api.known(&self.status_call(&request)).await?;
         let request = request.into_inner();
         let mut answer = alarms::answer(&request, alarms::raised(&known, &replica));
         answer.header = Some(self.header_of(&replica));
@@ -138,8 +138,8 @@ impl maintenance_server::Maintenance for Maintenance {
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         let call = Call::plain(caller_of(request.extensions()));
         let call = self.admit(call, Need::AdminOrOperator(self.keyspace())).await?;
-        let shrunk = self.door.handle(&call)?.shrink().await.map_err(|problem| call.status(&problem))?;
-        let header = Some(self.door.plain_header());
+        let shrunk = self.api.handle(&call)?.shrink().await.map_err(|problem| call.status(&problem))?;
+        let header = Some(self.api.plain_header());
         // etcd reports success even if no space was returned.
         let note = shrunk
             .lacks_room
@@ -151,9 +151,9 @@ impl maintenance_server::Maintenance for Maintenance {
     /// which a restart changes.
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
         let call = self.admit(Call::of(&request)?, Need::Copy(self.keyspace())).await?;
-        let (_, replica) = self.door.known(&call).await?;
+        let (_, replica) = self.api.known(&call).await?;
         let hash = match replica.replication {
-            Replication::Raft => hash::of(&mut Walk::here(&self.door, &call, replica.revision)).await?,
+            Replication::Raft => hash::of(&mut Walk::here(&self.api, &call, replica.revision)).await?,
             _ => last_bits(&replica)?,
         };
         Ok(Response::new(pb::HashResponse { header: Some(self.header_of(&replica)), hash }))
@@ -164,20 +164,20 @@ impl maintenance_server::Maintenance for Maintenance {
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
         let call = self.admit(Call::of(&request)?, Need::Copy(self.keyspace())).await?;
-        let (_, replica) = self.door.known(&call).await?;
+        let (_, replica) = self.api.known(&call).await?;
         let asked = revision::asked(request.into_inner().revision);
         if replica.replication != Replication::Raft {
             return hash_without_revisions(asked, &replica, self.header_of(&replica));
         }
         let at = asked.unwrap_or(replica.revision);
-        let mut walk = Walk::here(&self.door, &call, at);
+        let mut walk = Walk::here(&self.api, &call, at);
         let hash = hash::of(&mut walk).await?;
         // -1 stands for a store that was never compacted, as in etcd.
         let compact_revision = match walk.floor().await? {
             0 => -1,
             floor => revision::shown(floor),
         };
-        let (_, replica) = self.door.known(&call).await?;
+        let (_, replica) = self.api.known(&call).await?;
         let header = Some(self.header_of(&replica));
         let hash_revision = revision::shown(at);
         Ok(Response::new(pb::HashKvResponse { header, hash, compact_revision, hash_revision }))
@@ -190,10 +190,10 @@ impl maintenance_server::Maintenance for Maintenance {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let call = self.admit(Call::of(&request)?, Need::Copy(self.keyspace())).await?;
-        let audited = self.door.node(&call.caller)?.check_admin(&call.needs, "snapshot").await;
+        let audited = self.api.node(&call.caller)?.check_admin(&call.needs, "snapshot").await;
         audited.map_err(|problem| call.status(&problem))?;
         let (sender, messages) = snapshot::channel();
-        gateway::tasks::spawn(snapshot::send(self.door.clone(), call, sender, self.snapshots.clone()));
+        gateway::tasks::spawn(snapshot::send(self.api.clone(), call, sender, self.snapshots.clone()));
         Ok(Response::new(ReceiverStream::new(messages)))
     }
 
@@ -203,16 +203,16 @@ impl maintenance_server::Maintenance for Maintenance {
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
         let call = self.admit(Call::of(&request)?, Need::AdminOrOperator(self.keyspace())).await?;
         let end = Instant::now() + call.time_limit;
-        let (_, replica) = self.door.known(&call).await?;
+        let (_, replica) = self.api.known(&call).await?;
         if replica.role != Role::Leader {
             return Err(refused(error::NOT_LEADER));
         }
-        let to = node_of(request.into_inner().target_id).filter(|node| self.door.is_voter(*node));
+        let to = node_of(request.into_inner().target_id).filter(|node| self.api.is_voter(*node));
         let to = to.ok_or_else(|| refused(error::BAD_LEADER_TRANSFEREE))?;
-        let begun = self.door.handle(&call)?.transfer_leadership(self.door.keyspace().to_owned(), to).await;
+        let begun = self.api.handle(&call)?.transfer_leadership(self.api.keyspace().to_owned(), to).await;
         begun.map_err(|problem| call.status(&problem))?;
         loop {
-            let (_, replica) = self.door.known(&call).await?;
+            let (_, replica) = self.api.known(&call).await?;
             if replica.leader == Some(to) {
                 let header = Some(self.header_of(&replica));
                 return Ok(Response::new(pb::MoveLeaderResponse { header }));
@@ -230,7 +230,7 @@ impl maintenance_server::Maintenance for Maintenance {
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
         let call = Call::plain(caller_of(request.extensions()));
-        self.door.check_role(&call, Need::AdminOrOperator(self.keyspace())).await?;
+        self.api.check_role(&call, Need::AdminOrOperator(self.keyspace())).await?;
         let request = request.into_inner();
         let parts: Vec<&str> = request.version.split('.').collect();
         let number = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());

@@ -23,8 +23,8 @@ use types::{ErrorCode, LeaseId, Problem, contract::Read, limits::RANGE_ITEMS_MAX
 
 use super::{
     super::{
+        api::{EtcdApi, refused, status},
         call::Call,
-        door::{Door, refused, status},
     },
     redis_keys::RedisKeys,
     walk::Walk,
@@ -84,16 +84,16 @@ fn check_room(data_dir: &Path, keys: u64, bytes: u64) -> Result<(), Status> {
 
 /// Creates and sends a snapshot when its turn comes. Errors are sent too. The work ends when the client
 /// disconnects.
-pub(super) async fn send(door: Door, call: Call, to: Sender, turns: SnapshotTurns) {
+pub(super) async fn send(api: EtcdApi, call: Call, to: Sender, turns: SnapshotTurns) {
     let work = async {
         let _file = turns.files.acquire().await.expect("the semaphore is never closed");
         let made = {
             let _turn = turns.making.lock().await;
-            let (_, replica) = door.known(&call).await?;
-            check_room(door.gateway().data_dir(), replica.keys, replica.bytes)?;
-            make(&door, &call).await?
+            let (_, replica) = api.known(&call).await?;
+            check_room(api.gateway().data_dir(), replica.keys, replica.bytes)?;
+            make(&api, &call).await?
         };
-        stream(&door, made, &to).await
+        stream(&api, made, &to).await
     };
     let sent = tokio::select! {
         sent = work => sent,
@@ -113,10 +113,10 @@ struct SnapshotFile {
     left_out: u64,
 }
 
-async fn make(door: &Door, call: &Call) -> Result<SnapshotFile, Status> {
+async fn make(api: &EtcdApi, call: &Call) -> Result<SnapshotFile, Status> {
     let mut last = None;
     for _ in 0..TRIES_MAX {
-        match attempt(door, call).await {
+        match attempt(api, call).await {
             Ok(Some(made)) => return Ok(made),
             Ok(None) => {}
             Err(problem) if problem.message() == error::COMPACTED.message => last = Some(problem),
@@ -132,11 +132,11 @@ async fn make(door: &Door, call: &Call) -> Result<SnapshotFile, Status> {
 
 /// Creates a snapshot file. `None`: a lease that a key of the revision names has ended meanwhile, so its time to
 /// live is unknown.
-async fn attempt(door: &Door, call: &Call) -> Result<Option<SnapshotFile>, Status> {
-    let data_dir = door.gateway().data_dir();
+async fn attempt(api: &EtcdApi, call: &Call) -> Result<Option<SnapshotFile>, Status> {
+    let data_dir = api.gateway().data_dir();
     let (scratch, file) = (Scratch::create(data_dir)?, Scratch::create(data_dir)?);
-    let before = leases(door, call).await?;
-    let (mut walk, view) = Walk::newest(door, call).await?;
+    let before = leases(api, call).await?;
+    let (mut walk, view) = Walk::newest(api, call).await?;
     let unread = |error: StoreError| DiskError::Io(error.to_string());
     let mut redis = blocking(move || RedisKeys::of(view).map_err(unread)).await?;
     let revision = walk.revision();
@@ -151,7 +151,7 @@ async fn attempt(door: &Door, call: &Call) -> Result<Option<SnapshotFile>, Statu
         (builder, redis) = added.await?;
     }
     // A lease that a key names is either in the earlier listing or in this one.
-    let mut all = leases(door, call).await?;
+    let mut all = leases(api, call).await?;
     let left_out = redis.left_out;
     if left_out > 0 {
         tracing::warn!(keys = left_out, "a snapshot for etcd leaves out Redis keys with pages");
@@ -170,13 +170,13 @@ async fn attempt(door: &Door, call: &Call) -> Result<Option<SnapshotFile>, Statu
 }
 
 /// All current leases.
-async fn leases(door: &Door, call: &Call) -> Result<BTreeMap<LeaseId, Lease>, Status> {
+async fn leases(api: &EtcdApi, call: &Call) -> Result<BTreeMap<LeaseId, Lease>, Status> {
     let mut call = call.clone();
     call.options.read = Some(Read::Strong);
     let mut found = BTreeMap::new();
     loop {
         let after = found.last_key_value().map(|(id, _)| *id);
-        let (node, scope) = door.target(&call)?;
+        let (node, scope) = api.target(&call)?;
         let query = LeaseQuery::List { shard: 0, after, limit: RANGE_ITEMS_MAX };
         let (page, _) = node.leases(scope, query).await.map_err(|problem| call.status(&problem))?;
         found.extend(page.leases.into_iter().map(|(id, record)| (id, of_record(id, record))));
@@ -191,11 +191,11 @@ fn of_record(id: LeaseId, record: LeaseRecord) -> Lease {
     Lease { id, ttl_s: record.ttl_ms.div_ceil(1_000) }
 }
 
-async fn stream(door: &Door, made: SnapshotFile, to: &Sender) -> Result<(), Status> {
+async fn stream(api: &EtcdApi, made: SnapshotFile, to: &Sender) -> Result<(), Status> {
     let mut sum = digest::Context::new(&digest::SHA256);
     let (file, length) = (made.file, made.length);
     let mut header =
-        Some(pb::ResponseHeader { revision: revision::shown(made.revision), ..door.plain_header() });
+        Some(pb::ResponseHeader { revision: revision::shown(made.revision), ..api.plain_header() });
     // A header on the checksum tells `quorate export` to look for the keys that are left out.
     let last_header = header.filter(|_| made.left_out > 0);
     let mut sent = 0;

@@ -12,8 +12,8 @@ use tonic::Status;
 use types::{contract::Read, limits::RANGE_ITEMS_MAX};
 
 use super::super::{
+    api::{EtcdApi, mismatch, refused},
     call::Call,
-    door::{Door, mismatch, refused},
 };
 
 /// Time in which this member has to catch up and write a checkpoint.
@@ -22,7 +22,7 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Iteration over all keys at one revision.
 #[derive(Debug)]
 pub(super) struct Walk {
-    door: Door,
+    api: EtcdApi,
     call: Call,
     revision: u64,
     next: Option<Vec<u8>>,
@@ -30,24 +30,24 @@ pub(super) struct Walk {
 
 impl Walk {
     /// A walk at the newest committed revision, and this member's checkpoint of that revision.
-    pub async fn newest(door: &Door, call: &Call) -> Result<(Walk, Box<ShardView>), Status> {
+    pub async fn newest(api: &EtcdApi, call: &Call) -> Result<(Walk, Box<ShardView>), Status> {
         let mut call = call.clone();
         call.options.read = Some(Read::Strong);
-        let (_, receipt) = door.query(&call, Query::Txn(Txn::default())).await?;
+        let (_, receipt) = api.query(&call, Query::Txn(Txn::default())).await?;
         call.options.read = Some(Read::Causal);
         call.options.session = receipt.session.clone();
-        let (node, deadline) = (door.handle(&call)?, Instant::now() + CHECKPOINT_TIMEOUT);
-        let view = node.checkpointed(door.keyspace(), 0, receipt.session, deadline).await;
+        let (node, deadline) = (api.handle(&call)?, Instant::now() + CHECKPOINT_TIMEOUT);
+        let view = node.checkpointed(api.keyspace(), 0, receipt.session, deadline).await;
         let view = view.map_err(|problem| call.status(&problem))?;
         let revision = view.rows.state(view.group).revision;
-        Ok((Walk { door: door.clone(), call, revision, next: Some(Vec::new()) }, view))
+        Ok((Walk { api: api.clone(), call, revision, next: Some(Vec::new()) }, view))
     }
 
     /// A walk over this member's data at the given revision.
-    pub fn here(door: &Door, call: &Call, revision: u64) -> Walk {
+    pub fn here(api: &EtcdApi, call: &Call, revision: u64) -> Walk {
         let mut call = call.clone();
         call.options.read = Some(Read::Eventual);
-        Walk { door: door.clone(), call, revision, next: Some(Vec::new()) }
+        Walk { api: api.clone(), call, revision, next: Some(Vec::new()) }
     }
 
     /// The revision of the walk.
@@ -61,7 +61,7 @@ impl Walk {
         let range = KeyRange { start, end: None };
         let query = Query::Range { range, limit: RANGE_ITEMS_MAX, keys_only: false };
         let query = Query::At { revision: self.revision, query: Box::new(query) };
-        match self.door.query(&self.call, query).await?.0 {
+        match self.api.query(&self.call, query).await?.0 {
             QueryAnswer::Range { items, next, .. } => {
                 self.next = next;
                 Ok(Some(items))
@@ -77,7 +77,7 @@ impl Walk {
         // No group ever reaches the highest revision, so the rejected read at it returns the oldest readable one.
         let query = Query::Count { range, limit: 1 };
         let query = Query::At { revision: u64::MAX, query: Box::new(query) };
-        match self.door.query(&self.call, query).await?.0 {
+        match self.api.query(&self.call, query).await?.0 {
             QueryAnswer::NotReadable(refusal) => Ok(refusal.floor),
             _ => Err(mismatch()),
         }

@@ -13,7 +13,7 @@ use etcd::{
 use gateway::PermittedWatch;
 use tonic::Status;
 
-use crate::{auth::Connection, call::Call, door::Door};
+use crate::{api::EtcdApi, auth::Connection, call::Call};
 
 /// The credentials of a stream. They are checked for each watch, since checks may be switched on during a stream.
 #[derive(Clone)]
@@ -33,15 +33,15 @@ pub(super) struct AdmittedWatch {
 
 impl StreamLogin {
     /// The call with the stream's user.
-    pub async fn log_in(&self, door: &Door, mut call: Call) -> Result<Call, Status> {
-        call.caller = self.connection.log_in(door, &self.headers).await?;
+    pub async fn log_in(&self, api: &EtcdApi, mut call: Call) -> Result<Call, Status> {
+        call.caller = self.connection.log_in(api, &self.headers).await?;
         Ok(call)
     }
 }
 
 /// Checks a requested watch. A denial precedes the other errors.
 pub(super) async fn admit(
-    door: &Door,
+    api: &EtcdApi,
     call: &Call,
     create: &WatchCreateRequest,
     buffer_bytes: u64,
@@ -49,16 +49,16 @@ pub(super) async fn admit(
     let asked = match watch::asked(create) {
         Ok(asked) => asked,
         Err(reason) => {
-            door.check(
+            api.check(
                 call,
-                &[Need::keys(Action::Read, door.keyspace(), span(&create.key, &create.range_end))],
+                &[Need::keys(Action::Read, api.keyspace(), span(&create.key, &create.range_end))],
             )
             .await?;
             return Err(Status::invalid_argument(reason));
         }
     };
     let request = node::WatchRequest {
-        keyspace: door.keyspace().to_owned(),
+        keyspace: api.keyspace().to_owned(),
         keys: asked.keys,
         shard: None,
         from: asked.from,
@@ -67,7 +67,7 @@ pub(super) async fn admit(
         buffer_bytes,
     };
     let watch =
-        door.node(&call.caller)?.permit_watch(request).await.map_err(|problem| call.status(&problem))?;
+        api.node(&call.caller)?.permit_watch(request).await.map_err(|problem| call.status(&problem))?;
     Ok(AdmittedWatch { watch, id: create.watch_id, telling: asked.telling, has_progress: asked.progress })
 }
 

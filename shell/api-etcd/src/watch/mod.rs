@@ -31,9 +31,9 @@ use tonic_prost::ProstDecoder;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
 use super::{
+    api::EtcdApi,
     auth::Connection,
     call::{Call, caller_of},
-    door::Door,
     messages,
     methods::Method,
 };
@@ -47,15 +47,15 @@ pub(super) const PATH: &str = "/etcdserverpb.Watch/Watch";
 
 /// The method. tonic only decodes the requests: it cannot send encoded events, and its encoder would keep
 /// a buffer for each stream.
-pub(super) fn method(door: Door) -> Method {
+pub(super) fn method(api: EtcdApi) -> Method {
     let encodings = Arc::new(Encodings::new());
     Box::new(move |request| {
-        let response = respond(door.clone(), encodings.clone(), request).unwrap_or_else(Status::into_http);
+        let response = respond(api.clone(), encodings.clone(), request).unwrap_or_else(Status::into_http);
         Box::pin(async { response })
     })
 }
 
-fn respond(door: Door, encodings: Arc<Encodings>, request: Request) -> Result<Response<Body>, Status> {
+fn respond(api: EtcdApi, encodings: Arc<Encodings>, request: Request) -> Result<Response<Body>, Status> {
     let (parts, body) = request.into_parts();
     let is_compressed = messages::wants_compression(&parts.headers);
     let call = Call::new(caller_of(&parts.extensions), &parts.headers)?;
@@ -63,7 +63,7 @@ fn respond(door: Door, encodings: Arc<Encodings>, request: Request) -> Result<Re
     let (stopped, responses) = (Stopped::of(&parts.extensions), Responses::new(is_compressed));
     let login =
         StreamLogin { connection: Connection::of(&parts.extensions), headers: Arc::new(parts.headers) };
-    let session = Session::new(door, encodings, call, login, stopped, requests, responses)?;
+    let session = Session::new(api, encodings, call, login, stopped, requests, responses)?;
     Ok(messages::response(Body::new(WatchBody(Some(session))), is_compressed))
 }
 

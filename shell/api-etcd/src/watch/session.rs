@@ -27,8 +27,8 @@ use types::{ErrorCode, Problem, Receipt, limits::ETCD_REQUEST_BYTES_MAX};
 
 use super::{
     super::{
+        api::{EtcdApi, is_denial, refused, status},
         call::Call,
-        door::{Door, is_denial, refused, status},
     },
     admission::{AdmittedWatch, StreamLogin, admit, cancel_reason},
     encoding::Encodings,
@@ -45,7 +45,7 @@ type Admission = BoxFuture<'static, (Call, Result<AdmittedWatch, Status>)>;
 
 /// The watches of one stream.
 pub(super) struct Session {
-    door: Door,
+    api: EtcdApi,
     encodings: Arc<Encodings>,
     /// The stream's options, with the caller of its last login.
     call: Call,
@@ -106,7 +106,7 @@ struct Watch {
 
 impl Session {
     pub fn new(
-        door: Door,
+        api: EtcdApi,
         encodings: Arc<Encodings>,
         call: Call,
         login: StreamLogin,
@@ -114,15 +114,15 @@ impl Session {
         requests: Streaming<WatchRequest>,
         responses: Responses,
     ) -> Result<Session, Status> {
-        let every = door.progress_every();
+        let every = api.progress_every();
         let mut clock = interval_at(Instant::now() + every, every);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let ticks =
             stream::poll_fn(move |context| clock.poll_tick(context).map(|_| Some(Signal::ProgressDue)));
         let stop = stream::once(async move { stopped.wait().await }).map(|()| Signal::Stopped);
         Ok(Session {
-            watching: door.node(&call.caller)?.watch_many(),
-            door,
+            watching: api.node(&call.caller)?.watch_many(),
+            api,
             encodings,
             call,
             login,
@@ -238,12 +238,12 @@ impl Session {
     }
 
     fn begin_admission(&mut self, create: WatchCreateRequest) {
-        let (door, login, call) = (self.door.clone(), self.login.clone(), self.call.clone());
+        let (api, login, call) = (self.api.clone(), self.login.clone(), self.call.clone());
         let buffer_bytes = self.room.take();
         let admission = async move {
-            match login.log_in(&door, call.clone()).await {
+            match login.log_in(&api, call.clone()).await {
                 Ok(call) => {
-                    let admitted = admit(&door, &call, &create, buffer_bytes).await;
+                    let admitted = admit(&api, &call, &create, buffer_bytes).await;
                     (call, admitted)
                 }
                 Err(status) => (call, Err(status)),
@@ -431,15 +431,15 @@ impl Session {
 
     /// Begins to read the revision of this node's replica. After an error the last known revision is used.
     fn read_revision(&mut self, after: AfterRead) {
-        let visible = Need::Visible(self.door.keyspace().to_owned().into());
-        let (door, mut call) = (self.door.clone(), self.call.clone().serializable().under(visible));
+        let visible = Need::Visible(self.api.keyspace().to_owned().into());
+        let (api, mut call) = (self.api.clone(), self.call.clone().serializable().under(visible));
         let login = self.login.clone();
         let read = async move {
             // A stream can request progress before its first watch, and so before any login.
-            if call.caller.user().is_none() && door.gateway().is_enforced() {
-                call = login.log_in(&door, call).await.ok()?;
+            if call.caller.user().is_none() && api.gateway().is_enforced() {
+                call = login.log_in(&api, call).await.ok()?;
             }
-            Some(door.query(&call, Query::Get { key: vec![0] }).await.ok()?.1)
+            Some(api.query(&call, Query::Get { key: vec![0] }).await.ok()?.1)
         };
         self.reading = Some((read.boxed(), after));
     }
@@ -470,7 +470,7 @@ impl Session {
     }
 
     fn header(&self, revision: u64) -> ResponseHeader {
-        ResponseHeader { revision: shown(revision), raft_term: self.term, ..self.door.plain_header() }
+        ResponseHeader { revision: shown(revision), raft_term: self.term, ..self.api.plain_header() }
     }
 
     /// A response about a watch, at the newest known revision.

@@ -259,7 +259,7 @@ async fn read(call: &Call, wanted: &WantedOffsets) -> Result<Vec<GroupOffset>, F
     };
     while let Some(query) = queries.pop() {
         let Answer::Offsets { offsets, next } =
-            call.door().keyspace().query_prechecked(query, Read::Strong).await?
+            call.kafka_api().keyspace().query_prechecked(query, Read::Strong).await?
         else {
             return Err(unexpected().into());
         };

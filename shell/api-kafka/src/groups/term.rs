@@ -151,8 +151,8 @@ pub(super) struct TermOfCall {
 
 impl TermOfCall {
     pub(super) fn new(term: Arc<Term>, call: &Call) -> TermOfCall {
-        let leader = term.leader.through(call.door().keyspace().clone());
-        TermOfCall { leader, term, cluster_version: call.door().cluster_version() }
+        let leader = term.leader.through(call.kafka_api().keyspace().clone());
+        TermOfCall { leader, term, cluster_version: call.kafka_api().cluster_version() }
     }
 
     pub(super) fn cluster_version(&self) -> u32 {

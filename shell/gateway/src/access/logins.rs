@@ -11,7 +11,7 @@ use kafka::sasl::Users;
 use types::{ErrorCode, Now, Problem};
 
 use super::{
-    Keeper, Policies,
+    AccessState, Policies,
     audit::Event,
     entropy, kafka_users,
     passwords::{NOBODY, matches_hash},
@@ -62,7 +62,7 @@ impl SentCredential<'_> {
     }
 }
 
-impl Keeper {
+impl AccessState {
     /// The caller with the login of this credential, in place of an earlier login.
     pub(crate) async fn log_in(&self, caller: &Caller, shown: SentCredential<'_>) -> Result<Caller, Problem> {
         let Some(connection) = caller.connection() else { return Ok(caller.clone()) };

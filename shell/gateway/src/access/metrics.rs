@@ -15,7 +15,7 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::Keeper;
+use super::AccessState;
 use crate::caller::Caller;
 
 /// Counters for each API.
@@ -25,7 +25,7 @@ pub(super) struct AccessCounters {
     pub(super) failed_logins: [AtomicU64; Api::ALL.len()],
 }
 
-impl Keeper {
+impl AccessState {
     /// Counts a request that lacked a permission.
     pub(crate) fn count_denial(&self, caller: &Caller) {
         if let Some(api) = caller.api() {
@@ -34,16 +34,16 @@ impl Keeper {
     }
 }
 
-/// Reads a keeper's state when the metrics are requested. The reference is weak, since the keeper has the metrics.
+/// Reads the state when the metrics are requested. The reference is weak, since the state has the metrics.
 #[derive(Debug)]
-pub(crate) struct AccessCollector(pub(crate) Weak<Keeper>);
+pub(crate) struct AccessCollector(pub(crate) Weak<AccessState>);
 
 impl Collector for AccessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let Some(keeper) = self.0.upgrade() else { return Ok(()) };
+        let Some(access) = self.0.upgrade() else { return Ok(()) };
         for (name, help, counters) in [
-            ("access_denials", "Requests that lacked a permission", &keeper.counters.denials),
-            ("access_failed_logins", "Logins with a wrong credential", &keeper.counters.failed_logins),
+            ("access_denials", "Requests that lacked a permission", &access.counters.denials),
+            ("access_failed_logins", "Logins with a wrong credential", &access.counters.failed_logins),
         ] {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             for api in Api::ALL {
@@ -52,13 +52,13 @@ impl Collector for AccessCollector {
                 ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
             }
         }
-        let age_s = keeper.proof_age_ms() as f64 / 1e3;
+        let age_s = access.proof_age_ms() as f64 / 1e3;
         for (name, help, value) in [
             ("access_proof_age_seconds", "Time since a majority confirmed this node's users", age_s),
             (
                 "access_enforced",
                 "Whether the stored users are the only way in",
-                f64::from(keeper.is_enforced()),
+                f64::from(access.is_enforced()),
             ),
         ] {
             ConstGauge::new(value).encode(encoder.encode_descriptor(

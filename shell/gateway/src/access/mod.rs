@@ -3,7 +3,6 @@
 
 pub mod audit;
 mod facts;
-mod keeper;
 mod logins;
 mod metrics;
 mod outcomes;
@@ -14,13 +13,13 @@ mod proof_file;
 mod proofs;
 mod sessions;
 mod setup;
+mod state;
 mod strangers;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
 pub(crate) use facts::{KAFKA_FACT, RECORD_FACT, etcd_fact, etcd_store, kafka_users};
-pub(crate) use keeper::{Keeper, starting};
 pub use logins::SentCredential;
 pub(crate) use metrics::AccessCollector;
 pub use outcomes::{Changed, EnableOptions, Enabled};
@@ -28,5 +27,6 @@ pub(crate) use policies::Policies;
 pub(crate) use proofs::Strictness;
 pub(crate) use setup::title;
 pub use setup::{AccessOptions, ApiSetup, KafkaSetup, RedisSetup};
+pub(crate) use state::{AccessState, starting};
 pub use strangers::UnknownClient;
 pub use tokens::{NewToken, entropy};

@@ -1,4 +1,4 @@
-//! The keeper's questions to the other nodes: whether they have a change of the users, and which APIs and clients they
+//! Questions to the other nodes: whether they have a change of the users, and which APIs and clients they
 //! have.
 
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use types::{ClusterVersion, Feature, NodeId};
 
-use super::{ApiSetup, Keeper, UnknownClient};
+use super::{AccessState, ApiSetup, UnknownClient};
 use crate::peers::{Answers, Question};
 
 /// The APIs of a node, and its recent clients without a user.
@@ -18,7 +18,7 @@ pub(crate) struct Report {
     pub(crate) clients: Vec<UnknownClient>,
 }
 
-impl Keeper {
+impl AccessState {
     /// The answer to another node's question; `None` if there is none yet.
     pub(super) async fn answer_peer(&self, question: Question) -> Option<Value> {
         match question {

@@ -20,9 +20,9 @@ use tokio::{
 use types::{Applied, ClusterVersion, ErrorCode, Feature, Problem};
 
 use super::{
-    KAFKA_FACT, Keeper, RECORD_FACT, etcd_fact, facts,
-    keeper::{TIME_LIMIT, starting},
+    AccessState, KAFKA_FACT, RECORD_FACT, etcd_fact, facts,
     proof_file::StoredProof,
+    state::{TIME_LIMIT, starting},
 };
 use crate::{caller::Caller, tasks::spawn_blocking};
 
@@ -78,7 +78,7 @@ impl Proofs {
     }
 }
 
-impl Keeper {
+impl AccessState {
     /// Whether the policies are current enough for a request, without a wait. It takes no lock.
     pub(crate) fn is_fresh(&self, caller: &Caller, strictness: Strictness) -> bool {
         let until_ms = match (strictness, caller.api()) {

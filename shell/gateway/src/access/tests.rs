@@ -1,4 +1,4 @@
-//! Logins and rights of a keeper whose facts the tests install.
+//! Logins and rights of a node whose facts the tests install.
 
 use std::{net::SocketAddr, path::Path, sync::Arc};
 
@@ -16,16 +16,16 @@ use crate::{
 const LOCAL: &str = "[::ffff:127.0.0.1]:1";
 const REMOTE: &str = "192.0.2.1:1";
 
-/// A keeper that has had a proof. It has no node, so each further proof fails at once.
-fn keeper(options: AccessOptions) -> Keeper {
+/// A state that has had a proof. It has no node, so each further proof fails at once.
+fn access(options: AccessOptions) -> AccessState {
     let nowhere = Path::new("/nonexistent");
-    let keeper = Keeper::new(NodeId(0), nowhere, options, Arc::new(Audit::new(NodeId(0), nowhere)));
-    keeper.update_deadlines(|freshness| freshness.proven(0));
-    keeper
+    let access = AccessState::new(NodeId(0), nowhere, options, Arc::new(Audit::new(NodeId(0), nowhere)));
+    access.update_deadlines(|freshness| freshness.proven(0));
+    access
 }
 
-fn with(setup: ApiSetup) -> Keeper {
-    keeper(AccessOptions {
+fn with(setup: ApiSetup) -> AccessState {
+    access(AccessOptions {
         setup: ApiSetup { etcd_keyspace: "default".into(), ..setup },
         ..Default::default()
     })
@@ -39,8 +39,8 @@ fn hash(password: &str) -> Vec<u8> {
     bcrypt::hash(password, 4).unwrap().into_bytes()
 }
 
-fn install(keeper: &Keeper, name: &str, value: Vec<u8>) {
-    keeper.install(name, &Fact { revision: keeper.generation() + 1, value });
+fn install(access: &AccessState, name: &str, value: Vec<u8>) {
+    access.install(name, &Fact { revision: access.generation() + 1, value });
 }
 
 /// A record with the user `ann`, who has no grants, and the text of her token.
@@ -59,18 +59,22 @@ fn record() -> (Record, String) {
 }
 
 /// Whether the login gives every right.
-async fn is_root(keeper: &Keeper, caller: &Caller, shown: SentCredential<'_>) -> Result<bool, ErrorCode> {
-    let caller = keeper.log_in(caller, shown).await.map_err(|problem| problem.code)?;
-    Ok(keeper.policies().rights(&caller, keeper.now_ms()).unwrap().is_root())
+async fn is_root(
+    access: &AccessState,
+    caller: &Caller,
+    shown: SentCredential<'_>,
+) -> Result<bool, ErrorCode> {
+    let caller = access.log_in(caller, shown).await.map_err(|problem| problem.code)?;
+    Ok(access.policies().rights(&caller, access.now_ms()).unwrap().is_root())
 }
 
 const REFUSED: Result<bool, ErrorCode> = Err(ErrorCode::Unauthenticated);
 
 #[tokio::test]
 async fn an_open_http_port_ignores_unknown_credentials_and_holds_stored_users_to_their_grants() {
-    let (keeper, caller, (mut record, token)) =
+    let (access, caller, (mut record, token)) =
         (with(ApiSetup::default()), client(Api::Http, REMOTE), record());
-    install(&keeper, RECORD_FACT, record.encode().unwrap());
+    install(&access, RECORD_FACT, record.encode().unwrap());
     let unknown = NewToken::random().unwrap().text;
     for (shown, expected) in [
         (SentCredential::Nothing, Ok(true)),
@@ -83,15 +87,15 @@ async fn an_open_http_port_ignores_unknown_credentials_and_holds_stored_users_to
         (SentCredential::Password { user: "ann", password: b"wrong" }, REFUSED),
         (SentCredential::Secret(unknown.as_bytes()), REFUSED),
     ] {
-        assert_eq!(is_root(&keeper, &caller, shown).await, expected);
+        assert_eq!(is_root(&access, &caller, shown).await, expected);
     }
-    assert!(keeper.policies().unknown().recent(NodeId(0), keeper.now_ms()).is_empty());
-    keeper.policies().rights_in_use(&caller, keeper.now_ms()).unwrap();
-    assert_eq!(keeper.policies().unknown().recent(NodeId(0), keeper.now_ms()).len(), 1);
+    assert!(access.policies().unknown().recent(NodeId(0), access.now_ms()).is_empty());
+    access.policies().rights_in_use(&caller, access.now_ms()).unwrap();
+    assert_eq!(access.policies().unknown().recent(NodeId(0), access.now_ms()).len(), 1);
     record.is_enforced = true;
-    install(&keeper, RECORD_FACT, record.encode().unwrap());
-    assert_eq!(is_root(&keeper, &caller, SentCredential::Nothing).await, Ok(false));
-    assert_eq!(is_root(&keeper, &caller, SentCredential::Secret(b"of a proxy")).await, REFUSED);
+    install(&access, RECORD_FACT, record.encode().unwrap());
+    assert_eq!(is_root(&access, &caller, SentCredential::Nothing).await, Ok(false));
+    assert_eq!(is_root(&access, &caller, SentCredential::Secret(b"of a proxy")).await, REFUSED);
 }
 
 #[tokio::test]
@@ -101,13 +105,13 @@ async fn a_secret_of_a_file_works_only_at_its_api() {
     };
     let redis = Some(RedisSetup { has_password: true, ..RedisSetup::default() });
     let setup = ApiSetup { has_http_tokens: true, redis, ..ApiSetup::default() };
-    let keeper = keeper(AccessOptions { setup, http_tokens: file(b"http"), redis_password: file(b"redis") });
+    let access = access(AccessOptions { setup, http_tokens: file(b"http"), redis_password: file(b"redis") });
     for (api, own, other) in [(Api::Http, "http", "redis"), (Api::Redis, "redis", "http")] {
         let caller = client(api, LOCAL);
-        assert_eq!(is_root(&keeper, &caller, SentCredential::Secret(own.as_bytes())).await, Ok(true));
-        assert_eq!(is_root(&keeper, &caller, SentCredential::Secret(other.as_bytes())).await, REFUSED);
-        assert_eq!(is_root(&keeper, &caller, SentCredential::Nothing).await, REFUSED);
-        assert!(keeper.policies().rights(&caller, 0).is_err());
+        assert_eq!(is_root(&access, &caller, SentCredential::Secret(own.as_bytes())).await, Ok(true));
+        assert_eq!(is_root(&access, &caller, SentCredential::Secret(other.as_bytes())).await, REFUSED);
+        assert_eq!(is_root(&access, &caller, SentCredential::Nothing).await, REFUSED);
+        assert!(access.policies().rights(&caller, 0).is_err());
     }
 }
 
@@ -138,61 +142,65 @@ async fn redis_and_kafka_serve_other_machines_only_with_a_user_or_a_setting() {
 
 #[tokio::test]
 async fn an_etcd_session_ends_with_its_password_and_a_login_outlasts_the_import() {
-    let (keeper, caller) =
+    let (access, caller) =
         (with(ApiSetup { has_etcd: true, ..ApiSetup::default() }), client(Api::Etcd, REMOTE));
-    assert_eq!(is_root(&keeper, &caller, SentCredential::EtcdSession("ignored")).await, Ok(true));
+    assert_eq!(is_root(&access, &caller, SentCredential::EtcdSession("ignored")).await, Ok(true));
     let (mut store, fact) = (Store::default(), etcd_fact("default"));
     for user in ["root", "bob"] {
         store.add_user(user, Some(hash(user))).unwrap();
     }
     store.grant_role("root", "root").unwrap();
     store.enable(vec![7; 32]).unwrap();
-    install(&keeper, &fact, store.encode().unwrap());
-    assert!(!keeper.is_fresh(&caller, Strictness::Strict) && keeper.is_fresh(&caller, Strictness::Lenient));
+    install(&access, &fact, store.encode().unwrap());
+    assert!(!access.is_fresh(&caller, Strictness::Strict) && access.is_fresh(&caller, Strictness::Lenient));
     let log_in = |user: &'static str| {
-        keeper.log_in(&caller, SentCredential::Password { user, password: user.as_bytes() })
+        access.log_in(&caller, SentCredential::Password { user, password: user.as_bytes() })
     };
     let (root, bob) = (log_in("root").await.unwrap(), log_in("bob").await.unwrap());
-    let [of_root, of_bob] = [&root, &bob].map(|caller| keeper.etcd_session(caller).unwrap());
-    assert_eq!(is_root(&keeper, &caller, SentCredential::EtcdSession(&of_bob)).await, Ok(false));
+    let [of_root, of_bob] = [&root, &bob].map(|caller| access.etcd_session(caller).unwrap());
+    assert_eq!(is_root(&access, &caller, SentCredential::EtcdSession(&of_bob)).await, Ok(false));
     store.change_password("bob", hash("other")).unwrap();
-    install(&keeper, &fact, store.encode().unwrap());
-    assert_eq!(is_root(&keeper, &caller, SentCredential::EtcdSession(&of_root)).await, Ok(true));
-    assert!(is_root(&keeper, &caller, SentCredential::EtcdSession(&of_bob)).await.is_err());
+    install(&access, &fact, store.encode().unwrap());
+    assert_eq!(is_root(&access, &caller, SentCredential::EtcdSession(&of_root)).await, Ok(true));
+    assert!(is_root(&access, &caller, SentCredential::EtcdSession(&of_bob)).await.is_err());
 
     let mut record = Record { is_enforced: true, ..Record::default() };
     record.import(store.to_record("default"), false).unwrap();
-    install(&keeper, RECORD_FACT, record.encode().unwrap());
-    let policies = keeper.policies();
+    install(&access, RECORD_FACT, record.encode().unwrap());
+    let policies = access.policies();
     let rights = policies.rights(&root, 0).unwrap();
     assert!(rights.allows(&Need::key(Action::Write, "default", b"k")) && !rights.is_root());
     assert!(policies.rights(&bob, 0).is_err());
     let elsewhere = SentCredential::Password { user: "root", password: b"root" };
-    assert_eq!(is_root(&keeper, &client(Api::Http, LOCAL), elsewhere).await, REFUSED);
+    assert_eq!(is_root(&access, &client(Api::Http, LOCAL), elsewhere).await, REFUSED);
 }
 
 #[tokio::test]
 async fn a_removed_user_is_revoked_and_an_older_record_does_not_return() {
-    let (keeper, (mut record, token)) = (Arc::new(with(ApiSetup::default())), record());
+    let (access, (mut record, token)) = (Arc::new(with(ApiSetup::default())), record());
     let first = Fact { revision: 1, value: record.encode().unwrap() };
-    keeper.install(RECORD_FACT, &first);
+    access.install(RECORD_FACT, &first);
     let ann =
-        keeper.log_in(&client(Api::Http, LOCAL), SentCredential::Secret(token.as_bytes())).await.unwrap();
-    let mut revoked = Box::pin(keeper.revoked(&ann));
+        access.log_in(&client(Api::Http, LOCAL), SentCredential::Secret(token.as_bytes())).await.unwrap();
+    let mut revoked = Box::pin(access.revoked(&ann));
     assert!(futures_util::FutureExt::now_or_never(&mut revoked).is_none());
     record.users.clear();
-    install(&keeper, RECORD_FACT, record.encode().unwrap());
-    keeper.install(RECORD_FACT, &first);
+    install(&access, RECORD_FACT, record.encode().unwrap());
+    access.install(RECORD_FACT, &first);
     assert_eq!(revoked.await.code, ErrorCode::Unauthenticated);
 }
 
 #[test]
 fn a_new_data_directory_serves_only_monitoring() {
     let nowhere = Path::new("/nonexistent");
-    let keeper =
-        Keeper::new(NodeId(0), nowhere, AccessOptions::default(), Arc::new(Audit::new(NodeId(0), nowhere)));
-    keeper.update_deadlines(|_| {});
-    let is_fresh = |strictness| keeper.is_fresh(&client(Api::Http, LOCAL), strictness);
+    let access = AccessState::new(
+        NodeId(0),
+        nowhere,
+        AccessOptions::default(),
+        Arc::new(Audit::new(NodeId(0), nowhere)),
+    );
+    access.update_deadlines(|_| {});
+    let is_fresh = |strictness| access.is_fresh(&client(Api::Http, LOCAL), strictness);
     assert_eq!(
         [Strictness::Strict, Strictness::Lenient, Strictness::Monitor].map(is_fresh),
         [false, false, true]

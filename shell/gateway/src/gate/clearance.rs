@@ -67,7 +67,7 @@ impl Pass {
                 && (rights.is_root() || scripts_of(op).is_empty() && is_allowed())
         };
         !is_special
-            && self.gate.keeper.is_fresh(&self.caller, Strictness::Strict)
+            && self.gate.access.is_fresh(&self.caller, Strictness::Strict)
             && self.with_rights_in_use(is_plain).unwrap_or(false)
     }
 
@@ -87,7 +87,7 @@ impl Pass {
             self.charge(turns, || sizes::of_op(op), time_left()).await?;
         }
         let contract = self.gate.link.view().contract(keyspace);
-        self.gate.keeper.require(&self.caller, calls::strictness(request, contract), time_left()).await?;
+        self.gate.access.require(&self.caller, calls::strictness(request, contract), time_left()).await?;
         let fixed = guards::screen(request).map_err(|problem| self.refuse_request(request, problem))?;
         let replaced = if fixed.is_some() { Some(fixed.as_slice()) } else { self.under.as_deref() };
         match replaced {
@@ -270,7 +270,7 @@ impl Pass {
                 return Ok(());
             }
             let contract = self.gate.link.view().contract(keyspace);
-            self.gate.keeper.require(&self.caller, calls::strictness_of_write(contract), PROOF_WAIT).await?;
+            self.gate.access.require(&self.caller, calls::strictness_of_write(contract), PROOF_WAIT).await?;
             self.check_not_system("remove data", keyspace)?;
             let refusal = self.protection(keyspace, stream.map_or(Removal::Keys, Removal::Stream));
             refusal.map_or(Ok(()), |problem| {

@@ -38,7 +38,7 @@ pub use watches::{PermittedWatch, WatchHandle, WatchSet};
 
 use crate::{
     access::{
-        Keeper, Policies, Strictness,
+        AccessState, Policies, Strictness,
         audit::{Audit, Event, Outcome},
     },
     caller::Caller,
@@ -66,23 +66,28 @@ pub(crate) struct Gate {
     /// Distinguishes the gates of one process.
     id: u64,
     link: NodeLink,
-    keeper: Arc<Keeper>,
+    access: Arc<AccessState>,
     audit: Arc<Audit>,
     metrics: Arc<Metrics>,
     limiter: Limiter,
 }
 
 impl Gate {
-    pub(crate) fn new(link: NodeLink, keeper: Arc<Keeper>, audit: Arc<Audit>, metrics: Arc<Metrics>) -> Gate {
+    pub(crate) fn new(
+        link: NodeLink,
+        access: Arc<AccessState>,
+        audit: Arc<Audit>,
+        metrics: Arc<Metrics>,
+    ) -> Gate {
         static GATES: AtomicU64 = AtomicU64::new(0);
         let id = GATES.fetch_add(1, Ordering::Relaxed);
-        Gate { id, link, keeper, audit, metrics, limiter: Limiter::default() }
+        Gate { id, link, access, audit, metrics, limiter: Limiter::default() }
     }
 
     fn with_policies<T>(&self, read: impl FnOnce(&Policies) -> T) -> T {
         let policies = match LAST_POLICIES.take() {
-            Some((id, last)) if id == self.id && last.generation() == self.keeper.generation() => last,
-            _ => self.keeper.policies(),
+            Some((id, last)) if id == self.id && last.generation() == self.access.generation() => last,
+            _ => self.access.policies(),
         };
         let result = read(&policies);
         LAST_POLICIES.set(Some((self.id, policies)));
@@ -124,13 +129,13 @@ impl Pass {
 
     /// Reads the caller's rights in this node's policies, however old these are.
     fn with_rights<T>(&self, read: impl FnOnce(&Rights) -> T) -> Result<T, Problem> {
-        let now_ms = self.gate.keeper.now_ms();
+        let now_ms = self.gate.access.now_ms();
         self.gate.with_policies(|policies| policies.rights(&self.caller, now_ms).map(read))
     }
 
     /// Like [`Pass::with_rights`], for a call by which `access enable` would list a client without a user.
     fn with_rights_in_use<T>(&self, read: impl FnOnce(&Rights) -> T) -> Result<T, Problem> {
-        let now_ms = self.gate.keeper.now_ms();
+        let now_ms = self.gate.access.now_ms();
         self.gate.with_policies(|policies| policies.rights_in_use(&self.caller, now_ms).map(read))
     }
 
@@ -143,7 +148,7 @@ impl Pass {
     /// Whether the caller's rights are known, and pass a test.
     pub(crate) fn may(&self, test: impl FnOnce(&Rights) -> bool) -> bool {
         self.caller.is_server()
-            || self.gate.keeper.is_fresh(&self.caller, Strictness::Lenient)
+            || self.gate.access.is_fresh(&self.caller, Strictness::Lenient)
                 && self.with_rights(test).unwrap_or(false)
     }
 
@@ -185,7 +190,7 @@ impl Pass {
         if !manages_users {
             let _ = self.with_rights_in_use(|_| ());
         }
-        let is_allowed = self.gate.keeper.is_fresh(&self.caller, strictness)
+        let is_allowed = self.gate.access.is_fresh(&self.caller, strictness)
             && self.with_rights(|rights| needs.iter().all(|need| rights.allows(need))).unwrap_or(false);
         if !is_allowed {
             self.check_after_proof(strictness, action, needs).await?;
@@ -206,7 +211,7 @@ impl Pass {
         needs: &'a [Need<'a>],
     ) -> BoxFuture<'a, Result<(), Problem>> {
         Box::pin(async move {
-            self.gate.keeper.require(&self.caller, strictness, PROOF_WAIT).await?;
+            self.gate.access.require(&self.caller, strictness, PROOF_WAIT).await?;
             self.demand(action, &|rights| first_missing(rights, needs)).await
         })
     }
@@ -218,12 +223,12 @@ impl Pass {
             return Ok(());
         }
         // A node that is cut off decides by its own copy.
-        let _ = self.gate.keeper.prove(DENIAL_WAIT).await;
+        let _ = self.gate.access.prove(DENIAL_WAIT).await;
         judge().map_or(Ok(()), |denial| Err(self.deny(action, denial)))
     }
 
     fn denial(&self, policies: &Policies, test: Test<'_>) -> Option<Denial> {
-        match policies.rights(&self.caller, self.gate.keeper.now_ms()) {
+        match policies.rights(&self.caller, self.gate.access.now_ms()) {
             Ok(rights) => {
                 let need = test(rights)?;
                 Some(Denial { problem: access::denial(self.caller.user(), &need), need: Some(need) })
@@ -239,7 +244,7 @@ impl Pass {
     /// Counts and audits a refusal, and returns its error.
     fn refuse(&self, action: &str, resource: String, problem: Problem) -> Problem {
         if problem.code != ErrorCode::Unavailable {
-            self.gate.keeper.count_denial(&self.caller);
+            self.gate.access.count_denial(&self.caller);
             self.gate.audit.note(Event::new(&self.caller, action, resource, Outcome::Denied));
         }
         problem
@@ -303,7 +308,7 @@ impl Pass {
             if pass.caller.is_server() {
                 return pending().await;
             }
-            let mut changes = pass.gate.keeper.changed();
+            let mut changes = pass.gate.access.changed();
             let denied = async {
                 loop {
                     let policies = changes.borrow_and_update().clone();
@@ -320,7 +325,7 @@ impl Pass {
             tokio::select! {
                 biased;
                 problem = denied => problem,
-                problem = pass.gate.keeper.revoked(&pass.caller) => problem,
+                problem = pass.gate.access.revoked(&pass.caller) => problem,
             }
         })
     }

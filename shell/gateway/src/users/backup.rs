@@ -58,7 +58,7 @@ impl NodeHandle {
         let mut facts = BTreeMap::new();
         for name in [RECORD_FACT, KAFKA_FACT] {
             let own = self.facts().borrow().get(name).cloned().unwrap_or_default();
-            let fact = if is_local { own } else { self.running().keeper.ask(name, FactOp::Get).await? };
+            let fact = if is_local { own } else { self.running().access.ask(name, FactOp::Get).await? };
             facts.insert(name.to_owned(), fact);
         }
         SavedUsers::of(&facts)
@@ -74,7 +74,7 @@ impl NodeHandle {
             || Users::decode(value).ok_or_else(|| rejected("the backup's Kafka users cannot be read"));
         let plain = saved()?.with_secret([0; 32]).encode();
         self.pass().check(RESTORE_ACTION, &[Need::Root]).await?;
-        if self.running().keeper.is_enforced() {
+        if self.running().access.is_enforced() {
             return Ok(Some(
                 "the Kafka API's users: this cluster enforces its own users; add them with `quorate user add`",
             ));
@@ -106,7 +106,7 @@ impl NodeHandle {
         let keeps_own = AtomicBool::new(false);
         let edit = |policies: &Policies| {
             // The record may have changed since the check.
-            if !policies.actor(self.caller(), self.running().keeper.now_ms())?.rights.is_root() {
+            if !policies.actor(self.caller(), self.running().access.now_ms())?.rights.is_root() {
                 return Err(access::denial(self.caller().user(), &Need::Root));
             }
             let (record, is_own) = restored(policies.record(), saved, replace)?;

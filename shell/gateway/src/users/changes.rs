@@ -39,15 +39,15 @@ impl NodeHandle {
     /// The part of the current record that the caller may see.
     pub async fn users(&self) -> Result<Record, Problem> {
         self.pass().check("read users", &[Need::Known]).await?;
-        let keeper = &self.running().keeper;
-        keeper.prove(PROOF_TIME_LIMIT).await?;
-        let policies = keeper.policies();
-        Ok(policies.record().visible_to(&policies.actor(self.caller(), keeper.now_ms())?))
+        let access = &self.running().access;
+        access.prove(PROOF_TIME_LIMIT).await?;
+        let policies = access.policies();
+        Ok(policies.record().visible_to(&policies.actor(self.caller(), access.now_ms())?))
     }
 
     /// The revision of this node's copy of the record; 0 if there is none.
     pub fn access_revision(&self) -> u64 {
-        self.running().keeper.policies().revision()
+        self.running().access.policies().revision()
     }
 
     /// Makes changes of the record atomically, if the caller may. `changes` gets the whole record, and may run on
@@ -62,9 +62,9 @@ impl NodeHandle {
     fn apply_changes<'a>(&'a self, changes: ChangesOf<'a>) -> BoxFuture<'a, Result<Changed, Problem>> {
         Box::pin(async move {
             self.pass().check(CHANGE_ACTION, &[Need::Known]).await?;
-            let keeper = &self.running().keeper;
+            let access = &self.running().access;
             let edit = |policies: &Policies| {
-                let actor = policies.actor(self.caller(), keeper.now_ms())?;
+                let actor = policies.actor(self.caller(), access.now_ms())?;
                 let (changes, mut record) = (changes(policies.record())?, policies.record().clone());
                 let text = changes.iter().map(Change::to_string).collect::<Vec<_>>().join("; ");
                 record.apply(&changes, &actor).inspect_err(|problem| self.note_denial(problem, &text))?;
@@ -72,8 +72,8 @@ impl NodeHandle {
             };
             let Committed { record, revision, unconfirmed } = self.commit(CHANGE_ACTION, &edit).await?;
             // The change may have removed the caller's own credential.
-            let policies = keeper.policies();
-            let actor = policies.actor(self.caller(), keeper.now_ms());
+            let policies = access.policies();
+            let actor = policies.actor(self.caller(), access.now_ms());
             let record = actor.map(|actor| record.visible_to(&actor)).unwrap_or_default();
             Ok(Changed { record, revision, unconfirmed })
         })
@@ -82,7 +82,7 @@ impl NodeHandle {
     fn note_denial(&self, problem: &Problem, resource: &str) {
         if matches!(problem.code, ErrorCode::PermissionDenied | ErrorCode::Unauthenticated) {
             let running = self.running();
-            running.keeper.count_denial(self.caller());
+            running.access.count_denial(self.caller());
             running.audit.note(Event::new(
                 self.caller(),
                 CHANGE_ACTION,
@@ -106,7 +106,7 @@ impl NodeHandle {
                     self.running().audit.note(event.with_outcome(Outcome::of(problem)));
                 }
             })?;
-            let unconfirmed = self.running().keeper.confirm(RECORD_FACT, revision, is_revocation).await;
+            let unconfirmed = self.running().access.confirm(RECORD_FACT, revision, is_revocation).await;
             Ok(Committed { record, revision, unconfirmed })
         })
     }
@@ -118,12 +118,12 @@ impl NodeHandle {
         edit: RecordEdit<'_>,
         audited: &mut Option<Event>,
     ) -> Result<(Record, u64, bool), Problem> {
-        let (keeper, audit) = (&self.running().keeper, &self.running().audit);
-        let _changing = keeper.changing.lock().await;
+        let (access, audit) = (&self.running().access, &self.running().audit);
+        let _changing = access.changing.lock().await;
         let mut attempts = 1;
         loop {
-            keeper.prove(PROOF_TIME_LIMIT).await?;
-            let policies = keeper.policies();
+            access.prove(PROOF_TIME_LIMIT).await?;
+            let policies = access.policies();
             let (mut record, text) = edit(&policies)?;
             if record == *policies.record() {
                 return Ok((record, policies.revision(), false));
@@ -135,7 +135,7 @@ impl NodeHandle {
             let put = FactOp::Put { value, revision: policies.revision() };
             let event = Event::new(self.caller(), action, text, Outcome::Allowed).creating_the_log();
             if access::has_bug!(AuditRowAfterChange) {
-                let revision = keeper.ask(RECORD_FACT, put).await?.revision;
+                let revision = access.ask(RECORD_FACT, put).await?.revision;
                 audit.note(event);
                 return Ok((record, revision, true));
             }
@@ -147,7 +147,7 @@ impl NodeHandle {
                 audit.record(event.clone()).await?;
                 *audited = Some(event);
             }
-            match keeper.ask(RECORD_FACT, put).await {
+            match access.ask(RECORD_FACT, put).await {
                 Err(problem) if problem.code == ErrorCode::Conflict && attempts < ATTEMPTS_MAX => {
                     attempts += 1
                 }

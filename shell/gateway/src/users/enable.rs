@@ -35,10 +35,10 @@ impl NodeHandle {
     /// users change during the call.
     pub fn enable_access(&self, options: EnableOptions) -> BoxFuture<'_, Result<Enabled, Problem>> {
         Box::pin(async move {
-            let keeper = &self.running().keeper;
+            let access = &self.running().access;
             self.pass().check(ACTION, &[Need::Root]).await?;
-            keeper.prove(PROOF_TIME_LIMIT).await?;
-            let policies = keeper.policies();
+            access.prove(PROOF_TIME_LIMIT).await?;
+            let policies = access.policies();
             if policies.record().is_enforced {
                 return Ok(Enabled {
                     is_enforced: true,
@@ -46,7 +46,7 @@ impl NodeHandle {
                     ..Enabled::default()
                 });
             }
-            let (reports, silent) = keeper.survey(SURVEY_TIME_LIMIT).await;
+            let (reports, silent) = access.survey(SURVEY_TIME_LIMIT).await;
             let setups: Vec<&ApiSetup> = reports.iter().map(|report| &report.setup).collect();
             let imports = self.imports(&setups).await?;
             // A change of the imported users renews the record, so the imports are current while its revision stays.
@@ -82,17 +82,17 @@ impl NodeHandle {
 
     /// The users of the own schemes of these nodes. The first node is this node.
     async fn imports(&self, setups: &[&ApiSetup]) -> Result<Vec<Record>, Problem> {
-        let keeper = &self.running().keeper;
+        let access = &self.running().access;
         let serving = setups.iter().filter(|setup| setup.has_etcd).chain(setups.first());
         let keyspaces: BTreeSet<&String> = serving.map(|setup| &setup.etcd_keyspace).collect();
         let mut records = vec![users_of_files(setups)];
         for keyspace in keyspaces {
             records
-                .push(etcd_store(&keeper.ask(&etcd_fact(keyspace), FactOp::Get).await?)?.to_record(keyspace));
+                .push(etcd_store(&access.ask(&etcd_fact(keyspace), FactOp::Get).await?)?.to_record(keyspace));
         }
         let kafka = setups.iter().find_map(|setup| setup.kafka.as_ref());
         let keyspace = kafka.map_or(KEYSPACE_DEFAULT, |kafka| kafka.keyspace.as_str());
-        records.push(kafka_users(&keeper.ask(KAFKA_FACT, FactOp::Get).await?)?.to_record(keyspace));
+        records.push(kafka_users(&access.ask(KAFKA_FACT, FactOp::Get).await?)?.to_record(keyspace));
         Ok(records)
     }
 
@@ -104,7 +104,7 @@ impl NodeHandle {
         merge: bool,
     ) -> Result<(Record, String), Problem> {
         let mut record = policies.record().clone();
-        let actor = policies.actor(self.caller(), self.running().keeper.now_ms())?;
+        let actor = policies.actor(self.caller(), self.running().access.now_ms())?;
         if actor.user.is_empty() || !actor.rights.is_root() || !record.has_permanent_root() {
             return Err(Problem::not_applied(
                 ErrorCode::InvalidArgument,

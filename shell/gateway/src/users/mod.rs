@@ -31,58 +31,58 @@ impl Gateway {
     /// `UNAUTHENTICATED` for a wrong credential, after a pause if the address has had many. Other codes mean that this
     /// node cannot check the credential now.
     pub async fn log_in(&self, caller: &Caller, shown: SentCredential<'_>) -> Result<Caller, Problem> {
-        self.keeper().log_in(caller, shown).await
+        self.access().log_in(caller, shown).await
     }
 
     /// A token for etcd's `Authenticate`, for a caller who has logged in with a password or an API token.
     pub fn etcd_session(&self, caller: &Caller) -> Result<String, Problem> {
-        self.keeper().etcd_session(caller)
+        self.access().etcd_session(caller)
     }
 
     /// The current users who can log in with SCRAM. They have verifiers, so no client may see them.
     pub async fn scram_users(&self, _caller: &Caller) -> Result<Users, Problem> {
-        self.keeper().scram_users().await
+        self.access().scram_users().await
     }
 
     /// The caller who has proved the password of a user of `users`, unless that password has changed meanwhile.
     pub fn scram_proven(&self, caller: &Caller, user: &str, users: &Users) -> Result<Caller, Problem> {
-        self.keeper().scram_proven(caller, user, users)
+        self.access().scram_proven(caller, user, users)
     }
 
     /// Counts and audits a failed SCRAM exchange, and pauses if the address has had many failures.
     pub async fn scram_failed(&self, caller: &Caller, user: &str) {
-        self.keeper().note_failure(caller, Some(user), true).await;
+        self.access().note_failure(caller, Some(user), true).await;
     }
 
     /// Completes when the caller's credential is removed or has expired, or when this node's users are older than
     /// `stale_s`. The API then closes the connection.
     pub fn revoked(&self, caller: &Caller) -> impl Future<Output = Problem> + Send + use<> {
-        self.keeper().revoked(caller)
+        self.access().revoked(caller)
     }
 
     /// Whether the stored users are the only way in.
     pub fn is_enforced(&self) -> bool {
-        self.keeper().is_enforced()
+        self.access().is_enforced()
     }
 
     /// Whether the cluster has stored users, or had some before this node's start if the node has not read them yet.
     pub fn has_stored_users(&self) -> bool {
-        !self.keeper().policies().record().users.is_empty() || self.keeper().lacks_record()
+        !self.access().policies().record().users.is_empty() || self.access().lacks_record()
     }
 
     /// Whether the Redis API has a password file.
     pub fn has_redis_password(&self) -> bool {
-        self.keeper().policies().setup().redis.as_ref().is_some_and(|redis| redis.has_password)
+        self.access().policies().setup().redis.as_ref().is_some_and(|redis| redis.has_password)
     }
 
     /// Whether the etcd API checks its clients, by this node's copy of the users.
     pub fn etcd_has_auth(&self) -> bool {
-        self.is_enforced() || self.keeper().policies().has_etcd_realm()
+        self.is_enforced() || self.access().policies().has_etcd_realm()
     }
 
     /// This node's copy of the users of etcd's own scheme. It is empty if they cannot be read.
     pub fn etcd_store(&self) -> Arc<Store> {
-        self.keeper().policies().etcd_store().cloned().unwrap_or_default()
+        self.access().policies().etcd_store().cloned().unwrap_or_default()
     }
 
     /// A sentence for each API of this node that leaves open what another API protects.
@@ -90,7 +90,7 @@ impl Gateway {
         if self.is_enforced() {
             return Vec::new();
         }
-        let policies = self.keeper().policies();
+        let policies = self.access().policies();
         let mut warnings = policies.setup().warnings(Some(policies.has_etcd_realm()));
         if !policies.record().users.is_empty() {
             warnings.push(
@@ -104,7 +104,7 @@ impl Gateway {
 
     /// The bcrypt hash of a new password.
     pub async fn hash_password(&self, password: &[u8]) -> Result<Secret, Problem> {
-        self.keeper().hash_password(password).await
+        self.access().hash_password(password).await
     }
 
     /// A new API token.
@@ -114,7 +114,7 @@ impl Gateway {
 
     /// The receiver of other nodes' questions and answers.
     pub fn peer_inbox(&self) -> PeerInbox {
-        self.keeper().peer_inbox()
+        self.access().peer_inbox()
     }
 
     /// Keeps the users current, writes the audit log and serves requests for a `root` token, until the future is
@@ -123,7 +123,7 @@ impl Gateway {
         Box::pin(async move {
             let Ok(node) = self.node(&Caller::server("recovery")) else { return };
             tokio::join!(
-                self.keeper().run(),
+                self.access().run(),
                 self.audit().clone().run(),
                 recovery::serve(&node, self.data_dir())
             );

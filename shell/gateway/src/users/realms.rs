@@ -22,9 +22,9 @@ type FactChange = Option<(Vec<u8>, bool)>;
 impl NodeHandle {
     /// The current users of etcd's own scheme. No permission is checked, since etcd's login needs them.
     pub async fn etcd_users(&self) -> Result<Store, Problem> {
-        let keeper = &self.running().keeper;
-        keeper.prove(PROOF_TIME_LIMIT).await?;
-        Ok(Store::clone(keeper.policies().etcd_store()?))
+        let access = &self.running().access;
+        access.prove(PROOF_TIME_LIMIT).await?;
+        Ok(Store::clone(access.policies().etcd_store()?))
     }
 
     /// Changes the users of etcd's own scheme atomically. `change` may run on several versions, and `what` describes it
@@ -34,7 +34,7 @@ impl NodeHandle {
         what: &str,
         change: impl Fn(&mut Store) -> Result<T, E>,
     ) -> Result<T, E> {
-        let keyspace = self.running().keeper.policies().setup().etcd_keyspace.clone();
+        let keyspace = self.running().access.policies().setup().etcd_keyspace.clone();
         let edit = |fact: &Fact| -> Result<(T, FactChange), E> {
             let before = etcd_store(fact)?;
             let mut after = before.clone();
@@ -65,12 +65,12 @@ impl NodeHandle {
         what: &'a str,
     ) -> BoxFuture<'a, Result<Fact, Problem>> {
         Box::pin(async move {
-            let keeper = &self.running().keeper;
-            let fact = keeper.ask(name, FactOp::Get).await?;
+            let access = &self.running().access;
+            let fact = access.ask(name, FactOp::Get).await?;
             // The permission is checked against users that are at least as new as the fact.
-            keeper.prove(PROOF_TIME_LIMIT).await?;
+            access.prove(PROOF_TIME_LIMIT).await?;
             self.pass().check(what, std::slice::from_ref(need)).await?;
-            if keeper.is_enforced() {
+            if access.is_enforced() {
                 return Err(Problem::not_applied(
                     ErrorCode::Conflict,
                     "access control is enforced, so this API no longer has users of its own",
@@ -85,19 +85,19 @@ impl NodeHandle {
     /// It fails if access control is enforced by now, since the import may have missed the change.
     fn renew_record(&self) -> BoxFuture<'_, Result<(), Problem>> {
         Box::pin(async move {
-            let keeper = &self.running().keeper;
-            let mut fact = keeper.ask(RECORD_FACT, FactOp::Get).await?;
+            let access = &self.running().access;
+            let mut fact = access.ask(RECORD_FACT, FactOp::Get).await?;
             if fact.revision == 0 {
                 return Ok(());
             }
             if !Record::decode(&fact.value)?.is_enforced {
-                match keeper
+                match access
                     .ask(RECORD_FACT, FactOp::Put { value: fact.value, revision: fact.revision })
                     .await
                 {
                     // Another change has given the record a new revision.
                     Err(problem) if problem.code == ErrorCode::Conflict => {
-                        fact = keeper.ask(RECORD_FACT, FactOp::Get).await?;
+                        fact = access.ask(RECORD_FACT, FactOp::Get).await?;
                     }
                     stored => return stored.map(drop),
                 }
@@ -121,7 +121,7 @@ impl NodeHandle {
         what: &str,
         edit: impl Fn(&Fact) -> Result<(T, FactChange), E>,
     ) -> Result<T, E> {
-        let (keeper, audit) = (&self.running().keeper, &self.running().audit);
+        let (access, audit) = (&self.running().access, &self.running().audit);
         let event = Event::new(self.caller(), what, name.to_owned(), Outcome::Allowed);
         let mut attempts = 1;
         loop {
@@ -131,10 +131,10 @@ impl NodeHandle {
             if attempts == 1 {
                 audit.record(event.clone()).await?;
             }
-            match keeper.ask(name, FactOp::Put { value, revision: fact.revision }).await {
+            match access.ask(name, FactOp::Put { value, revision: fact.revision }).await {
                 Ok(stored) => {
                     let renewed = self.renew_record().await;
-                    keeper.confirm(name, stored.revision, is_revocation).await;
+                    access.confirm(name, stored.revision, is_revocation).await;
                     let Err(problem) = renewed else { return Ok(result) };
                     let problem = Problem { applied: Applied::Unknown, ..problem };
                     audit.note(event.with_outcome(Outcome::of(&problem)));

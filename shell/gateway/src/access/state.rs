@@ -1,4 +1,4 @@
-//! The keeper: the current policies of a node, and the state of its proofs and logins.
+//! The current policies of a node, and the state of its proofs and logins.
 
 use std::{
     path::{Path, PathBuf},
@@ -39,7 +39,7 @@ const EXPIRY_SLEEP_MS_MAX: u64 = 10_000;
 
 /// The users as this node knows them.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct AccessState {
     pub(super) node: NodeId,
     pub(super) data_dir: PathBuf,
     pub(super) clock: Clock,
@@ -62,11 +62,16 @@ pub(crate) struct Keeper {
     pub(super) counters: AccessCounters,
 }
 
-impl Keeper {
-    /// The keeper of a node that has not opened its data directory yet.
-    pub(crate) fn new(node: NodeId, data_dir: &Path, options: AccessOptions, audit: Arc<Audit>) -> Keeper {
+impl AccessState {
+    /// The state of a node that has not opened its data directory yet.
+    pub(crate) fn new(
+        node: NodeId,
+        data_dir: &Path,
+        options: AccessOptions,
+        audit: Arc<Audit>,
+    ) -> AccessState {
         let AccessOptions { setup, http_tokens, redis_password } = options;
-        Keeper {
+        AccessState {
             node,
             data_dir: data_dir.to_owned(),
             clock: Clock::start(),
@@ -211,12 +216,12 @@ impl Keeper {
 
     /// Completes when the caller's credential is removed or has expired, or when the policies are older than `stale_s`.
     pub(crate) fn revoked(self: &Arc<Self>, caller: &Caller) -> BoxFuture<'static, Problem> {
-        let (keeper, caller) = (self.clone(), caller.clone());
+        let (access, caller) = (self.clone(), caller.clone());
         Box::pin(async move {
-            let (mut changes, mut was_fresh) = (keeper.changed(), false);
+            let (mut changes, mut was_fresh) = (access.changed(), false);
             loop {
                 let policies = changes.borrow_and_update().clone();
-                let now_ms = keeper.now_ms();
+                let now_ms = access.now_ms();
                 if let Some(login) =
                     caller.login().filter(|login| policies.rights_of(login, now_ms).is_none())
                 {
@@ -224,21 +229,21 @@ impl Keeper {
                 }
                 if !policies.has_record() || caller.is_server() {
                     drop(policies);
-                    // The keeper has the sender, so this never fails.
+                    // The state has the sender, so this never fails.
                     let _ = changes.changed().await;
                     continue;
                 }
-                if !keeper.is_fresh(&caller, Strictness::Lenient) {
+                if !access.is_fresh(&caller, Strictness::Lenient) {
                     // A node that has just started gets the time for its first proof.
                     let grace = if was_fresh { Duration::ZERO } else { TIME_LIMIT };
-                    if let Err(problem) = keeper.require(&caller, Strictness::Lenient, grace).await {
+                    if let Err(problem) = access.require(&caller, Strictness::Lenient, grace).await {
                         return problem;
                     }
                 }
                 was_fresh = true;
                 let expiry_ms = expiry_of(&policies, &caller).map(|at_ms| at_ms.saturating_sub(now_ms));
                 let wait_ms = expiry_ms.map_or(u64::MAX, |left_ms| left_ms.min(EXPIRY_SLEEP_MS_MAX));
-                let wait = Duration::from_millis(wait_ms.min(keeper.lenient_left_ms()).max(1));
+                let wait = Duration::from_millis(wait_ms.min(access.lenient_left_ms()).max(1));
                 drop(policies);
                 tokio::select! {
                     _ = changes.changed() => {}

@@ -45,7 +45,7 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
     let port_number = port.address().port();
     Server::start(port, |stopped| {
         let keyspace = Arc::new(Keyspace::new(&gateway, node, config.keyspace.clone(), stopped.clone()));
-        let api = Arc::new(KafkaApi {
+        let shared = Arc::new(SharedState {
             groups: Coordinator::new(keyspace.clone(), config.initial_rebalance_delay_ms),
             verifiers: Workers::new(available_parallelism().map_or(1, usize::from).min(VERIFIERS_MAX)),
             memory: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),
@@ -57,14 +57,14 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
             port_number,
             metrics,
         });
-        let door = Door { api, keyspace };
-        gateway::tasks::spawn(coordinate(door.clone(), stopped));
-        door
+        let kafka_api = KafkaApi { shared, keyspace };
+        gateway::tasks::spawn(coordinate(kafka_api.clone(), stopped));
+        kafka_api
     })
 }
 
 /// State that all connections of one Kafka API share.
-struct KafkaApi {
+struct SharedState {
     gateway: Gateway,
     config: KafkaDoor,
     port_number: u16,
@@ -80,19 +80,19 @@ struct KafkaApi {
 
 /// The Kafka API, as one caller uses it. Clones share it.
 #[derive(Clone)]
-pub(super) struct Door {
-    api: Arc<KafkaApi>,
+pub(super) struct KafkaApi {
+    shared: Arc<SharedState>,
     keyspace: Arc<Keyspace>,
 }
 
-impl Door {
+impl KafkaApi {
     /// The same API for another caller.
-    pub(super) fn on_behalf_of(&self, caller: Caller) -> Door {
-        Door { api: self.api.clone(), keyspace: Arc::new(self.keyspace.on_behalf_of(caller)) }
+    pub(super) fn on_behalf_of(&self, caller: Caller) -> KafkaApi {
+        KafkaApi { shared: self.shared.clone(), keyspace: Arc::new(self.keyspace.on_behalf_of(caller)) }
     }
 
     pub(super) fn gateway(&self) -> &Gateway {
-        &self.api.gateway
+        &self.shared.gateway
     }
 
     /// The cluster's version, as far as this node knows it.
@@ -101,7 +101,7 @@ impl Door {
     }
 
     pub(super) fn config(&self) -> &KafkaDoor {
-        &self.api.config
+        &self.shared.config
     }
 
     /// The voters, whether they run or not. A node becomes a voter once it has caught up in all groups. A leader that
@@ -115,7 +115,7 @@ impl Door {
         };
         let members = self.gateway().members();
         let announced = members.iter().filter(|member| is_announced(NodeId(member.node)));
-        announced.filter_map(|member| self.config().broker(member, self.api.port_number)).collect()
+        announced.filter_map(|member| self.config().broker(member, self.shared.port_number)).collect()
     }
 
     /// Number of replicas of each partition. A node that waits to be admitted knows only itself.
@@ -128,15 +128,15 @@ impl Door {
     }
 
     pub(super) fn groups(&self) -> &Coordinator {
-        &self.api.groups
+        &self.shared.groups
     }
 
     pub(super) fn verifiers(&self) -> &Workers {
-        &self.api.verifiers
+        &self.shared.verifiers
     }
 
     pub(super) fn metrics(&self) -> &KafkaMetrics {
-        &self.api.metrics
+        &self.shared.metrics
     }
 
     pub(super) fn settings(&self) -> Settings {
@@ -146,30 +146,31 @@ impl Door {
 }
 
 /// Starts the coordinator in each term that this node leads, so that silent members expire even without requests.
-async fn coordinate(door: Door, mut stopped: Stopped) {
+async fn coordinate(kafka_api: KafkaApi, mut stopped: Stopped) {
     while timeout(COORDINATE_AFTER, stopped.wait()).await.is_err() {
-        if let Ok(leader) = Leader::of(&door.keyspace).await {
-            door.groups().begin(&leader);
+        if let Ok(leader) = Leader::of(&kafka_api.keyspace).await {
+            kafka_api.groups().begin(&leader);
             leader.lost().await;
         }
     }
 }
 
-impl Protocol for Door {
+impl Protocol for KafkaApi {
     const API: access::Api = access::Api::Kafka;
     /// 0 selects the operating system's default; `frames` limits the time of a write.
     const WRITE_TIMEOUT_MS: u32 = 0;
 
     async fn speak(self, stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
         self.metrics().connections.inc();
-        let number = self.api.connections.fetch_add(1, Ordering::Relaxed);
+        let number = self.shared.connections.fetch_add(1, Ordering::Relaxed);
         let session = Session::new(Arc::new(self.on_behalf_of(client.caller())), client.address.ip(), number);
-        let close = connection::serve(Frames::new(stream, self.api.memory.clone(), stopped), session).await;
+        let close =
+            connection::serve(Frames::new(stream, self.shared.memory.clone(), stopped), session).await;
         self.metrics().disconnected(close.reason());
         let client = client.address;
         let limit = match close {
-            Close::Unanswerable(FrameError::Unsupported { .. }) => &self.api.unserved_logged,
-            _ => &self.api.closes_logged,
+            Close::Unanswerable(FrameError::Unsupported { .. }) => &self.shared.unserved_logged,
+            _ => &self.shared.closes_logged,
         };
         if !close.needs_attention() {
             tracing::debug!(%client, "a Kafka connection ended: {close}");

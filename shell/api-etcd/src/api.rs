@@ -22,7 +22,7 @@ const PROBLEM_BYTES_MAX: usize = 6 * 1024;
 
 /// State of one etcd API. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Door(Arc<Inner>);
+pub(crate) struct EtcdApi(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -33,13 +33,13 @@ struct Inner {
     metrics: Arc<EtcdMetrics>,
 }
 
-impl Door {
+impl EtcdApi {
     /// An etcd API for this keyspace. `progress_every` is the interval of progress notifications.
-    pub(crate) fn new(gateway: Gateway, keyspace: String, progress_every: Duration) -> Door {
+    pub(crate) fn new(gateway: Gateway, keyspace: String, progress_every: Duration) -> EtcdApi {
         let cluster_id = u64::from_be_bytes(std::array::from_fn(|at| gateway.cluster().0[at]));
         let metrics =
             EtcdMetrics::add(&gateway, keyspace.clone(), &[etcd_rpc::METHODS, &health::METHODS].concat());
-        Door(Arc::new(Inner { gateway, keyspace, cluster_id, progress_every, metrics }))
+        EtcdApi(Arc::new(Inner { gateway, keyspace, cluster_id, progress_every, metrics }))
     }
 
     /// Metrics for etcd's dashboards.
