@@ -10,7 +10,6 @@ use etcd::{
     revision::shown,
     watch::{EventOptions, events},
 };
-use etcd_rpc::v3electionpb::election_server;
 use futures_util::{Stream, stream};
 use gateway::{LockState, WatchHandle, connections::Stopped};
 use keyspace::{Keys, Query, QueryAnswer, Txn};
@@ -63,9 +62,9 @@ impl Election {
 
 type Leaders = Pin<Box<dyn Stream<Item = Result<pb::LeaderResponse, Status>> + Send>>;
 
-#[tonic::async_trait]
-impl election_server::Election for Election {
-    async fn campaign(
+/// The gRPC methods.
+impl Election {
+    pub async fn campaign(
         &self,
         request: Request<pb::CampaignRequest>,
     ) -> Result<Response<pb::CampaignResponse>, Status> {
@@ -81,7 +80,7 @@ impl election_server::Election for Election {
         Ok(answer(pb::CampaignResponse { header, leader }, held.receipt))
     }
 
-    async fn proclaim(
+    pub async fn proclaim(
         &self,
         request: Request<pb::ProclaimRequest>,
     ) -> Result<Response<pb::ProclaimResponse>, Status> {
@@ -96,7 +95,7 @@ impl election_server::Election for Election {
         Ok(answer(pb::ProclaimResponse { header: Some(self.api.header(&receipt)) }, receipt))
     }
 
-    async fn leader(
+    pub async fn leader(
         &self,
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<pb::LeaderResponse>, Status> {
@@ -108,9 +107,7 @@ impl election_server::Election for Election {
         Ok(answer(pb::LeaderResponse { header: Some(self.api.header(&receipt)), kv: Some(kv) }, receipt))
     }
 
-    type ObserveStream = Leaders;
-
-    async fn observe(&self, request: Request<pb::LeaderRequest>) -> Result<Response<Leaders>, Status> {
+    pub async fn observe(&self, request: Request<pb::LeaderRequest>) -> Result<Response<Leaders>, Status> {
         let call = Call::of(&request)?;
         let stopped = Stopped::of(request.extensions());
         let name = request.into_inner().name.to_vec();
@@ -119,7 +116,7 @@ impl election_server::Election for Election {
         Ok(Response::new(Box::pin(stream::unfold(observing, Observer::next))))
     }
 
-    async fn resign(
+    pub async fn resign(
         &self,
         request: Request<pb::ResignRequest>,
     ) -> Result<Response<pb::ResignResponse>, Status> {

@@ -8,9 +8,7 @@ use gateway::connections::Stopped;
 use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-use tonic_health::pb::{
-    HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus, health_server,
-};
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
 
 use super::api::{EtcdApi, refused};
 
@@ -24,9 +22,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Health(pub EtcdApi);
 
-#[tonic::async_trait]
-impl health_server::Health for Health {
-    async fn check(
+impl Health {
+    pub async fn check(
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
@@ -36,12 +33,10 @@ impl health_server::Health for Health {
         }
     }
 
-    type WatchStream = ReceiverStream<Result<HealthCheckResponse, Status>>;
-
-    async fn watch(
+    pub async fn watch(
         &self,
         request: Request<HealthCheckRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<ReceiverStream<Result<HealthCheckResponse, Status>>>, Status> {
         let (sender, responses) = mpsc::channel(1);
         let (api, mut stopped) = (self.0.clone(), Stopped::of(request.extensions()));
         let watch = async move {

@@ -10,7 +10,6 @@ use etcd::{
     lease::{self, TTL_OF_NONE},
     pb::etcdserverpb as pb,
 };
-use etcd_rpc::etcdserverpb::lease_server;
 use futures_util::{Stream, StreamExt, stream};
 use gateway::{LiveLease, connections::Stopped};
 use keyspace::{Command, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome};
@@ -43,9 +42,9 @@ impl Lease {
 
 type KeepAlives = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
 
-#[tonic::async_trait]
-impl lease_server::Lease for Lease {
-    async fn lease_grant(
+/// The gRPC methods.
+impl Lease {
+    pub async fn lease_grant(
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
@@ -62,7 +61,7 @@ impl lease_server::Lease for Lease {
         Ok(answer(granted, receipt))
     }
 
-    async fn lease_revoke(
+    pub async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
@@ -78,9 +77,7 @@ impl lease_server::Lease for Lease {
         }
     }
 
-    type LeaseKeepAliveStream = KeepAlives;
-
-    async fn lease_keep_alive(
+    pub async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<KeepAlives>, Status> {
@@ -99,7 +96,7 @@ impl lease_server::Lease for Lease {
         Ok(Response::new(Box::pin(answers.buffered(KEEP_ALIVES_MAX))))
     }
 
-    async fn lease_time_to_live(
+    pub async fn lease_time_to_live(
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
@@ -130,7 +127,7 @@ impl lease_server::Lease for Lease {
         Ok(answer(response, receipt))
     }
 
-    async fn lease_leases(
+    pub async fn lease_leases(
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {

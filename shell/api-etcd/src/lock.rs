@@ -3,7 +3,6 @@
 
 use access::{Action, Span};
 use etcd::{item::lease, lock, pb::v3lockpb as pb};
-use etcd_rpc::v3lockpb::lock_server;
 use gateway::connections::Stopped;
 use keyspace::lease::lock_key;
 use node::Op;
@@ -28,9 +27,12 @@ impl Lock {
     }
 }
 
-#[tonic::async_trait]
-impl lock_server::Lock for Lock {
-    async fn lock(&self, request: Request<pb::LockRequest>) -> Result<Response<pb::LockResponse>, Status> {
+/// The gRPC methods.
+impl Lock {
+    pub async fn lock(
+        &self,
+        request: Request<pb::LockRequest>,
+    ) -> Result<Response<pb::LockResponse>, Status> {
         let call = Call::of(&request)?;
         let stopped = Stopped::of(request.extensions());
         let asked = request.into_inner();
@@ -41,7 +43,7 @@ impl lock_server::Lock for Lock {
         Ok(answer(pb::LockResponse { header: Some(self.api.header(&held.receipt)), key }, held.receipt))
     }
 
-    async fn unlock(
+    pub async fn unlock(
         &self,
         request: Request<pb::UnlockRequest>,
     ) -> Result<Response<pb::UnlockResponse>, Status> {

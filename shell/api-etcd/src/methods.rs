@@ -1,20 +1,12 @@
 //! The gRPC methods, by their paths.
 //!
-//! The services implement the generated traits. The generated servers are not used, since they compile tonic's handling
-//! of a call again for each method.
+//! tonic's generated servers compile the handling of a call again for each method, and their traits make the compiler
+//! check the node's whole type for `Send` again for each service. The services therefore have plain functions.
 
 use std::{collections::HashMap, sync::Arc};
 
 use axum::{body::Body, http};
 use bytes::Bytes;
-use etcd_rpc::{
-    etcdserverpb::{
-        auth_server::Auth, cluster_server::Cluster, kv_server::Kv, lease_server::Lease,
-        maintenance_server::Maintenance,
-    },
-    v3electionpb::election_server::Election,
-    v3lockpb::lock_server::Lock,
-};
 use futures_util::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream};
 use prost::Message;
 use tonic::{
@@ -22,7 +14,6 @@ use tonic::{
     codec::{Codec, CompressionEncoding},
     server::Grpc,
 };
-use tonic_health::pb::health_server::Health;
 use tonic_prost::ProstCodec;
 use tower::service_fn;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
@@ -39,7 +30,7 @@ pub(super) type Method =
     Box<dyn Fn(http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>;
 
 type Responding<'a, A> = BoxFuture<'a, Result<Response<A>, Status>>;
-/// A function of a generated trait that takes one message.
+/// A function of a service that takes one message.
 type ServiceFn<S, Q, A> = fn(&S, Request<Q>) -> Responding<'_, A>;
 /// A [`ServiceFn`] with its service, and without the types of its messages.
 type Handler<A> = Arc<dyn Fn(Request<Bytes>) -> Responding<'static, A> + Send + Sync>;
@@ -50,16 +41,16 @@ pub(super) fn all(api: &EtcdApi, kv: Arc<kv::Kv>) -> HashMap<&'static str, Metho
     let lease = Arc::new(lease::Lease::new(api.clone()));
     let mut methods = HashMap::new();
     macro_rules! service {
-        ($name:literal $trait:ident $service:expr; $($method:literal $kind:ident $function:ident;)*) => {
+        ($name:literal $service:expr; $($method:literal $kind:ident $function:ident;)*) => {
             let service = $service;
             $(
-                let method = $kind(&service, |service, request| $trait::$function(service, request));
+                let method = $kind(&service, |service, request| Box::pin(service.$function(request)));
                 methods.insert(concat!("/", $name, "/", $method), method);
             )*
         };
     }
     service! {
-        "etcdserverpb.Auth" Auth Arc::new(auth::Auth::new(api.clone()));
+        "etcdserverpb.Auth" Arc::new(auth::Auth::new(api.clone()));
         "AuthEnable" unary auth_enable;
         "AuthDisable" unary auth_disable;
         "AuthStatus" unary auth_status;
@@ -79,7 +70,7 @@ pub(super) fn all(api: &EtcdApi, kv: Arc<kv::Kv>) -> HashMap<&'static str, Metho
         "RoleRevokePermission" unary role_revoke_permission;
     }
     service! {
-        "etcdserverpb.Cluster" Cluster Arc::new(cluster::Cluster::new(api.clone()));
+        "etcdserverpb.Cluster" Arc::new(cluster::Cluster::new(api.clone()));
         "MemberAdd" unary member_add;
         "MemberRemove" unary member_remove;
         "MemberUpdate" unary member_update;
@@ -87,7 +78,7 @@ pub(super) fn all(api: &EtcdApi, kv: Arc<kv::Kv>) -> HashMap<&'static str, Metho
         "MemberPromote" unary member_promote;
     }
     service! {
-        "v3electionpb.Election" Election Arc::new(election::Election::new(api.clone()));
+        "v3electionpb.Election" Arc::new(election::Election::new(api.clone()));
         "Campaign" unary campaign;
         "Proclaim" unary proclaim;
         "Leader" unary leader;
@@ -95,28 +86,28 @@ pub(super) fn all(api: &EtcdApi, kv: Arc<kv::Kv>) -> HashMap<&'static str, Metho
         "Resign" unary resign;
     }
     service! {
-        "etcdserverpb.KV" Kv kv;
-        "Range" unary range;
+        "etcdserverpb.KV" kv;
+        "Range" unary serve_range;
         "RangeStream" stream range_stream;
-        "Put" unary put;
-        "DeleteRange" unary delete_range;
-        "Txn" unary txn;
+        "Put" unary serve_put;
+        "DeleteRange" unary serve_delete_range;
+        "Txn" unary serve_txn;
         "Compact" unary compact;
     }
     service! {
-        "etcdserverpb.Lease" Lease lease.clone();
+        "etcdserverpb.Lease" lease.clone();
         "LeaseGrant" unary lease_grant;
         "LeaseRevoke" unary lease_revoke;
         "LeaseTimeToLive" unary lease_time_to_live;
         "LeaseLeases" unary lease_leases;
     }
     service! {
-        "v3lockpb.Lock" Lock Arc::new(lock::Lock::new(api.clone()));
+        "v3lockpb.Lock" Arc::new(lock::Lock::new(api.clone()));
         "Lock" unary lock;
         "Unlock" unary unlock;
     }
     service! {
-        "etcdserverpb.Maintenance" Maintenance Arc::new(maintenance::Maintenance::new(api.clone()));
+        "etcdserverpb.Maintenance" Arc::new(maintenance::Maintenance::new(api.clone()));
         "Alarm" unary alarm;
         "Status" unary status;
         "Defragment" unary defragment;
@@ -127,7 +118,7 @@ pub(super) fn all(api: &EtcdApi, kv: Arc<kv::Kv>) -> HashMap<&'static str, Metho
         "Downgrade" unary downgrade;
     }
     service! {
-        "grpc.health.v1.Health" Health Arc::new(health::Health(api.clone()));
+        "grpc.health.v1.Health" Arc::new(health::Health(api.clone()));
         "Check" unary check;
         "Watch" stream watch;
     }

@@ -17,7 +17,6 @@ use etcd::{
         etcdserverpb as pb,
     },
 };
-use etcd_rpc::etcdserverpb::auth_server;
 use gateway::{access::SentCredential, kafka_users::entropy};
 use keyspace::Query;
 use tonic::{Request, Response, Status};
@@ -103,9 +102,12 @@ fn keys_text(Permission { key, range_end, .. }: &Permission) -> String {
 
 type Answer<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
-impl auth_server::Auth for Auth {
-    async fn auth_enable(&self, request: Request<pb::AuthEnableRequest>) -> Answer<pb::AuthEnableResponse> {
+/// The gRPC methods.
+impl Auth {
+    pub async fn auth_enable(
+        &self,
+        request: Request<pb::AuthEnableRequest>,
+    ) -> Answer<pb::AuthEnableResponse> {
         let (call, _) = plain(request);
         self.check_admin(&call).await?;
         let is_enforced = self.api.gateway().is_enforced();
@@ -121,7 +123,7 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthEnableResponse { header }))
     }
 
-    async fn auth_disable(
+    pub async fn auth_disable(
         &self,
         request: Request<pb::AuthDisableRequest>,
     ) -> Answer<pb::AuthDisableResponse> {
@@ -136,7 +138,10 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
-    async fn auth_status(&self, request: Request<pb::AuthStatusRequest>) -> Answer<pb::AuthStatusResponse> {
+    pub async fn auth_status(
+        &self,
+        request: Request<pb::AuthStatusRequest>,
+    ) -> Answer<pb::AuthStatusResponse> {
         let (call, _) = plain(request);
         self.check_admin(&call).await?;
         let store = users::read(&self.api, &call).await?;
@@ -148,7 +153,7 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthStatusResponse { header, enabled: store.is_enabled(), auth_revision }))
     }
 
-    async fn authenticate(
+    pub async fn authenticate(
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Answer<pb::AuthenticateResponse> {
@@ -175,7 +180,10 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthenticateResponse { header: self.header(&Call::plain(caller)).await, token }))
     }
 
-    async fn user_add(&self, request: Request<pb::AuthUserAddRequest>) -> Answer<pb::AuthUserAddResponse> {
+    pub async fn user_add(
+        &self,
+        request: Request<pb::AuthUserAddRequest>,
+    ) -> Answer<pb::AuthUserAddResponse> {
         let (call, user) = plain(request);
         self.check_admin(&call).await?;
         let pb::AuthUserAddRequest { name, password, options, hashed_password } = user;
@@ -186,7 +194,10 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
-    async fn user_get(&self, request: Request<pb::AuthUserGetRequest>) -> Answer<pb::AuthUserGetResponse> {
+    pub async fn user_get(
+        &self,
+        request: Request<pb::AuthUserGetRequest>,
+    ) -> Answer<pb::AuthUserGetResponse> {
         let (call, pb::AuthUserGetRequest { name }) = plain(request);
         // To etcd, an anonymous caller is the user with the empty name.
         if name.is_empty() && call.caller.user().is_none() {
@@ -200,14 +211,17 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthUserGetResponse { header: self.header(&call).await, roles }))
     }
 
-    async fn user_list(&self, request: Request<pb::AuthUserListRequest>) -> Answer<pb::AuthUserListResponse> {
+    pub async fn user_list(
+        &self,
+        request: Request<pb::AuthUserListRequest>,
+    ) -> Answer<pb::AuthUserListResponse> {
         let (call, _) = plain(request);
         self.check_admin(&call).await?;
         let users = users::read(&self.api, &call).await?.users();
         Ok(Response::new(pb::AuthUserListResponse { header: self.header(&call).await, users }))
     }
 
-    async fn user_delete(
+    pub async fn user_delete(
         &self,
         request: Request<pb::AuthUserDeleteRequest>,
     ) -> Answer<pb::AuthUserDeleteResponse> {
@@ -218,7 +232,7 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
 
-    async fn user_change_password(
+    pub async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Answer<pb::AuthUserChangePasswordResponse> {
@@ -231,7 +245,7 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
-    async fn user_grant_role(
+    pub async fn user_grant_role(
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Answer<pb::AuthUserGrantRoleResponse> {
@@ -242,7 +256,7 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }
 
-    async fn user_revoke_role(
+    pub async fn user_revoke_role(
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Answer<pb::AuthUserRevokeRoleResponse> {
@@ -253,14 +267,20 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
     }
 
-    async fn role_add(&self, request: Request<pb::AuthRoleAddRequest>) -> Answer<pb::AuthRoleAddResponse> {
+    pub async fn role_add(
+        &self,
+        request: Request<pb::AuthRoleAddRequest>,
+    ) -> Answer<pb::AuthRoleAddResponse> {
         let (call, pb::AuthRoleAddRequest { name }) = plain(request);
         self.check_admin(&call).await?;
         let header = self.change(&call, format!("add role {name:?}"), &|store| store.add_role(&name)).await?;
         Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
-    async fn role_get(&self, request: Request<pb::AuthRoleGetRequest>) -> Answer<pb::AuthRoleGetResponse> {
+    pub async fn role_get(
+        &self,
+        request: Request<pb::AuthRoleGetRequest>,
+    ) -> Answer<pb::AuthRoleGetResponse> {
         let (call, pb::AuthRoleGetRequest { role }) = plain(request);
         let mut store = None;
         if let Some(name) = self.own_name(&call) {
@@ -278,14 +298,17 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthRoleGetResponse { header: self.header(&call).await, perm }))
     }
 
-    async fn role_list(&self, request: Request<pb::AuthRoleListRequest>) -> Answer<pb::AuthRoleListResponse> {
+    pub async fn role_list(
+        &self,
+        request: Request<pb::AuthRoleListRequest>,
+    ) -> Answer<pb::AuthRoleListResponse> {
         let (call, _) = plain(request);
         self.check_admin(&call).await?;
         let roles = users::read(&self.api, &call).await?.roles();
         Ok(Response::new(pb::AuthRoleListResponse { header: self.header(&call).await, roles }))
     }
 
-    async fn role_delete(
+    pub async fn role_delete(
         &self,
         request: Request<pb::AuthRoleDeleteRequest>,
     ) -> Answer<pb::AuthRoleDeleteResponse> {
@@ -296,7 +319,7 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
     }
 
-    async fn role_grant_permission(
+    pub async fn role_grant_permission(
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Answer<pb::AuthRoleGrantPermissionResponse> {
@@ -313,7 +336,7 @@ impl auth_server::Auth for Auth {
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
-    async fn role_revoke_permission(
+    pub async fn role_revoke_permission(
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Answer<pb::AuthRoleRevokePermissionResponse> {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use access::{Action, Need};
 use etcd::{error, pb::etcdserverpb as pb};
-use etcd_rpc::etcdserverpb::cluster_server;
 use gateway::kafka_users::entropy;
 use keyspace::{Query, Txn};
 use node::TopologyAnswer;
@@ -120,9 +119,9 @@ impl ChangeCall<'_> {
     }
 }
 
-#[tonic::async_trait]
-impl cluster_server::Cluster for Cluster {
-    async fn member_list(
+/// The gRPC methods.
+impl Cluster {
+    pub async fn member_list(
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
@@ -143,7 +142,7 @@ impl cluster_server::Cluster for Cluster {
         Ok(answer(pb::MemberListResponse { header, members }, receipt))
     }
 
-    async fn member_add(
+    pub async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
@@ -168,7 +167,7 @@ impl cluster_server::Cluster for Cluster {
         Ok(response)
     }
 
-    async fn member_remove(
+    pub async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
@@ -183,7 +182,7 @@ impl cluster_server::Cluster for Cluster {
         Ok(answer(pb::MemberRemoveResponse { header, members }, receipt))
     }
 
-    async fn member_update(
+    pub async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
@@ -196,7 +195,7 @@ impl cluster_server::Cluster for Cluster {
         Ok(answer(pb::MemberUpdateResponse { header, members }, receipt))
     }
 
-    async fn member_promote(
+    pub async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {

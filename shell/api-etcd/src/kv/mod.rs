@@ -17,7 +17,6 @@ use etcd::{
     },
     pb::etcdserverpb as pb,
 };
-use etcd_rpc::etcdserverpb::kv_server;
 use futures_util::future::BoxFuture;
 use keyspace::{Item, Keys, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Reply, ReplyBody};
@@ -197,37 +196,43 @@ impl Kv {
 }
 
 /// Calls that are not [direct](super::direct).
-#[tonic::async_trait]
-impl kv_server::Kv for Kv {
-    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
+impl Kv {
+    pub async fn serve_range(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<pb::RangeResponse>, Status> {
         self.range(Call::of(&request)?, request.into_inner()).await.map(for_tonic)
     }
 
-    type RangeStreamStream = Pieces;
-
-    async fn range_stream(&self, request: Request<pb::RangeRequest>) -> Result<Response<Pieces>, Status> {
+    pub async fn range_stream(&self, request: Request<pb::RangeRequest>) -> Result<Response<Pieces>, Status> {
         let call = Call::of(&request)?;
         let range = self.decode(&call, request.get_ref()).await?;
         let (pieces, receipt) = stream::begin(&self.api, call, range, self.rooms.open()).await?;
         Ok(answer(pieces, receipt))
     }
 
-    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
+    pub async fn serve_put(
+        &self,
+        request: Request<pb::PutRequest>,
+    ) -> Result<Response<pb::PutResponse>, Status> {
         self.put(Call::of(&request)?, request.into_inner()).await.map(for_tonic)
     }
 
-    async fn delete_range(
+    pub async fn serve_delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         self.delete_range(Call::of(&request)?, request.into_inner()).await.map(for_tonic)
     }
 
-    async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
+    pub async fn serve_txn(
+        &self,
+        request: Request<pb::TxnRequest>,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
         self.txn(Call::of(&request)?, request.into_inner()).await.map(for_tonic)
     }
 
-    async fn compact(
+    pub async fn compact(
         &self,
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {

@@ -14,7 +14,6 @@ use etcd::{
     pb::etcdserverpb::{self as pb, downgrade_request::DowngradeAction},
     revision,
 };
-use etcd_rpc::etcdserverpb::maintenance_server;
 use gateway::ReplicaView;
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
@@ -76,9 +75,9 @@ impl Maintenance {
     }
 }
 
-#[tonic::async_trait]
-impl maintenance_server::Maintenance for Maintenance {
-    async fn status(
+/// The gRPC methods.
+impl Maintenance {
+    pub async fn status(
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
@@ -124,7 +123,10 @@ impl maintenance_server::Maintenance for Maintenance {
         Ok(response)
     }
 
-    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
+    pub async fn alarm(
+        &self,
+        request: Request<pb::AlarmRequest>,
+    ) -> Result<Response<pb::AlarmResponse>, Status> {
         let (known, replica) = self.api.known(&self.status_call(&request)).await?;
         let request = request.into_inner();
         let mut answer = alarms::answer(&request, alarms::raised(&known, &replica));
@@ -132,7 +134,7 @@ impl maintenance_server::Maintenance for Maintenance {
         Ok(noted(answer, alarms::note(&request)))
     }
 
-    async fn defragment(
+    pub async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
@@ -149,7 +151,10 @@ impl maintenance_server::Maintenance for Maintenance {
 
     /// The hash of all current keys. The state hash is unsuitable, since it covers the store's internal records,
     /// which a restart changes.
-    async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
+    pub async fn hash(
+        &self,
+        request: Request<pb::HashRequest>,
+    ) -> Result<Response<pb::HashResponse>, Status> {
         let call = self.admit(Call::of(&request)?, Need::Copy(self.keyspace())).await?;
         let (_, replica) = self.api.known(&call).await?;
         let hash = match replica.replication {
@@ -159,7 +164,7 @@ impl maintenance_server::Maintenance for Maintenance {
         Ok(Response::new(pb::HashResponse { header: Some(self.header_of(&replica)), hash }))
     }
 
-    async fn hash_kv(
+    pub async fn hash_kv(
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
@@ -183,12 +188,10 @@ impl maintenance_server::Maintenance for Maintenance {
         Ok(Response::new(pb::HashKvResponse { header, hash, compact_revision, hash_revision }))
     }
 
-    type SnapshotStream = ReceiverStream<Result<pb::SnapshotResponse, Status>>;
-
-    async fn snapshot(
+    pub async fn snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
-    ) -> Result<Response<Self::SnapshotStream>, Status> {
+    ) -> Result<Response<ReceiverStream<Result<pb::SnapshotResponse, Status>>>, Status> {
         let call = self.admit(Call::of(&request)?, Need::Copy(self.keyspace())).await?;
         let audited = self.api.node(&call.caller)?.check_admin(&call.needs, "snapshot").await;
         audited.map_err(|problem| call.status(&problem))?;
@@ -197,7 +200,7 @@ impl maintenance_server::Maintenance for Maintenance {
         Ok(Response::new(ReceiverStream::new(messages)))
     }
 
-    async fn move_leader(
+    pub async fn move_leader(
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
@@ -225,7 +228,7 @@ impl maintenance_server::Maintenance for Maintenance {
     }
 
     /// A data directory of Quorate has no etcd version, so there is nothing to downgrade.
-    async fn downgrade(
+    pub async fn downgrade(
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
