@@ -22,6 +22,7 @@ pub mod kafka_users;
 pub mod ledger;
 mod logins;
 pub mod member;
+mod mismatch;
 mod monitoring;
 mod nodes;
 pub mod own_wakes;
@@ -52,10 +53,11 @@ pub use host::{
     run::{Decisions, Lead, MemberState, Members, NodeView, Participation, Scrub},
 };
 pub use join_token::{JoinToken, JoinTokenError};
+pub use mismatch::unexpected;
 pub use peers::{PeerInbox, StatusSource};
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
 pub use traffic::Traffic;
-pub use typed_calls::{CallResult, LeasePage, LiveLease, LockState, Scope, unexpected};
+pub use typed_calls::{CallResult, LeasePage, LiveLease, LockState, Scope};
 pub use users::{RootToken, SavedUsers, request_root_token};
 
 /// The keyspace of a new cluster.

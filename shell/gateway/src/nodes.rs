@@ -19,8 +19,9 @@ use crate::{
     handle::{NodeHandle, RunningNode},
     join_token::{JoinToken, certificates_in},
     member::Member,
+    mismatch::unexpected,
     state::Gateway,
-    typed_calls::{Scope, unexpected},
+    typed_calls::Scope,
 };
 
 /// Time limit for a change that the gateway requests by itself.

@@ -14,9 +14,9 @@ use node::{
     degrade::{Lookup, LookupAnswer},
 };
 use storage::Row;
-use types::{ErrorCode, LeaseId, Problem, Receipt};
+use types::{LeaseId, Problem, Receipt};
 
-use crate::handle::NodeHandle;
+use crate::{handle::NodeHandle, mismatch::unexpected};
 
 /// The result of a typed call, with its receipt.
 pub type CallResult<T> = Result<(T, Receipt), Problem>;
@@ -236,13 +236,4 @@ fn outcome(body: ReplyBody) -> Option<Outcome> {
         ReplyBody::Answer(QueryAnswer::Txn(outcome)) => Some(Outcome::Txn(outcome)),
         _ => None,
     }
-}
-
-/// Error for a response that does not match the request, perhaps from a node of another version.
-pub fn unexpected() -> Problem {
-    Problem::unknown(
-        ErrorCode::UnsupportedVersion,
-        "the node's response does not match the request: the nodes may run incompatible releases",
-        "compare the nodes' releases with GET /v1/status",
-    )
 }

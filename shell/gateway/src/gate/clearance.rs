@@ -22,7 +22,7 @@ use crate::{
         Strictness,
         audit::{Event, Outcome},
     },
-    typed_calls::unexpected,
+    mismatch::unexpected,
 };
 
 /// The duties of the gate after it has admitted a request.

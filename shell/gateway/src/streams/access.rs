@@ -17,10 +17,7 @@ use types::{
 };
 
 use super::budget::{FetchBudget, FetchReservation};
-use crate::{
-    NodeHandle,
-    typed_calls::{Scope, unexpected},
-};
+use crate::{NodeHandle, mismatch::unexpected, typed_calls::Scope};
 
 /// Time limit of each request if the sequence has no deadline.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
