@@ -9,7 +9,7 @@ use std::{
 
 use access::Need;
 use bytes::Bytes;
-use gateway::{Caller, Gateway, LogLimit, NodeHandle};
+use gateway::{Caller, Gateway, LogLimit, NodeHandle, Scope};
 use node::{Op, Options, Reply, Request};
 use redis::all_keys;
 use tokio::{sync::Semaphore, time::Instant};
@@ -253,21 +253,18 @@ pub(super) fn request(keyspace: &str, op: Op, session: &SessionToken) -> Request
     Request { keyspace: keyspace.to_owned(), op, options }
 }
 
+/// The scope of a typed call, for a client with this session.
+pub(super) fn scope(keyspace: &str, session: &SessionToken, deadline: Instant) -> Scope {
+    let options = Options { session: session.clone(), ..Options::default() };
+    Scope::new(keyspace, deadline.saturating_duration_since(Instant::now())).with(options)
+}
+
 /// Error for commands whose task ended before it reported their outcome.
 pub(super) fn stopped() -> Problem {
     Problem::unknown(
         ErrorCode::Unavailable,
         "the node stopped before it answered",
         "read the key, on another node, before writing again",
-    )
-}
-
-/// Error for a response that does not match the request.
-pub(super) fn unexpected() -> Problem {
-    Problem::unknown(
-        ErrorCode::UnsupportedVersion,
-        "the node's response does not match the request",
-        "check that all nodes run compatible releases",
     )
 }
 

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, slice};
 
+use gateway::unexpected;
 use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
 use node::{Op, Options, ReplyBody, Request};
 use redis::{KeySnapshot, ParsedCommand, Protocol, Reply, is_head, refused};
@@ -14,7 +15,7 @@ use types::{Problem, Receipt, SessionToken};
 
 use super::{
     RedisApi,
-    api::{KeyspaceSession, TIME_LIMIT, unexpected},
+    api::{KeyspaceSession, TIME_LIMIT},
     batch::{CommandResults, failed},
     preload::{check_bytes, run_on},
     programs::plain_put,

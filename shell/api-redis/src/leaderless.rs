@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, slice};
 
 use bytes::Bytes;
+use gateway::unexpected;
 use keyspace::{Outcome, Query, QueryAnswer};
 use node::{Op, ReplyBody};
 use redis::{
@@ -18,7 +19,7 @@ use values::{Part, ReadResult};
 
 use super::{
     RedisApi,
-    api::{TIME_LIMIT, unexpected},
+    api::TIME_LIMIT,
     batch::CommandResults,
     preload::{check_bytes, run_on},
 };

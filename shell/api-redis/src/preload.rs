@@ -1,8 +1,9 @@
 //! Runs commands at this node, on keys that were read in advance. Such commands see no pages.
 
 use bytes::Bytes;
+use gateway::{Scope, unexpected};
 use keyspace::{QueryAnswer, TxnOutcome, TxnRefusal};
-use node::{Op, Options, ReplyBody, Request};
+use node::Options;
 use redis::{
     KEYS_MAX, KeyRead, KeySnapshot, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, ParsedCommand, Reply, reading,
     rows as read_rows,
@@ -11,7 +12,7 @@ use storage::Row;
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt};
 
-use super::{RedisApi, api::unexpected, batch::CommandResults};
+use super::{RedisApi, batch::CommandResults};
 
 /// Maximum number of keys in one query, since the node handles nothing else meanwhile.
 const QUESTION_KEYS_MAX: usize = 10_000;
@@ -60,11 +61,8 @@ impl RedisApi {
         let (mut rows, mut bytes, mut parts, mut last) = (Vec::with_capacity(keys.len()), 0, 0, None);
         let mut left: Vec<&[KeyRead]> = keys.chunks(QUESTION_KEYS_MAX).rev().collect();
         while let Some(part) = left.pop() {
-            let request =
-                Request { options: options.clone(), ..Request::new(keyspace, Op::Query(reading(part))) };
-            let reply =
-                self.node()?.request(request, deadline.saturating_duration_since(Instant::now())).await?;
-            let ReplyBody::Answer(answer) = reply.body else { return Err(unexpected()) };
+            let scope = Scope::new(keyspace, deadline.saturating_duration_since(Instant::now()));
+            let (answer, receipt) = self.node()?.query(scope.with(options.clone()), reading(part)).await?;
             let too_much = matches!(
                 &answer,
                 QueryAnswer::Txn(TxnOutcome::Refused { refusal: TxnRefusal::TooManyBytes, .. })
@@ -78,7 +76,7 @@ impl RedisApi {
             bytes += found.iter().flatten().map(|row| row.value.len()).sum::<usize>();
             check_bytes(bytes)?;
             rows.extend(found);
-            (parts, last) = (parts + 1, Some(reply.receipt));
+            (parts, last) = (parts + 1, Some(receipt));
         }
         Ok(Read { rows, parts, receipt: last.ok_or_else(unexpected)?, revisions: Vec::new() })
     }

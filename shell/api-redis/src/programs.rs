@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use gateway::unexpected;
 use keyspace::{Command, Expect, Outcome};
 use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket};
 use redis::{Content, ParsedCommand, Program, ProgramResult, Protocol, Reply, refused};
@@ -12,7 +13,7 @@ use types::{Problem, Receipt, shard_of};
 
 use super::{
     RedisApi,
-    api::{KeyspaceSession, TIME_LIMIT, unexpected},
+    api::{KeyspaceSession, TIME_LIMIT},
     batch::{CommandResults, concerns_one, failed},
     transaction::WatchedKeys,
     turns::Turns,

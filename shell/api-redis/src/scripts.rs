@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use gateway::unexpected;
 use node::{Fact, Op, ReplyBody, ScriptOp, api::redis::SCRIPTS_FLUSHED_FACT};
 use redis::{Answer, Failure, ParsedCommand, Reply, Script};
 use tokio::{
@@ -19,10 +20,7 @@ use tokio::{
 };
 use types::{Feature, SessionToken};
 
-use super::{
-    RedisApi,
-    api::{TIME_LIMIT, unexpected},
-};
+use super::{RedisApi, api::TIME_LIMIT};
 
 /// Number and size of the most recently used scripts that stay in memory. The cache has at most twice as much.
 const CACHED_MAX: usize = 4_096;

@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use gateway::unexpected;
 use keyspace::{Command, Txn};
 use node::{Op, Options, ReplyBody, Request};
 use redis::{Answer, Failure, Reply};
 use tokio::time::Instant;
 use types::{Problem, Receipt, SessionToken, contract::Ack};
 
-use super::{
-    RedisApi,
-    api::{TIME_LIMIT, unexpected},
-};
+use super::{RedisApi, api::TIME_LIMIT};
 
 /// Time before the deadline at which a replica without a leader reports its progress.
 const EARLY: Duration = Duration::from_millis(100);

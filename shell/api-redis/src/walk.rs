@@ -2,10 +2,8 @@
 
 use access::{Action, Kind, Need};
 use bytes::Bytes;
-use keyspace::{
-    Command, Item, KeyRange, Keys, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, count_limit,
-    prefix_range,
-};
+use gateway::unexpected;
+use keyspace::{Item, KeyRange, Keys, Query, QueryAnswer, Txn, TxnOp, count_limit, prefix_range};
 use node::{Op, ReplyBody};
 use redis::{Answer, Content, Failure, ParsedCommand, Protocol, Reply, all_keys, find, glob, is_head};
 use tokio::time::Instant;
@@ -16,7 +14,7 @@ use types::{
 
 use super::{
     RedisApi,
-    api::{KeyspaceSession, TIME_LIMIT, unexpected},
+    api::{KeyspaceSession, TIME_LIMIT, scope},
 };
 
 /// Largest response to `KEYS`, in bytes.
@@ -205,7 +203,7 @@ impl RedisApi {
             self.check_flush(keyspace).await.map_err(|problem| Failure::from(&problem))?;
         }
         for &keyspace in keyspaces {
-            self.delete_all(KeyspaceSession { keyspace, token: session }).await?;
+            self.delete_all(keyspace, session).await.map_err(|problem| Failure::from(&problem))?;
         }
         Ok(Reply::OK)
     }
@@ -216,17 +214,13 @@ impl RedisApi {
     }
 
     /// Deletes in steps, each of which is atomic.
-    async fn delete_all(&self, session: KeyspaceSession<'_>) -> Answer {
+    async fn delete_all(&self, keyspace: &str, session: &SessionToken) -> Result<(), Problem> {
+        let (node, step) = (self.node()?, || scope(keyspace, session, Instant::now() + TIME_LIMIT));
         loop {
             // This read never degrades: an old replica without keys does not prove that the keyspace is empty.
             let query = Query::Range { range: KeyRange::default(), limit: RANGE_ITEMS_MAX, keys_only: true };
-            let listed = self
-                .ask(session.keyspace, Op::Query(query), session.token, Instant::now() + TIME_LIMIT)
-                .await;
-            let ReplyBody::Answer(QueryAnswer::Range { items, .. }) =
-                listed.map_err(|problem| Failure::from(&problem))?.body
-            else {
-                return Err(Failure::from(&unexpected()));
+            let (QueryAnswer::Range { items, .. }, _) = node.query(step(), query).await? else {
+                return Err(unexpected());
             };
             let mut bytes = 0;
             let fits = |item: &&Item| {
@@ -234,21 +228,12 @@ impl RedisApi {
                 bytes <= FLUSH_BYTES_MAX
             };
             let some = items.iter().take_while(fits).count().max(1);
-            let Some(last) = items.get(some - 1) else { return Ok(Reply::OK) };
+            let Some(last) = items.get(some - 1) else { return Ok(()) };
             let end = [last.key.as_slice(), &[0]].concat();
             let delete = TxnOp::delete(Keys::Range(KeyRange { start: Vec::new(), end: Some(end) }));
             let txn = Txn { then: vec![delete], ..Txn::default() };
-            let deadline = Instant::now() + TIME_LIMIT;
-            let op = Op::Command(Command::Txn(txn));
-            let deleted = self.ask(session.keyspace, op, session.token, deadline).await;
-            match deleted.map_err(|problem| Failure::from(&problem))?.body {
-                ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { .. })) => {}
-                ReplyBody::Outcome(outcome) => {
-                    let problem = redis::refused(&outcome).unwrap_or_else(unexpected);
-                    return Err(Failure::from(&problem));
-                }
-                _ => return Err(Failure::from(&unexpected())),
-            }
+            let (deleted, _) = node.txn(step(), txn).await?;
+            deleted.map_err(|outcome| redis::refused(&outcome).unwrap_or_else(unexpected))?;
         }
     }
 

@@ -7,7 +7,7 @@ use std::{future::pending, io, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use gateway::seldom::Seldom;
+use gateway::{seldom::Seldom, unexpected};
 use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket, api::redis::WAIT_MS};
 use redis::{Failure, ParsedCommand, Program, Reply, Wait};
 use tokio::{
@@ -17,7 +17,7 @@ use tokio::{
 use types::{Applied, ErrorCode, Problem, SessionToken};
 
 use super::{Connection, read_ahead::ReadAhead, replies::PIECE_BYTES};
-use crate::{RedisApi, api::unexpected, clients::Unblock};
+use crate::{RedisApi, clients::Unblock};
 
 /// Pause before a wait is sent again after a temporary error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

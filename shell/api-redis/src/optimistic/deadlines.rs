@@ -3,15 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use gateway::unexpected;
 use node::RedisAnswer;
 use redis::{Fallback, KeyRead, Program, is_head};
 use types::Problem;
 
-use crate::{
-    RedisApi,
-    api::{KeyspaceSession, unexpected},
-    preload::Read,
-};
+use crate::{RedisApi, api::KeyspaceSession, preload::Read};
 
 /// Most keys in one program. The longest keys then fit, although each is named twice.
 const PROGRAM_KEYS_MAX: usize = 512;

@@ -8,15 +8,16 @@ use std::{
 use access::{Action, Need};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use gateway::unexpected;
 use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer};
-use node::{CatalogAnswer, CatalogOp, Op, ReplyBody};
+use node::Op;
 use redis::{Changes, refused, reported_ms};
 use tokio::{sync::Semaphore, time::Instant};
 use types::{ErrorCode, LeaseId, Problem, SessionToken, limits::LEASE_TTL_MS_MIN, shard_of};
 
 use crate::{
     RedisApi,
-    api::{TIME_LIMIT, no_entropy, request, unexpected},
+    api::{TIME_LIMIT, no_entropy, scope},
 };
 
 /// First bits of leases of this API, and of no others. They end with their key.
@@ -110,11 +111,9 @@ impl RedisApi {
             } else {
                 LeaseCommand::Grant { id: Some(id), ttl_ms, beside: Vec::new() }
             };
-            let reply = self.ask(keyspace, Op::Command(Command::Lease(grant)), session, deadline).await?;
-            match reply.body {
-                ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) => return Ok(id),
-                ReplyBody::Outcome(outcome) => refusal = refused(&outcome).unwrap_or_else(unexpected),
-                _ => return Err(unexpected()),
+            match self.node()?.command(scope(keyspace, session, deadline), Command::Lease(grant)).await?.0 {
+                Outcome::Lease(LeaseOutcome::Granted { id, .. }) => return Ok(id),
+                outcome => refusal = refused(&outcome).unwrap_or_else(unexpected),
             }
             if refusal.code != ErrorCode::Conflict {
                 break;
@@ -134,8 +133,7 @@ impl RedisApi {
         if let Some(shards) = known {
             return Ok(shards);
         }
-        let reply = self.ask(keyspace, Op::Catalog(CatalogOp::Show), session, deadline).await?;
-        let ReplyBody::Catalog(CatalogAnswer::Shown(shown)) = reply.body else { return Err(unexpected()) };
+        let (shown, _) = self.node()?.keyspace(scope(keyspace, session, deadline)).await?;
         let shards = shown.contract.shards.max(1);
         self.expiries().shards().insert(keyspace.to_owned(), shards);
         Ok(shards)
@@ -153,12 +151,9 @@ impl RedisApi {
     ) -> Result<Option<u64>, Problem> {
         // The expiry is part of the key, so a user who may only read the key may see it.
         let node = self.node()?.under(vec![Need::key(Action::Read, keyspace, key).into_owned()]);
-        let show = request(keyspace, Op::Query(Query::Lease(LeaseQuery::Show { id })), session);
-        match node.request(show, deadline.saturating_duration_since(Instant::now())).await?.body {
-            ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease, remaining_ms, .. })) => {
-                Ok(lease
-                    .zip(remaining_ms)
-                    .map(|(lease, remaining_ms)| reported_ms(&lease, remaining_ms, now_ms)))
+        match node.query(scope(keyspace, session, deadline), Query::Lease(LeaseQuery::Show { id })).await?.0 {
+            QueryAnswer::Lease(LeaseAnswer::Lease { lease, remaining_ms, .. }) => {
+                Ok(lease.zip(remaining_ms).map(|(lease, left_ms)| reported_ms(&lease, left_ms, now_ms)))
             }
             _ => Err(unexpected()),
         }

@@ -9,6 +9,7 @@ mod expiry;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use gateway::unexpected;
 use keyspace::{Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, ReplyBody};
 use redis::{Changes, Fallback, KeyRead, KeySnapshot, ParsedCommand, refused, unchanged};
@@ -19,7 +20,7 @@ pub(super) use expiry::Expiries;
 
 use super::{
     RedisApi,
-    api::{TIME_LIMIT, unexpected},
+    api::{TIME_LIMIT, scope},
     batch::{CommandResults, concerns_one, failed},
     preload::{Read, run_on},
     transaction::WatchedKeys,
@@ -205,10 +206,9 @@ impl RedisApi {
         deadline: Instant,
     ) -> Result<Option<Receipt>, Problem> {
         let query = unchanged(read.revisions.iter().cloned());
-        let reply = self.ask(keyspace, Op::Query(query), session, deadline).await?;
-        match reply.body {
-            ReplyBody::Answer(QueryAnswer::Txn(TxnOutcome::Done { succeeded, .. })) => {
-                Ok(succeeded.then_some(reply.receipt))
+        match self.node()?.query(scope(keyspace, session, deadline), query).await? {
+            (QueryAnswer::Txn(TxnOutcome::Done { succeeded, .. }), receipt) => {
+                Ok(succeeded.then_some(receipt))
             }
             _ => Err(unexpected()),
         }
