@@ -3,12 +3,10 @@
 use std::{fs, path::Path, process::ExitCode, time::Duration};
 
 use ::chaos::{ChaosError, ClientApi, FAULTS, Links, Outcome, RunRequest, Target, Validity, built_in};
+use cli_support::signals::StopSignals;
 use scenario::Scenario;
 use serde_json::{Value, json};
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    sync::{mpsc, watch},
-};
+use tokio::sync::{mpsc, watch};
 
 use crate::{
     args::{ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun},
@@ -53,7 +51,7 @@ fn list(json: bool) -> Result<ExitCode, Failure> {
 
 async fn run_scenario(args: &ChaosRun, json: bool) -> Result<ExitCode, Failure> {
     // Installed before anything starts, so that a signal always ends the run in order.
-    let (interrupt, terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let signals = StopSignals::listen()?;
     let scenario = scenario_of(&args.scenario)?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000_000));
     let target = target(args)?;
@@ -81,7 +79,7 @@ async fn run_scenario(args: &ChaosRun, json: bool) -> Result<ExitCode, Failure> 
     }
     let (progress, mut tells) = mpsc::unbounded_channel::<String>();
     let (stop, stops) = watch::channel(0);
-    let stopper = tokio::spawn(count_stops(interrupt, terminate, stop));
+    let stopper = tokio::spawn(count_stops(signals, stop));
     let teller = tokio::spawn(async move {
         while let Some(line) = tells.recv().await {
             if !json {
@@ -122,12 +120,9 @@ fn write_report(path: &Path, page: &str) -> Result<(), Failure> {
     })
 }
 
-async fn count_stops(mut interrupt: Signal, mut terminate: Signal, stop: watch::Sender<u32>) {
+async fn count_stops(mut signals: StopSignals, stop: watch::Sender<u32>) {
     loop {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
+        signals.next().await;
         stop.send_modify(|times| *times += 1);
     }
 }

@@ -11,7 +11,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use clap::CommandFactory;
-use http::{HeaderName, HeaderValue};
+use http::HeaderValue;
 use quorate::{Applied, Condition, Item, Keyspace, ReadCall, Receipt, Response, WriteCall, wire::encode};
 use serde_json::{Value, json};
 use types::{
@@ -23,15 +23,11 @@ use crate::{
     args::{
         Change, Cli, Completions, Connection, Delete, Explain, Get, List, Put, ReadOptions, WriteOptions,
     },
-    client::Call,
+    client::{Call, SESSION},
     failure::{Exit, Failure},
-    output::{escaped, say, tell, verbatim, verbatim_items},
+    output::{escaped, readable, say, tell, verbatim, verbatim_items},
     provisional::notices,
-    tree::keys::readable,
 };
-
-/// Header with a session token.
-pub const SESSION: HeaderName = HeaderName::from_static("quorate-session");
 
 /// `quorate put`.
 ///

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use cli_support::status::ask_all;
 use serde_json::json;
 
 use crate::{
@@ -10,7 +11,6 @@ use crate::{
     client::{Call, only},
     failure::{Exit, Failure},
     output::{readable_bytes, say, with_fields},
-    status::ask_all,
 };
 
 /// Time limit of a node. A large file takes minutes on a slow disk, but the server's own limit is shorter.

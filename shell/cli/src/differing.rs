@@ -1,5 +1,6 @@
 //! `quorate node rebuild`: replaces the state of a replica that differs from the others.
 
+use cli_support::status::endpoint_of;
 use serde_json::json;
 
 use crate::{
@@ -7,7 +8,6 @@ use crate::{
     client::{Call, only},
     failure::Failure,
     output::say,
-    status::endpoint_of,
 };
 
 /// `quorate node rebuild`.

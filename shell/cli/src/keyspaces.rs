@@ -6,6 +6,7 @@ use std::{
     path::Path,
 };
 
+use cli_support::status;
 use comfy_table::{Table, presets};
 use quorate::{
     Applied, Client, Condition, Read, ReadCall, Receipt, Response, WriteCall,
@@ -25,7 +26,6 @@ use crate::{
     client::Call,
     failure::{Exit, Failure, note},
     output::{say, with_fields},
-    status,
 };
 
 /// The content of a contracts file, in TOML.

@@ -1,5 +1,6 @@
 //! `quorate ledger`: requests that clients could save, as recorded by each node.
 
+use cli_support::status::ask_all;
 use comfy_table::{Table, presets};
 use quorate::{Response, api::ledger::Ledger, wire::Endpoint};
 use serde_json::{Value, json};
@@ -9,7 +10,6 @@ use crate::{
     args::Connection,
     failure::{Exit, Failure, note},
     output::{say, with_fields},
-    status::ask_all,
 };
 
 /// Runs `quorate ledger`.

@@ -28,7 +28,7 @@ use crate::{
     client::{Call, beginning_at},
     commands,
     failure::{Exit, Failure},
-    output::{say, tell},
+    output::{readable, say, tell},
 };
 
 /// Number of keep-alives in one time to live of the lease.
@@ -315,7 +315,7 @@ async fn leader(args: &Observe, json: bool) -> Result<(), Failure> {
         say!("nobody leads");
         return Ok(());
     };
-    let value = crate::tree::keys::readable(&holder.value);
+    let value = readable(&holder.value);
     say!("{value}\ttoken {}, lease {}, {} waiting", holder.token, holder.lease, answer.waiters);
     Ok(())
 }

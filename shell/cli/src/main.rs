@@ -9,17 +9,13 @@
 mod accounts;
 mod args;
 mod backup;
-mod bench;
 mod chaos;
 mod check;
-mod client;
 mod commands;
 mod conflicts;
 mod defragment;
 mod dev;
 mod differing;
-mod failure;
-mod input;
 mod kafka;
 mod keyspaces;
 mod lab;
@@ -27,10 +23,7 @@ mod leases;
 mod ledger;
 mod locks;
 mod lost;
-mod mcp;
-mod migrate;
 mod nodes;
-mod output;
 mod pipeline;
 mod plan;
 mod probe;
@@ -39,10 +32,8 @@ mod recover;
 mod repository;
 mod rewind;
 mod server_command;
-mod server_log;
 mod status;
 mod streams;
-mod tree;
 mod txn;
 mod upgrade;
 mod value;
@@ -50,9 +41,10 @@ mod watch;
 
 use std::{pin::Pin, process::ExitCode};
 
-use args::{BenchCommand, Cli, Command, GivenOptions, IgnoredOption};
+use args::{Cli, Command, GivenOptions};
 use clap::{CommandFactory, FromArgMatches};
-use failure::Failure;
+use cli_support::{client, failure, input, output, progress};
+use failure::{Failure, IgnoredOption};
 
 fn main() -> ExitCode {
     let line = args::behind_command(&Cli::command(), std::env::args_os());
@@ -168,15 +160,15 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Election(args) => erased(locks::election(args.command, json)).await,
         Command::Value(args) => erased(value::run(args.command, json)).await,
         Command::Stream(args) => erased(streams::run(args.command, json)).await,
-        Command::Import(args) => erased(tree::import::run(args, json)).await,
-        Command::Export(args) => erased(tree::export::run(args, given, json)).await,
+        Command::Import(args) => transfer::import(args, json).await,
+        Command::Export(args) => transfer::export(&args, given.expected_data(&args), json).await,
         Command::Backup(args) => erased(backup::run(args, json)).await,
         Command::Restore(args) => erased(backup::restore(args, json)).await,
         Command::Repository(args) => erased(repository::run(args.command, json)).await,
-        Command::Migrate(args) => erased(migrate::run(args, json)).await,
+        Command::Migrate(args) => transfer::migrate(args, json).await,
         Command::Ledger(args) => erased(ledger::run(&args.connection, json)).await,
         Command::Probe(args) => erased(probe::run(&args, json)).await,
-        Command::Mcp(args) => erased(mcp::run(args)).await,
+        Command::Mcp(args) => mcp::run(args).await,
         Command::Status(args) => erased(status::run(&args.connection, json)).await,
         Command::User(command) => erased(accounts::users::run(command, json)).await,
         Command::Role(command) => erased(accounts::roles::run(command, json)).await,
@@ -186,10 +178,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Audit(args) => erased(accounts::audit::run(args, json)).await,
         Command::Kafka(args) => erased(kafka::run(args.command, json)).await,
         Command::Upgrade(args) => erased(upgrade::run(args.command, json)).await,
-        Command::Bench(mut args) => match args.command.take() {
-            Some(BenchCommand::Failover(args)) => erased(bench::failover::run(args, json)).await,
-            None => erased(bench::run(args, json)).await,
-        },
+        Command::Bench(args) => bench::run(args, json).await,
         Command::Check(_) | Command::Chaos(_) | Command::Lab(_) => unreachable!("has exit codes of its own"),
         Command::Explain(args) => commands::explain(&args, json),
         Command::Version => {

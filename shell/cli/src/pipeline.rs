@@ -7,9 +7,8 @@ use crate::{
     client::Call,
     commands::with_options,
     failure::Failure,
-    output::{say, verbatim_items},
+    output::{readable, say, verbatim_items},
     provisional::notices,
-    tree::keys::readable,
     txn::read_document,
 };
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cli_support::status;
 use comfy_table::{Table, presets};
 use planner::{Answer, FaultError, Faults, NodePlan, Outcome, Plan, Resize, ResizePlan};
 use quorate::api::status::Status;
@@ -15,7 +16,6 @@ use crate::{
     keyspaces,
     output::say,
     provisional::words,
-    status,
 };
 
 /// Runs `quorate plan`.

@@ -18,7 +18,7 @@ use crate::{
     args::RecoverCommand,
     failure::Failure,
     output::{say, tell},
-    tree::progress::Progress,
+    progress::Progress,
 };
 
 /// Largest inspection or plan, in bytes.

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ::repository::{BackupInfo, CheckOptions, CheckReport, ErrorKind, PruneOptions, Repository, Step};
+use ::repository::{BackupInfo, CheckOptions, CheckReport, PruneOptions, Repository, Step};
 use comfy_table::{Table, presets};
 use serde_json::json;
 
@@ -10,18 +10,8 @@ use crate::{
     args::{CheckRepository, PruneRepository, RepositoryCommand, RepositoryLocation},
     failure::{Failure, note},
     output::{readable_bytes, say},
-    tree::progress::Progress,
+    progress::Progress,
 };
-
-impl From<::repository::Error> for Failure {
-    fn from(error: ::repository::Error) -> Failure {
-        let failure = match error.kind {
-            ErrorKind::Usage => Failure::usage(error.message),
-            _ => Failure::error(error.message),
-        };
-        failure.next(error.next_step)
-    }
-}
 
 /// Runs `quorate repository`.
 ///

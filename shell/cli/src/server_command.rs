@@ -6,6 +6,7 @@ use std::{
     thread,
 };
 
+use cli_support::signals::StopSignals;
 use serde_json::json;
 use server::{
     Mismatch, ServerError,
@@ -22,7 +23,6 @@ use crate::{
     args::Server,
     failure::{Failure, note},
     output::say,
-    server_log,
 };
 
 /// Runs `quorate server` until the node is requested to stop.
@@ -34,7 +34,8 @@ pub async fn run(args: Server, json: bool) -> Result<(), Failure> {
         return check(&configuration(&args)?, json).await;
     }
     outlive_signals()?;
-    server_log::start(&args.log)?;
+    server::log::start(&args.log)
+        .map_err(|error| Failure::usage(format!("--log: {error}")).next("for example --log info"))?;
     let served = serve(args).await;
     // The report of a failure would wait for a stalled reader.
     let is_stalled = !server::stderr::flush();
@@ -64,7 +65,7 @@ fn outlive_signals() -> io::Result<()> {
 
 async fn serve(args: Server) -> Result<(), Failure> {
     let config = configuration(&args)?;
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut signals = StopSignals::listen()?;
     let gone = args.exit_on_stdin_close.then(stdin_closed);
     let shutdown = async move {
         let gone = async {
@@ -74,8 +75,7 @@ async fn serve(args: Server) -> Result<(), Failure> {
             }
         };
         tokio::select! {
-            _ = interrupt.recv() => tracing::info!("stopping: interrupted"),
-            _ = terminate.recv() => tracing::info!("stopping: terminated"),
+            how = signals.next() => tracing::info!("stopping: {how}"),
             () = gone => tracing::info!("stopping: the process that started this node has ended"),
         }
     };

@@ -21,9 +21,8 @@ use crate::{
     client::Call,
     commands,
     failure::{Exit, Failure},
-    output::{say, tell, verbatim, with_attempts},
+    output::{readable, say, tell, verbatim, with_attempts},
     provisional::{notices, reservations},
-    tree::keys::readable,
 };
 
 /// Runs `quorate value`.

@@ -15,9 +15,8 @@ use crate::{
     client::CallError,
     commands,
     failure::{Failure, note},
-    output::{escaped, say, verbatim, with_attempts},
+    output::{escaped, readable, say, verbatim, with_attempts},
     provisional::notices,
-    tree::keys::readable,
 };
 
 /// Interval at which an idle watch checks whether its node is degraded.

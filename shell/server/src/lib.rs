@@ -5,6 +5,7 @@
 mod allocator;
 pub mod config;
 pub mod error;
+pub mod log;
 mod log_targets;
 pub mod offline;
 mod ports;

@@ -9,6 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use chaos::ChaosError;
+use cli_support::failure::{Exit, Failure};
 use quorate_api::problem::Applied;
 use serde::{Deserialize, Serialize};
 
@@ -95,5 +96,18 @@ impl IntoResponse for LabError {
         let mut body = serde_json::json!(self);
         body["status"] = status.as_u16().into();
         (status, [(CONTENT_TYPE, "application/problem+json")], Json(body)).into_response()
+    }
+}
+
+impl From<LabError> for Failure {
+    fn from(error: LabError) -> Failure {
+        let exit = match error.code {
+            ErrorKind::InvalidArgument => Exit::Usage,
+            ErrorKind::NotFound => Exit::NotFound,
+            ErrorKind::Conflict => Exit::Conflict,
+            ErrorKind::Unavailable | ErrorKind::DeadlineExceeded => Exit::Unavailable,
+            ErrorKind::Forbidden | ErrorKind::Failed => Exit::Error,
+        };
+        Failure::new(exit, error.detail).next(error.next_step)
     }
 }

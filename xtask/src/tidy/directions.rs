@@ -9,7 +9,7 @@ use super::SourceFile;
 /// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
 /// is its only way to the node. Each API also has only its own protocol. The node and its host know no users. No API
 /// depends on the console, so a changed page rebuilds little. No part of a server can reach the lab's faults.
-const ALLOWED: [(&str, &[&str]); 17] = [
+const ALLOWED: [(&str, &[&str]); 22] = [
     ("quorate-console", &[]),
     ("planner", &[]),
     ("survey", &["planner"]),
@@ -41,7 +41,12 @@ const ALLOWED: [(&str, &[&str]); 17] = [
             "quorate-console",
         ],
     ),
-    ("lab", &["gateway", "server", "quorate-console", "survey"]),
+    ("lab", &["gateway", "server", "quorate-console", "survey", "cli-support"]),
+    ("cli-support", &["survey"]),
+    ("transfer", &["cli-support", "etcd", "redis"]),
+    ("mcp", &["cli-support", "server"]),
+    ("supervisor", &["cli-support", "server"]),
+    ("bench", &["cli-support", "etcd", "supervisor"]),
 ];
 
 /// Crates whose top-level modules must not import each other in a circle.

@@ -4,20 +4,7 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use clap::{ArgAction, Args, Subcommand};
 
-use super::{Credential, connection::DEV_HTTP_PORT, node::DiskLoss};
-
-/// Maximum number of nodes in a cluster on one machine. With more, HTTP ports and peer ports would overlap.
-pub const DEV_NODES_MAX: u16 = 99;
-/// Highest HTTP port of node 0. With a higher port, the Redis API of the last node would have no port.
-pub const DEV_HTTP_PORT_MAX: u16 = 65_136;
-/// Distance of a node's peer port from its HTTP port.
-pub const PEER_PORT_OFFSET: u16 = 100;
-/// Distance of a node's etcd API port from its HTTP port.
-pub const ETCD_PORT_OFFSET: u16 = 200;
-/// Distance of a node's Redis API port from its HTTP port.
-pub const REDIS_PORT_OFFSET: u16 = 300;
-/// Distance of a node's Kafka API port from its HTTP port.
-pub const KAFKA_PORT_OFFSET: u16 = 400;
+use super::{Credential, DEV_HTTP_PORT, DEV_HTTP_PORT_MAX, DEV_NODES_MAX, node::DiskLoss};
 
 /// `quorate dev`.
 #[derive(Clone, Debug, Args)]

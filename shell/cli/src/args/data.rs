@@ -9,7 +9,7 @@ use types::{
     limits::IDEMPOTENCY_KEY_BYTES_MAX,
 };
 
-use super::{Connection, EtcdConnection, units};
+use super::{Connection, units};
 
 /// A key on the command line.
 #[derive(Clone, Debug, Args)]
@@ -221,67 +221,6 @@ pub struct List {
     /// Options of the read.
     #[command(flatten)]
     pub reading: ReadOptions,
-    /// Connection to the cluster.
-    #[command(flatten)]
-    pub connection: Connection,
-}
-
-/// `quorate import`.
-#[derive(Clone, Debug, Args)]
-#[command(after_help = "\
-Examples:
-  quorate import /usr/share/doc --prefix doc/
-  quorate import ./site --retry-for-s 300
-
-Regular files with any bytes and any names, symbolic links (as links) and empty directories. Files
-larger than 1 MiB are split over several keys. Other files are listed as not imported; the exit code is then 1.
-The import waits for failed nodes. If it gives up, run it again: it replaces existing files.
-Files in the store that are not in DIR are kept. docs/reference/files-as-keys.md describes the layout.")]
-pub struct Import {
-    /// The directory
-    pub dir: PathBuf,
-    /// Put this before every path; end it with a slash for a directory
-    #[arg(long, value_name = "PREFIX", default_value = "")]
-    pub prefix: OsString,
-    /// Number of files written concurrently
-    #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1_024))]
-    pub concurrency: u16,
-    /// Give up when no write was acknowledged for this many seconds
-    #[arg(long, value_name = "S", default_value_t = 60, value_parser = units::seconds(units::ANY))]
-    pub retry_for_s: u64,
-    /// Connection to the cluster.
-    #[command(flatten)]
-    pub connection: Connection,
-}
-
-/// `quorate export`.
-#[derive(Clone, Debug, Args)]
-#[command(after_help = "\
-Examples:
-  quorate export ./restored --prefix doc/
-  quorate export --etcd-snapshot snapshot.db       a file for `etcdutl snapshot restore`
-
-Nothing is written outside DIR. Keys that are not paths in it, such as `/x`, `a//b` or `../x`, are written to
-DIR/.quorate-keys, and an import restores them from there. A split file is exported completely or not at all.
-For backups, use `quorate backup`.")]
-pub struct Export {
-    /// The directory; created if it does not exist
-    #[arg(required_unless_present = "etcd_snapshot")]
-    pub dir: Option<PathBuf>,
-    /// Write this file instead of a directory: a snapshot of the whole keyspace at one revision, with its leases,
-    /// from which etcd can be restored. It is read from the nodes' etcd API, which must match --endpoints and
-    /// --keyspace if they are given
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "prefix", "force"])]
-    pub etcd_snapshot: Option<PathBuf>,
-    /// Connection to the etcd API, for --etcd-snapshot.
-    #[command(flatten)]
-    pub etcd: EtcdConnection,
-    /// Only keys with this prefix, which is removed from the paths
-    #[arg(long, value_name = "PREFIX", default_value = "")]
-    pub prefix: OsString,
-    /// Write into a directory that is not empty, and replace files with the same names
-    #[arg(long)]
-    pub force: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

@@ -6,15 +6,20 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use bench::Target;
 use clap::{ArgMatches, FromArgMatches, parser::ValueSource};
 use quorate::wire::Endpoint;
-use serde::Serialize;
+use transfer::ExpectedData;
 
 use super::{
-    AccessCommand, Cli, Command, Connection, Export, KeyspaceCommand, NodeCommand, RoleCommand, Target,
-    TokenCommand, stream::StreamCommand,
+    AccessCommand, Cli, Command, Connection, Export, KeyspaceCommand, NodeCommand, RoleCommand, TokenCommand,
+    stream::StreamCommand,
 };
-use crate::{backup, failure::Failure, nodes};
+use crate::{
+    backup,
+    failure::{Failure, IgnoredOption},
+    nodes,
+};
 
 const TLS: [&str; 3] = ["tls_ca", "tls_cert", "tls_key"];
 /// The options that reach a cluster's HTTP API.
@@ -34,15 +39,6 @@ const KEYSPACE: [&str; 1] = ["keyspace"];
 const TIMEOUT: [&str; 1] = ["timeout_ms"];
 /// The variable in which `quorate lock` passes its fence.
 const FENCE_VARIABLE: &str = "QUORATE_FENCE";
-
-/// An option that has no effect on its command.
-#[derive(Clone, Debug, Serialize)]
-pub struct IgnoredOption {
-    /// The option as the user writes it.
-    pub option: String,
-    /// Why it has no effect.
-    pub reason: String,
-}
 
 /// The options on a command line, without defaults and environment variables.
 #[derive(Debug)]
@@ -81,7 +77,7 @@ impl GivenOptions {
     }
 
     /// Whether the command line has the option with this field name.
-    pub fn has(&self, id: &str) -> bool {
+    fn has(&self, id: &str) -> bool {
         self.ids.contains(id)
     }
 
@@ -109,9 +105,17 @@ impl GivenOptions {
         Ok(ignored)
     }
 
+    /// The data that `export` must find behind the etcd API.
+    pub fn expected_data<'a>(&self, export: &'a Export) -> ExpectedData<'a> {
+        ExpectedData {
+            cluster: self.compares_clusters(export).then_some(&export.connection),
+            keyspace: export.connection.named_keyspace().filter(|_| self.has("keyspace")),
+        }
+    }
+
     /// Whether `export` compares the cluster of the etcd API with the cluster of `--endpoints`. Addresses of the etcd
     /// API override `QUORATE_ENDPOINTS`.
-    pub fn compares_clusters(&self, export: &Export) -> bool {
+    fn compares_clusters(&self, export: &Export) -> bool {
         !export.connection.is_default() && (self.has("endpoints") || export.etcd.is_default())
     }
 

@@ -1,12 +1,11 @@
-//! The command line as types: every command, every flag, and the text that `--help` shows.
+//! The command line as types: the commands, their flags, and the text that `--help` shows. A command with a crate of
+//! its own has its flags there.
 
 mod backup;
-mod bench;
 mod chaos;
 mod check;
 mod cluster;
 mod conflicts;
-mod connection;
 mod data;
 mod given;
 mod help;
@@ -15,10 +14,7 @@ mod keyspace;
 mod lab;
 mod leading;
 mod lease;
-mod login;
 mod lost;
-mod mcp;
-mod migrate;
 mod names;
 mod node;
 mod permissions;
@@ -31,26 +27,19 @@ mod rewind;
 pub mod stream;
 mod style;
 mod txn;
-pub mod units;
 mod upgrade;
 mod users;
 pub mod value;
 mod watch;
 
-use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
-
 pub use backup::{Backup, BackupLocation, BackupRead, Restore};
-pub use bench::{Bench, BenchCommand, Failover, Target, Workload};
 pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun};
 pub use check::Check;
-pub use cluster::{
-    DEV_HTTP_PORT_MAX, DEV_NODES_MAX, Dev, DevCommand, DevRemove, ETCD_PORT_OFFSET, KAFKA_PORT_OFFSET,
-    PEER_PORT_OFFSET, REDIS_PORT_OFFSET, Server,
-};
+pub use cli_support::args::*;
+pub use cluster::{Dev, DevCommand, DevRemove, Server};
 pub use conflicts::Conflicts;
-pub use connection::{Connection, DEV_HTTP_PORT, dev_endpoint};
-pub use data::{Change, Delete, Export, Get, Import, List, Put, ReadOptions, WriteOptions};
-pub use given::{GivenOptions, IgnoredOption};
+pub use data::{Change, Delete, Get, List, Put, ReadOptions, WriteOptions};
+pub use given::GivenOptions;
 pub use help::with_grouped_help;
 pub use kafka::{KafkaArgs, KafkaCommand, KafkaUserCommand};
 pub use keyspace::{Alter, Apply, Create, DeleteKeyspace, KeyspaceArgs, KeyspaceCommand, NamedKeyspace};
@@ -60,10 +49,7 @@ pub use lease::{
     Campaign, ElectionArgs, ElectionCommand, Grant, LeaseArgs, LeaseCommand, Leases, Lock, LockedCommand,
     NamedLease, Observe, Proclaim, Resign,
 };
-pub use login::{Credential, LOGIN_ADVICE, without_alias};
 pub use lost::LostWrites;
-pub use mcp::Mcp;
-pub use migrate::{EtcdConnection, Migrate};
 pub use names::{CHANNELS, SelectedNames};
 pub use node::{
     AddNode, Certificates, ChangeOptions, ClientAddresses, ListNodes, NodeArgs, NodeCommand, PrepareNode,
@@ -83,9 +69,12 @@ pub use users::{CreateToken, Named, OfUser, SetUser, TokenCommand, UserCommand, 
 pub use value::ValueArgs;
 pub use watch::{Compact, Watch};
 
+use bench::Bench;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use help::Purpose;
+use mcp::Mcp;
+use transfer::{Export, Import, Migrate};
 
 /// Quorate: a replicated data store that states every guarantee it gives, and keeps it.
 #[derive(Debug, Parser)]
@@ -361,11 +350,6 @@ pub struct Explain {
 pub struct Completions {
     /// The shell.
     pub shell: Shell,
-}
-
-/// The bytes of an argument, whatever its encoding.
-pub fn bytes_of(text: &OsStr) -> Vec<u8> {
-    text.as_bytes().to_vec()
 }
 
 #[cfg(test)]

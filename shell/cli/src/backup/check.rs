@@ -11,7 +11,7 @@ use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
 use super::{caveats::Caveats, input::Input, withheld::PendingDraws};
-use crate::{failure::Failure, output::say, provisional::words::counted, tree::progress::Progress};
+use crate::{failure::Failure, output::say, progress::Progress, provisional::words::counted};
 
 /// A backup that was read to its end without an error.
 #[derive(Default)]

@@ -6,6 +6,7 @@ use std::{
 };
 
 use backup::{FORMAT, Omission, Section, state_records::PendingWrites};
+use cli_support::streams::{group_names, stream_names};
 use quorate::{
     Client, Read,
     api::nodes::{Membership, Node},
@@ -25,7 +26,6 @@ use super::{
 use crate::{
     client::{Call, only},
     failure::{Exit, Failure},
-    streams::{group_names, stream_names},
 };
 
 /// Time limit of a request without which the backup can continue.

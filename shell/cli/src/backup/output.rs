@@ -12,7 +12,7 @@ use backup::{
 };
 
 use super::file::{BackupFile, FilePosition};
-use crate::{args::Backup, failure::Failure, tree::progress::Progress};
+use crate::{args::Backup, failure::Failure, progress::Progress};
 
 /// The place to which a backup is written.
 pub enum Destination {

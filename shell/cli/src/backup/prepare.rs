@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use backup::KeyspaceContent;
+use cli_support::streams::{group_names, name_list, stream_names};
 use quorate::{
     Client,
     api::access::{EVERY_KEYSPACE, Identity, Protection},
@@ -19,7 +20,6 @@ use crate::{
     client::{Call, only},
     failure::{Exit, Failure},
     provisional::words::counted,
-    streams::{group_names, name_list, stream_names},
     upgrade,
 };
 

@@ -21,8 +21,8 @@ use crate::{
     args::Restore,
     failure::{Failure, note},
     output::say,
+    progress::Progress,
     provisional::words::{command, counted},
-    tree::progress::Progress,
 };
 
 /// Result of a section that was sent concurrently.

@@ -23,8 +23,8 @@ use crate::{
     args::{Backup, BackupRead},
     failure::{Failure, note},
     output::{say, tell},
+    progress::Progress,
     provisional::words::counted,
-    tree::progress::Progress,
 };
 
 /// Number of times that an encrypted file is begun. Such a file cannot be rewound when a node fails.

@@ -16,13 +16,9 @@ use server::{
     ServerConfig,
     tls::{CertificateAuthority, write_file},
 };
+use supervisor::{DevNodes, Directory, Ports, layout};
 use tokio::time::sleep;
 
-use super::{
-    Ports,
-    directory::{DevNodes, Directory},
-    layout,
-};
 use crate::{
     args::{Credential, DEV_HTTP_PORT_MAX, DEV_NODES_MAX, DevCommand, DevRemove, dev_endpoint},
     client::{Call, connect},

@@ -3,29 +3,13 @@
 //! Guarantee: no node outlives the command. When a signal stops the command, it stops the nodes and waits for them.
 //! When the command is killed, its pipe to each node closes, and the node stops.
 
-mod apis;
 mod change;
-mod directory;
-mod events;
-mod layout;
-mod patience;
-mod ports;
-mod process;
-mod supervisor;
-
-pub use apis::Apis;
-pub use directory::DevNodes;
-pub use events::{Event, EventKind};
-pub use layout::Layout;
-pub use ports::Ports;
-pub use supervisor::Supervisor;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    time::{MissedTickBehavior, interval},
-};
+use cli_support::signals::StopSignals;
+use supervisor::{Apis, Event, EventKind, Layout, Ports, Supervisor};
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
     args::{DEV_HTTP_PORT, Dev},
@@ -45,8 +29,8 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
         return change::run(command, &args.data_dir, json).await;
     }
     // Installed before anything starts, so that a signal always stops the nodes in order.
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let apis = Apis::of(&args)?;
+    let mut signals = StopSignals::listen()?;
+    let apis = Apis::new(args.allowed_hosts, args.redis_databases, &args.kafka)?;
     let layout = Layout::open(&args.data_dir, args.nodes)?;
     let (directory, first_nodes) = (layout.directory().clone(), layout.nodes()?.numbers);
     if !json {
@@ -77,7 +61,7 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
                 }
                 continue;
             }
-            () = either(&mut interrupt, &mut terminate) => {
+            _ = signals.next() => {
                 if stopping {
                     supervisor.kill();
                 } else {
@@ -116,13 +100,6 @@ fn follow(supervisor: &mut Supervisor, last_failure: &mut Option<String>) {
         note(&failure.message, failure.next_step.as_deref());
     }
     *last_failure = failure.map(|failure| failure.message);
-}
-
-async fn either(interrupt: &mut Signal, terminate: &mut Signal) {
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
 }
 
 fn show(event: &Event, json: bool) {

@@ -6,7 +6,7 @@ mod status;
 use std::{fs, path::Path, process::ExitCode};
 
 use ::lab::{
-    ErrorKind, LabClient, LabError,
+    LabClient, LabError,
     api::{FaultAction, FaultRequest, NodeState, ResolveRequest, Summary, WaitGoal, WaitRequest},
 };
 use jiff::Timestamp;
@@ -21,19 +21,6 @@ use crate::{
 /// Exit codes of `quorate lab check`, as of `quorate chaos run`.
 const INVALID: u8 = 1;
 const UNDECIDED: u8 = 3;
-
-impl From<LabError> for Failure {
-    fn from(error: LabError) -> Failure {
-        let exit = match error.code {
-            ErrorKind::InvalidArgument => Exit::Usage,
-            ErrorKind::NotFound => Exit::NotFound,
-            ErrorKind::Conflict => Exit::Conflict,
-            ErrorKind::Unavailable | ErrorKind::DeadlineExceeded => Exit::Unavailable,
-            ErrorKind::Forbidden | ErrorKind::Failed => Exit::Error,
-        };
-        Failure::new(exit, error.detail).next(error.next_step)
-    }
-}
 
 /// Runs `quorate lab`.
 ///

@@ -3,11 +3,9 @@
 use std::path::Path;
 
 use ::lab::{Lab, LabOptions};
+use cli_support::signals::StopSignals;
 use serde_json::json;
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    sync::mpsc,
-};
+use tokio::sync::mpsc;
 
 use crate::{
     args::{DEV_HTTP_PORT, LAB_DIR, LabArgs},
@@ -15,22 +13,9 @@ use crate::{
     output::say,
 };
 
-/// The signals that stop the lab.
-struct StopSignals([Signal; 2]);
-
-impl StopSignals {
-    async fn next(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    }
-}
-
 pub async fn run(args: LabArgs, json: bool) -> Result<(), Failure> {
     // Installed before anything starts, so that a signal always ends the nodes.
-    let mut stop = StopSignals([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]);
+    let mut stop = StopSignals::listen()?;
     let (binary, data_dir) = (std::env::current_exe()?, args.data_dir.clone());
     let options = LabOptions { binary, data_dir, nodes: args.nodes, http_port: args.http_port };
     let (progress, mut lines) = mpsc::unbounded_channel();
@@ -39,7 +24,7 @@ pub async fn run(args: LabArgs, json: bool) -> Result<(), Failure> {
     }
     let lab = tokio::select! {
         lab = Lab::start(options, progress) => lab?,
-        () = stop.next() => return Ok(()),
+        _ = stop.next() => return Ok(()),
     };
     let address = format!("http://{}", lab.address());
     if json {
@@ -57,7 +42,7 @@ pub async fn run(args: LabArgs, json: bool) -> Result<(), Failure> {
                 true => say!("{}", json!({ "event": "progress", "text": line })),
                 false => say!("{line}"),
             },
-            () = stop.next() => break,
+            _ = stop.next() => break,
         }
     }
     if !json {
@@ -66,7 +51,7 @@ pub async fn run(args: LabArgs, json: bool) -> Result<(), Failure> {
     // The end of the runtime kills the nodes that still run.
     tokio::select! {
         () = lab.stop() => {}
-        () = stop.next() => {}
+        _ = stop.next() => {}
     }
     Ok(())
 }

@@ -7,8 +7,7 @@ use super::{Context, notices, words};
 use crate::{
     args::provisional::{DifferencesArgs, DifferencesCommand},
     failure::{Failure, note},
-    output::{document, full_receipt, say, tell},
-    tree::keys::readable,
+    output::{document, full_receipt, readable, say, tell},
 };
 
 /// Runs `quorate differences`.

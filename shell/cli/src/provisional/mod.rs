@@ -1,11 +1,10 @@
-//! Commands and messages for keyspaces with `on_partition = degrade`.
+//! Commands for keyspaces with `on_partition = degrade`.
 
 pub mod differences;
-pub mod notices;
 pub mod reservations;
-pub mod words;
 pub mod writes;
 
+pub use cli_support::provisional::{notices, words};
 use quorate::{Applied, Client, Keyspace};
 
 use crate::{args::Connection, client::CallError, failure::Failure};

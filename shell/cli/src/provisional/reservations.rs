@@ -1,5 +1,6 @@
 //! `quorate value reserve`, `spend`, `release` and `reservations`.
 
+use cli_support::status;
 use quorate::{Applied, WriteCall, provisional::Reservation, wire::AttemptError};
 use serde::Serialize;
 
@@ -9,7 +10,6 @@ use crate::{
     client::Call,
     failure::{Exit, Failure, note},
     output::{document, say},
-    status,
 };
 
 /// Runs `quorate value reserve`.

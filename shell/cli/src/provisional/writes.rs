@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use cli_support::status;
 use quorate::{
     provisional::{Decision, Report, State, Write},
     wire::Endpoint,
@@ -20,9 +21,7 @@ use crate::{
     },
     client::connect,
     failure::{Exit, Failure, note},
-    output::{document, escaped, say, tell, with_fields},
-    status,
-    tree::keys::readable,
+    output::{document, escaped, readable, say, tell, with_fields},
 };
 
 /// Runs `quorate provisional`.

@@ -12,6 +12,8 @@ use quorate::{
     Keyspace,
     api::rewind::{KeyDifference, REWIND_KEYS_MAX, RewindRequest},
 };
+use report::{Action, Plan, Printer, SkipReason};
+use revisions::ShardSpan;
 use serde_json::json;
 
 use crate::{
@@ -19,11 +21,9 @@ use crate::{
     client::{Call, CallError},
     failure::{Exit, Failure},
     output::{say, tell},
+    progress::Progress,
     provisional::words::counted,
-    tree::progress::Progress,
 };
-use report::{Action, Plan, Printer, SkipReason};
-use revisions::ShardSpan;
 
 /// Number of differences that are printed before the question. `--dry-run` and `--json` print all.
 const SHOWN_MAX: u64 = 40;

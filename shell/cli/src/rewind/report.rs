@@ -12,8 +12,7 @@ use super::revisions::{ShardSpan, list};
 use crate::{
     args::{Rewind, units::rfc3339},
     failure::note,
-    output::{readable_bytes, say, with_fields},
-    tree::keys::readable,
+    output::{readable, readable_bytes, say, with_fields},
 };
 
 /// The bytes of a prefix that a printed command encodes.

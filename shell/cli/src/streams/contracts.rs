@@ -1,5 +1,6 @@
 //! Commands that manage streams: `create`, `alter`, `show`, `list`, `delete` and `trim`.
 
+use cli_support::streams::all_pages;
 use quorate::{Keyspace, streams::Contract};
 use serde_json::{Value, json};
 
@@ -11,8 +12,7 @@ use crate::{
     },
     failure::{Failure, note},
     keyspaces::confirm,
-    output::{self, readable_bytes},
-    tree::keys::readable,
+    output::{self, readable, readable_bytes},
 };
 
 pub async fn create(args: &Create, json: bool) -> Result<(), Failure> {
@@ -65,7 +65,7 @@ pub async fn show(args: &NamedStream, json: bool) -> Result<(), Failure> {
 }
 
 pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
-    let streams = CommandKeyspace::of(connection)?.list(Keyspace::streams).await?;
+    let streams = all_pages(&CommandKeyspace::of(connection)?.keyspace, Keyspace::streams).await?;
     let rows = streams.iter().map(|stream| {
         let field = |name| setting(stream.contract.get(name));
         [stream.name.clone(), field("partitions"), field("delivery"), field("cleanup"), field("retention_s")]

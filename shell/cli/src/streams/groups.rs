@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cli_support::streams::all_pages;
 use quorate::{
     Keyspace, Read,
     streams::{GroupState, Start, Stream},
@@ -16,15 +17,14 @@ use crate::{
     },
     failure::{Exit, Failure, note},
     keyspaces::confirm,
-    output::{self, cell, readable_seconds},
+    output::{self, cell, readable, readable_seconds},
     provisional::words,
-    tree::keys::readable,
 };
 
 pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
     let remote = CommandKeyspace::of(connection)?;
     let (mut documents, mut rows) = (Vec::new(), Vec::new());
-    for group in remote.list(Keyspace::groups).await? {
+    for group in all_pages(&remote.keyspace, Keyspace::groups).await? {
         // The group may have been deleted after it was listed.
         let Some(state) = remote.group_state(&remote.keyspace.group(&group.name)).await? else { continue };
         let streams: BTreeSet<&str> = state.partitions.iter().map(|progress| &*progress.stream).collect();

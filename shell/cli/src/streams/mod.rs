@@ -4,18 +4,15 @@ mod contracts;
 mod groups;
 mod json_lines;
 mod lines;
-mod omitted;
 mod print;
 mod put;
 mod read;
 
-pub use omitted::{NAMES_MAX, OmittedStreams, group_names, name_list, stream_names};
-
 use std::time::Duration;
 
 use quorate::{
-    Applied, Keyspace, ReadCall,
-    streams::{Group, GroupState, Listing, Stream},
+    Applied, Keyspace,
+    streams::{Group, GroupState, Stream},
 };
 
 use crate::{
@@ -90,22 +87,6 @@ impl CommandKeyspace {
             }
             failure => failure,
         })
-    }
-
-    /// Reads all pages of a list.
-    async fn list<T: Send + 'static>(
-        &self,
-        page: fn(&Keyspace, Option<&str>) -> ReadCall<Listing<T>>,
-    ) -> Result<Vec<T>, Failure> {
-        let (mut items, mut after) = (Vec::new(), None);
-        loop {
-            let listing = self.read(page(&self.keyspace, after.as_deref())).await?;
-            items.extend(listing.items);
-            after = listing.next;
-            if after.is_none() {
-                return Ok(items);
-            }
-        }
     }
 
     /// The group's progress; `None` if the group does not exist.

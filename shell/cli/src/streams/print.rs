@@ -7,10 +7,7 @@ use quorate::streams::Record;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{
-    output::{self, say},
-    tree::keys::readable,
-};
+use crate::output::{self, readable, say};
 
 /// Prints the result of a command: the document with `--json`, otherwise the text.
 pub fn result(json: bool, document: &impl Serialize, text: String) {

@@ -13,6 +13,7 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use cli_support::signals::StopSignals;
 use quorate::{
     Applied,
     api::streams::{self as api, NewHeader},
@@ -20,10 +21,7 @@ use quorate::{
 };
 use serde_json::json;
 use stream::limits::BATCH_BYTES_MAX;
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    sync::mpsc,
-};
+use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
@@ -36,8 +34,8 @@ use crate::{
     failure::{Failure, note},
     input,
     output::{full_receipt, readable_bytes},
+    progress::Progress,
     provisional::words::counted,
-    tree::progress::Progress,
 };
 
 pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
@@ -208,8 +206,7 @@ impl Producer<'_> {
         tally: &mut Tally,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        let (mut interrupt, mut terminate) =
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let mut signals = StopSignals::listen()?;
         let is_text = !splitting.is_json;
         let (sender, mut receiver) = mpsc::channel(1);
         // A plain thread is used, since the runtime waits for blocking tasks at shutdown, and the input may never end.
@@ -224,8 +221,7 @@ impl Producer<'_> {
         loop {
             let chunk = tokio::select! {
                 biased;
-                _ = interrupt.recv() => return Err(Failure::error("the command was interrupted")),
-                _ = terminate.recv() => return Err(Failure::error("the command was terminated")),
+                how = signals.next() => return Err(Failure::error(format!("the command was {how}"))),
                 chunk = receiver.recv() => chunk.transpose(),
             };
             let lines =

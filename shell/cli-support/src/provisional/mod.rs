@@ -1,0 +1,4 @@
+//! Messages for keyspaces with `on_partition = degrade`.
+
+pub mod notices;
+pub mod words;

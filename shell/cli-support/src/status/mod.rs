@@ -1,0 +1,196 @@
+//! Requests the status of all endpoints, and combines their responses.
+
+mod copies;
+#[cfg(test)]
+mod fixtures;
+mod overview;
+
+pub use copies::Copies;
+pub use overview::Overview;
+
+use std::time::Duration;
+
+use quorate::{
+    Client,
+    api::{replicas::GroupStatus, status::Status},
+    wire::Endpoint,
+};
+use serde_json::Value;
+use survey::newest_meta;
+use tokio::task::JoinSet;
+
+use crate::{
+    args::{Connection, DEV_HTTP_PORT, DEV_NODES_MAX, dev_endpoint},
+    client::{Call, CallError},
+    failure::{Exit, Failure},
+    output::readable_bytes,
+    provisional::words,
+};
+
+/// Time limit of a node's status.
+const STATUS_WAIT: Duration = Duration::from_millis(1_500);
+
+/// The status of one node.
+#[derive(Clone, Debug)]
+pub struct StatusReport {
+    /// The parsed status.
+    pub status: Status,
+    /// The status as the node sent it, for `--json`.
+    json: Value,
+}
+
+/// The status of an endpoint, or the reason why it sent none.
+pub type StatusResult = Result<StatusReport, CallError>;
+
+/// The statuses of the endpoints that responded.
+pub fn statuses(answers: &[StatusResult]) -> impl Iterator<Item = &Status> {
+    answers.iter().flatten().map(|report| &report.status)
+}
+
+/// The denial of an endpoint, if no endpoint sent its status.
+pub fn denial(answers: &[StatusResult]) -> Option<Failure> {
+    let denied = answers.iter().filter_map(|answer| answer.as_ref().err()).find(|error| error.is_denial())?;
+    answers.iter().all(Result::is_err).then(|| denied.clone().into())
+}
+
+/// Returns every endpoint and its response. Without named endpoints, the development cluster is asked for its
+/// number of nodes.
+///
+/// # Errors
+/// If an endpoint is malformed.
+pub async fn ask_all(connection: &Connection) -> Result<(Vec<Endpoint>, Vec<StatusResult>), Failure> {
+    let client = connection.client()?;
+    let mut endpoints = client.endpoints().to_vec();
+    let mut answers = ask(&client, &endpoints).await;
+    if connection.is_default() {
+        let members = members(&client, &answers).await;
+        let in_range = members.iter().map(|(node, _)| *node).filter(|&node| node < u64::from(DEV_NODES_MAX));
+        let found: Vec<_> = in_range.map(|node| dev_endpoint(DEV_HTTP_PORT + node as u16)).collect();
+        if !found.is_empty() {
+            answers = ask(&client, &found).await;
+            endpoints = found;
+        }
+    }
+    Ok((endpoints, answers))
+}
+
+/// The number and HTTP address of each node. A user without `monitor` gets them from the list of nodes.
+async fn members(client: &Client, answers: &[StatusResult]) -> Vec<(u64, Option<String>)> {
+    if let Some(status) = statuses(answers).next() {
+        return status.members.iter().map(|member| (member.node, member.http.clone())).collect();
+    }
+    let listed = if denial(answers).is_some() { client.nodes().send().await.ok() } else { None };
+    let nodes = listed.into_iter().flat_map(|listed| listed.into_result().nodes);
+    nodes.map(|listed| (listed.node, listed.http)).collect()
+}
+
+/// Asks all these endpoints at the same time, and returns the responses in the order of the endpoints.
+pub async fn ask(client: &Client, endpoints: &[Endpoint]) -> Vec<StatusResult> {
+    let mut requests = JoinSet::new();
+    for (at, endpoint) in endpoints.iter().enumerate() {
+        let (client, endpoint) = (client.clone(), endpoint.clone());
+        requests.spawn(async move { (at, ask_one(&client, &endpoint).await) });
+    }
+    let mut answers = requests.join_all().await;
+    answers.sort_by_key(|(at, _)| *at);
+    answers.into_iter().map(|(_, answer)| answer).collect()
+}
+
+/// Requests a node's status, once.
+pub async fn ask_one(client: &Client, endpoint: &Endpoint) -> StatusResult {
+    match client.status().response_of(endpoint, STATUS_WAIT).await {
+        Ok(response) => Ok(StatusReport { json: response.json(), status: response.into_result() }),
+        Err(error) => Err(CallError::of_read_at(endpoint, error)),
+    }
+}
+
+/// Finds the endpoint of a node.
+///
+/// # Errors
+/// If no endpoint is this node or knows its address.
+pub async fn endpoint_of(connection: &Connection, node: u64) -> Result<Endpoint, Failure> {
+    let (endpoints, answers) = ask_all(connection).await?;
+    if let Some(denied) = denial(&answers) {
+        let members = members(&connection.client()?, &answers).await;
+        let address = members.into_iter().find_map(|(member, http)| http.filter(|_| member == node));
+        return address.and_then(|address| endpoint_at(&address, &endpoints)).ok_or(denied);
+    }
+    endpoint_among(node, &endpoints, &answers).ok_or_else(|| {
+        Failure::new(
+            Exit::Unavailable,
+            format!("node {node} is not among the endpoints, and its HTTP address is unknown"),
+        )
+        .next("name the node's own address with --endpoints")
+    })
+}
+
+/// Endpoint of a node: the one that reports this node number, or the address that another node has for it.
+fn endpoint_among(node: u64, endpoints: &[Endpoint], answers: &[StatusResult]) -> Option<Endpoint> {
+    let is_node = |answer: &StatusResult| answer.as_ref().is_ok_and(|report| report.status.node == node);
+    if let Some(at) = answers.iter().position(is_node) {
+        return endpoints.get(at).cloned();
+    }
+    let members = statuses(answers).flat_map(|status| &status.members);
+    let address = members.filter(|member| member.node == node).find_map(|member| member.http.as_ref())?;
+    endpoint_at(address, endpoints)
+}
+
+/// The endpoint at an address, with the scheme of the other endpoints.
+fn endpoint_at(address: &str, endpoints: &[Endpoint]) -> Option<Endpoint> {
+    let scheme = endpoints.first()?.to_string();
+    format!("{}://{address}", scheme.split("://").next()?).parse().ok()
+}
+
+/// The lines below the table of `quorate status`.
+pub fn notes(answers: &[StatusResult]) -> Vec<String> {
+    [free_space(answers), membership(answers), warnings(answers)].concat()
+}
+
+/// Names the voters in one line, unless all nodes vote.
+fn membership(answers: &[StatusResult]) -> Vec<String> {
+    let meta = newest_meta(statuses(answers)).filter(|meta| !meta.learners.is_empty());
+    let line = |meta: &GroupStatus| {
+        let (voters, learners) = (words::nodes(&meta.voters), words::nodes(&meta.learners));
+        format!("voters: {voters}; without a vote: {learners}; `quorate node list` shows the progress")
+    };
+    meta.map(line).into_iter().collect()
+}
+
+/// Lists the warnings that `GET /v1/cluster` has too, one a line.
+fn warnings(answers: &[StatusResult]) -> Vec<String> {
+    let statuses: Vec<&Status> = statuses(answers).collect();
+    survey::warnings::of(&statuses).into_iter().map(|warning| warning.message).collect()
+}
+
+/// Describes the free disk space of all nodes in one line.
+fn free_space(answers: &[StatusResult]) -> Vec<String> {
+    let free = statuses(answers).filter_map(|status| {
+        Some(format!("node {} {}", status.node, readable_bytes(status.disk.free_bytes?)))
+    });
+    let free: Vec<String> = free.collect();
+    if free.is_empty() { free } else { vec![format!("free disk space: {}", free.join(", "))] }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{
+        fixtures::{report, silent},
+        *,
+    };
+
+    #[test]
+    fn free_space_is_described_in_words() {
+        let with_free = |node: u64, free_bytes: u64| {
+            let mut answer = report(json!({ "node": node }));
+            answer.as_mut().expect("it answers").status.disk.free_bytes = Some(free_bytes);
+            answer
+        };
+        assert_eq!(
+            free_space(&[with_free(1, 53_500_000), silent(), with_free(2, 3 << 40)]),
+            ["free disk space: node 1 51.0 MiB, node 2 3.0 TiB"]
+        );
+        assert!(free_space(&[report(json!({}))]).is_empty(), "an earlier release says nothing");
+    }
+}

@@ -1,0 +1,329 @@
+//! `quorate status` of a keyspace with a leader: the roles and lags of all nodes side by side.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal},
+};
+
+use comfy_table::{Attribute, Cell, Color, Table, presets};
+use quorate::{
+    api::{replicas::ReplicaStatus, status::Status},
+    wire::Endpoint,
+};
+use serde_json::{Value, json};
+use spelling::printable;
+use survey::suspects;
+
+use super::{StatusResult, statuses};
+use crate::output::{cell, with_fields};
+
+/// The status of one keyspace, combined from the responses of all endpoints.
+#[derive(Debug)]
+pub struct Overview {
+    /// One row for each endpoint, in the order of the endpoints.
+    pub nodes: Vec<NodeRow>,
+    /// The leader of the keyspace's group in the highest known term, named by itself or by a follower.
+    pub leader: Option<u64>,
+    /// Whether the leader hears from a majority.
+    pub quorum: bool,
+}
+
+/// An endpoint with its response.
+#[derive(Debug)]
+pub struct NodeRow {
+    /// The node at the endpoint, by its own status or by the other nodes' lists of members.
+    pub node: Option<u64>,
+    /// The endpoint.
+    pub endpoint: Endpoint,
+    /// The response.
+    pub answer: StatusResult,
+    /// Lag of the node's replica.
+    pub lag: Lag,
+}
+
+/// Lag of a replica according to its leader. `None` if no leader reports it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Lag {
+    /// Number of log entries.
+    pub entries: Option<u64>,
+    ms: Option<u64>,
+}
+
+impl NodeRow {
+    /// A row for each endpoint, without lags.
+    pub(super) fn all(endpoints: &[Endpoint], answers: Vec<StatusResult>) -> Vec<NodeRow> {
+        let members = statuses(&answers).flat_map(|status| &status.members);
+        let names: BTreeMap<String, u64> = members
+            .filter_map(|member| {
+                let endpoint: Endpoint = member.http.as_ref()?.parse().ok()?;
+                Some((endpoint.authority().to_owned(), member.node))
+            })
+            .collect();
+        let rows = endpoints.iter().cloned().zip(answers).map(|(endpoint, answer)| {
+            let own = answer.as_ref().ok().map(|report| report.status.node);
+            let node = own.or(names.get(endpoint.authority()).copied());
+            NodeRow { node, endpoint, answer, lag: Lag::default() }
+        });
+        rows.collect()
+    }
+
+    /// The status, if the endpoint responded.
+    pub(super) fn status(&self) -> Option<&Status> {
+        self.answer.as_ref().ok().map(|report| &report.status)
+    }
+
+    /// Whether the node responded, and is healthy.
+    pub fn is_healthy(&self) -> bool {
+        self.status().is_some_and(|status| status.healthy)
+    }
+
+    /// The cells NODE, HTTP and PID.
+    pub(super) fn identity(&self) -> Vec<String> {
+        vec![cell(self.node), self.endpoint.to_string(), cell(self.status().map(|status| status.pid))]
+    }
+
+    /// Describes whether the node is healthy, and if not, why.
+    pub(super) fn verdict(&self) -> String {
+        let is_degraded = |status: &Status| {
+            status
+                .groups
+                .iter()
+                .filter_map(|group| group.provisional.as_ref())
+                .any(|own| own.degraded.is_some())
+        };
+        match &self.answer {
+            Err(error) => format!("no: {}", error.error),
+            Ok(report) if report.status.healthy => "yes".to_owned(),
+            Ok(report) if is_degraded(&report.status) => "no: degraded".to_owned(),
+            Ok(_) => "no".to_owned(),
+        }
+    }
+
+    /// The status as the node sent it, or the error, with the endpoint.
+    pub(super) fn json(&self) -> Value {
+        let document = match &self.answer {
+            Ok(report) => report.json.clone(),
+            Err(error) => {
+                json!({ "node": self.node, "pid": null, "healthy": false, "error": error.error.to_string() })
+            }
+        };
+        with_fields(document, [("http", json!(self.endpoint.to_string()))])
+    }
+}
+
+/// One node's view of a Raft group.
+struct GroupView<'a> {
+    term: u64,
+    leads: bool,
+    leader: Option<u64>,
+    replicas: &'a [ReplicaStatus],
+    /// The sets of voters, of each of which a quorum needs a majority. Earlier releases name none.
+    voters: [&'a [u64]; 2],
+}
+
+impl<'a> GroupView<'a> {
+    /// The keyspace's first group, or the node's summary of the default keyspace if the node has no such group.
+    fn of(status: &'a Status, keyspace: &str) -> Option<GroupView<'a>> {
+        let group = status.groups.iter().find(|group| group.keyspace == keyspace);
+        let (term, role, leader, replicas) = match group {
+            Some(group) => (group.term, Some(group.role.as_str()), group.leader, &group.replicas[..]),
+            None => (status.term?, status.role.as_deref(), status.leader, &[][..]),
+        };
+        let voters = group.map(|group| [&group.voters[..], &group.outgoing_voters[..]]).unwrap_or_default();
+        Some(GroupView { term, leads: role == Some("leader"), leader, replicas, voters })
+    }
+
+    fn has_quorum(&self, leader: u64) -> bool {
+        let is_heard = |node: u64| {
+            node == leader
+                || self.replicas.iter().any(|replica| replica.node == node && replica.recent_active)
+        };
+        let has_majority =
+            |voters: &[u64]| voters.iter().filter(|node| is_heard(**node)).count() > voters.len() / 2;
+        let [voters, outgoing] = self.voters;
+        if voters.is_empty() {
+            let others = self.replicas.iter().map(|replica| replica.node).filter(|node| *node != leader);
+            return has_majority(&others.chain([leader]).collect::<Vec<_>>());
+        }
+        has_majority(voters) && (outgoing.is_empty() || has_majority(outgoing))
+    }
+
+    fn lags(&self) -> BTreeMap<u64, Lag> {
+        let lag =
+            |replica: &ReplicaStatus| Lag { entries: Some(replica.lag_entries), ms: Some(replica.lag_ms) };
+        self.replicas.iter().map(|replica| (replica.node, lag(replica))).collect()
+    }
+}
+
+/// A node's role, or `learner` while it counts for no quorum.
+fn role_of(status: &Status) -> Option<&str> {
+    let is_learner = status.groups.iter().any(|group| group.learners.contains(&status.node));
+    status.role.as_deref().map(|role| if is_learner && role != "leader" { "learner" } else { role })
+}
+
+impl Overview {
+    /// Combines the responses for one keyspace.
+    pub fn of(keyspace: &str, endpoints: &[Endpoint], answers: Vec<StatusResult>) -> Overview {
+        let (mut leader, mut lags, mut quorum) = (None::<(u64, u64)>, BTreeMap::new(), false);
+        let mut followed = None::<(u64, u64)>;
+        for status in statuses(&answers) {
+            let Some(group) = GroupView::of(status, keyspace) else { continue };
+            if group.leads && leader.is_none_or(|(before, _)| group.term > before) {
+                leader = Some((group.term, status.node));
+                (lags, quorum) = (group.lags(), group.has_quorum(status.node));
+            } else if let Some(other) = group.leader.filter(|other| !suspects(status, *other)) {
+                followed = followed.max(Some((group.term, other)));
+            }
+        }
+        if let Some((term, _)) = followed
+            && leader.is_none_or(|(before, _)| term > before)
+        {
+            // A follower that hears its leader proves a quorum: a leader without a majority steps down before its
+            // followers miss it.
+            (leader, quorum) = (followed, true);
+        }
+        let mut nodes = NodeRow::all(endpoints, answers);
+        for row in &mut nodes {
+            row.lag = row.node.and_then(|node| lags.get(&node)).copied().unwrap_or_default();
+        }
+        Overview { nodes, leader: leader.map(|(_, node)| node), quorum }
+    }
+
+    /// The leader, if all nodes are up and none lags.
+    pub fn leader_if_whole(&self) -> Option<u16> {
+        let leader = self.leader.filter(|_| self.quorum)?;
+        let up = self.nodes.iter().all(|node| {
+            let lags = node.lag.entries.unwrap_or(u64::from(node.node != Some(leader)));
+            node.is_healthy() && lags == 0
+        });
+        if up { u16::try_from(leader).ok() } else { None }
+    }
+
+    /// The document of `quorate status --json`.
+    pub fn json(&self) -> Value {
+        let nodes = self.nodes.iter().map(|row| {
+            let node = with_fields(
+                row.json(),
+                [("lag_entries", json!(row.lag.entries)), ("lag_ms", json!(row.lag.ms))],
+            );
+            let unknown = ["role", "term", "commit_index", "applied_index"].map(|field| (field, Value::Null));
+            if row.answer.is_ok() { node } else { with_fields(node, unknown) }
+        });
+        json!({ "nodes": nodes.collect::<Value>(), "leader": self.leader, "quorum": self.quorum })
+    }
+
+    /// The table of `quorate status`.
+    pub fn table(&self) -> Table {
+        let mut table = Table::new();
+        let colour = io::stdout().is_terminal();
+        table.load_preset(presets::NOTHING);
+        table.set_header([
+            "NODE", "HTTP", "PID", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "LAG MS", "HEALTHY",
+        ]);
+        for row in &self.nodes {
+            let role = row.status().and_then(role_of);
+            let numbers = row.status().map(|status| [status.term, status.commit_index, status.applied_index]);
+            let numbers = numbers.unwrap_or_default().into_iter().chain([row.lag.entries, row.lag.ms]);
+            let texts = row.identity().into_iter().chain([cell(role)]).chain(numbers.map(cell));
+            let mut cells: Vec<Cell> = texts.map(|text| Cell::new(printable(&text))).collect();
+            let mut verdict = Cell::new(printable(&row.verdict()));
+            if colour {
+                verdict = verdict.fg(if row.is_healthy() { Color::Green } else { Color::Red });
+            }
+            cells.push(verdict);
+            if colour && role == Some("leader") {
+                cells[3] = Cell::new("leader").add_attribute(Attribute::Bold);
+            }
+            table.add_row(cells);
+        }
+        table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::fixtures::{endpoints, group, report, silent};
+
+    fn node(node: u64, role: &str, term: u64, replicas: Value) -> StatusResult {
+        let group = group(json!({ "role": role, "term": term, "replicas": replicas }));
+        report(json!({ "node": node, "role": role, "groups": [group] }))
+    }
+
+    fn replica(node: u64, lag: u64, recent: bool) -> Value {
+        json!({
+            "node": node, "matched_index": 0, "lag_entries": lag, "lag_ms": 10 * lag, "state": "replicate",
+            "recent_active": recent,
+        })
+    }
+
+    #[test]
+    fn the_leader_of_the_highest_term_counts() {
+        let old = node(0, "leader", 3, json!([replica(1, 9, false), replica(2, 9, false)]));
+        let new =
+            node(1, "leader", 4, json!([replica(0, 5, false), replica(1, 0, true), replica(2, 1, true)]));
+        let overview = Overview::of("default", &endpoints(3), vec![old, new, silent()]);
+        assert_eq!((overview.leader, overview.quorum), (Some(1), true));
+        let nodes = overview.json()["nodes"].take();
+        assert_eq!((&nodes[0]["lag_entries"], &nodes[0]["lag_ms"]), (&json!(5), &json!(50)));
+        assert_eq!(nodes[2]["lag_ms"], 10, "also of a node that does not answer");
+        assert_eq!((&nodes[2]["healthy"], &nodes[2]["node"]), (&json!(false), &json!(2)));
+        assert_eq!(nodes[2]["http"], "http://127.0.0.1:7402");
+    }
+
+    #[test]
+    fn a_leader_that_hears_nobody_has_no_quorum() {
+        let alone =
+            node(0, "leader", 3, json!([replica(0, 0, true), replica(1, 9, false), replica(2, 9, false)]));
+        assert!(!Overview::of("default", &endpoints(3), vec![alone, silent(), silent()]).quorum);
+        let single = node(0, "leader", 1, json!([]));
+        assert!(Overview::of("default", &endpoints(1), vec![single]).quorum);
+        let none = Overview::of("default", &endpoints(1), vec![node(0, "follower", 1, json!([]))]);
+        assert_eq!((none.leader, none.quorum), (None, false));
+    }
+
+    #[test]
+    fn a_quorum_counts_no_learners_and_needs_both_sets_of_voters() {
+        let has_quorum = |voters: &[u64], outgoing: &[u64], heard: &[u64]| {
+            let replicas: Vec<Value> = (0..5).map(|node| replica(node, 0, heard.contains(&node))).collect();
+            let fields = json!({
+                "role": "leader", "replicas": replicas, "voters": voters, "outgoing_voters": outgoing,
+            });
+            Overview::of("default", &endpoints(1), vec![report(json!({ "groups": [group(fields)] }))]).quorum
+        };
+        assert!(has_quorum(&[0, 1, 2], &[], &[1]) && !has_quorum(&[0, 1, 2], &[], &[3, 4]));
+        assert!(has_quorum(&[0, 3, 4], &[0, 1, 2], &[1, 3]) && !has_quorum(&[0, 3, 4], &[0, 1, 2], &[3, 4]));
+    }
+
+    #[test]
+    fn a_follower_names_its_leader_as_long_as_it_hears_it() {
+        let follower = |term: u64, suspected: bool| {
+            let group = group(json!({ "term": term, "leader": 2 }));
+            report(json!({ "node": 1, "groups": [group], "peers": [{ "node": 2, "suspected": suspected }] }))
+        };
+        let of = |answers: Vec<_>| {
+            let overview = Overview::of("default", &endpoints(answers.len() as u16), answers);
+            (overview.leader, overview.quorum)
+        };
+        assert_eq!(of(vec![follower(4, false)]), (Some(2), true));
+        assert_eq!(of(vec![follower(4, true)]), (None, false));
+        let deposed = || node(0, "leader", 3, json!([replica(1, 0, false), replica(2, 0, false)]));
+        assert_eq!(of(vec![deposed(), follower(4, false)]), (Some(2), true));
+        assert_eq!(of(vec![deposed(), follower(3, false)]), (Some(0), false));
+    }
+
+    #[test]
+    fn whole_means_everyone_is_up_and_caught_up() {
+        let node = |node: u64, lag: Option<u64>, healthy: bool| {
+            let answers = vec![report(json!({ "node": node, "healthy": healthy }))];
+            let mut row = Overview::of("default", &endpoints(1), answers).nodes.remove(0);
+            row.lag.entries = lag;
+            row
+        };
+        let leader = |nodes| Overview { nodes, leader: Some(1), quorum: true }.leader_if_whole();
+        assert_eq!(leader(vec![node(0, Some(0), true), node(1, None, true)]), Some(1));
+        assert_eq!(leader(vec![node(0, Some(3), true), node(1, Some(0), true)]), None);
+        assert_eq!(leader(vec![node(0, Some(0), false), node(1, Some(0), true)]), None);
+        assert_eq!(leader(vec![node(0, None, true), node(1, Some(0), true)]), None);
+    }
+}

@@ -1,0 +1,32 @@
+//! The commands that copy data between a cluster and other systems: directory trees, and etcd.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod args;
+mod etcd_client;
+mod identity;
+mod migrate;
+mod tree;
+
+pub use args::{Export, Import, Migrate};
+pub use identity::ExpectedData;
+
+use cli_support::CommandFuture;
+
+/// Runs `quorate import`.
+pub fn import(args: Import, json: bool) -> CommandFuture<'static> {
+    Box::pin(tree::import::run(args, json))
+}
+
+/// Runs `quorate export`. With `--etcd-snapshot`, the etcd API must serve the `expected` data.
+pub fn export<'a>(args: &'a Export, expected: ExpectedData<'a>, json: bool) -> CommandFuture<'a> {
+    match &args.etcd_snapshot {
+        Some(file) => Box::pin(tree::etcd_snapshot::run(file, &args.etcd, expected, json)),
+        None => Box::pin(tree::export::run(args, json)),
+    }
+}
+
+/// Runs `quorate migrate`.
+pub fn migrate(args: Migrate, json: bool) -> CommandFuture<'static> {
+    Box::pin(migrate::run(args, json))
+}

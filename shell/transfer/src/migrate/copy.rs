@@ -1,0 +1,138 @@
+//! Makes the keyspace equal to the source at one revision: reads both in key order, and writes the differences.
+
+use cli_support::failure::Failure;
+use etcd::pb::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
+use tonic::Status;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{
+    pages::{Keys, Pages},
+    report::Report,
+    target::{SOURCE, TARGET, Target},
+};
+use crate::etcd_client::{Etcd, failed};
+
+/// Reason why a pass ended early.
+pub enum PassError {
+    /// The source has compacted the pass's revision: the pass must start again at a newer revision.
+    Compacted,
+    /// The migration cannot continue.
+    Failed(Failure),
+}
+
+impl From<Failure> for PassError {
+    fn from(failure: Failure) -> PassError {
+        PassError::Failed(failure)
+    }
+}
+
+/// Totals of one side of a pass.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SideTotals {
+    pub keys: u64,
+    pub bytes: u64,
+    /// Hash of all keys, values and leases in key order.
+    pub hash: u64,
+}
+
+/// Result of a pass over both sides.
+#[derive(Clone, Copy, Debug)]
+pub struct Pass {
+    pub source: SideTotals,
+    /// The target before the pass changed it.
+    pub target: SideTotals,
+    pub differences: u64,
+}
+
+/// Returns the source's newest revision and its number of keys.
+///
+/// # Errors
+/// If the source does not answer.
+pub async fn newest(source: &Etcd, keys: &Keys) -> Result<(i64, u64), Failure> {
+    let request = RangeRequest {
+        key: keys.start.clone(),
+        range_end: keys.end.clone(),
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    let answer = source.kv().range(request).await.map_err(|refused| failed(SOURCE, &refused))?.into_inner();
+    let revision = answer.header.map(|header| header.revision).unwrap_or_default();
+    Ok((revision, u64::try_from(answer.count).unwrap_or_default()))
+}
+
+/// Compares both sides at one revision of the source, and makes the target equal.
+///
+/// # Errors
+/// If the source has compacted the revision, or a side does not answer or rejects a request.
+pub async fn pass(
+    source: &Etcd,
+    to: &Etcd,
+    target: &mut Target,
+    keys: &Keys,
+    revision: i64,
+    report: &Report,
+) -> Result<Pass, PassError> {
+    let mut ours = Pages::of(to, keys, 0);
+    let mut theirs = Pages::of(source, keys, revision);
+    let (mut source_sum, mut target_sum, mut differences) = (Sum::default(), Sum::default(), 0);
+    loop {
+        let has = ours.peek().await.map_err(|refused| failed(TARGET, &refused))?;
+        let wanted = theirs.peek().await.map_err(|refused| refused_by_source(&refused))?;
+        let order = match (has, wanted) {
+            (None, None) => break,
+            (Some(_), None) => std::cmp::Ordering::Less,
+            (None, Some(_)) => std::cmp::Ordering::Greater,
+            (Some(has), Some(wanted)) => has.key.cmp(&wanted.key),
+        };
+        let has = if order.is_le() { ours.take() } else { None };
+        let wanted = if order.is_ge() { theirs.take() } else { None };
+        has.iter().for_each(|kv| target_sum.add(kv));
+        if let Some(kv) = &wanted {
+            source_sum.add(kv);
+            report.key(kv.key.len() + kv.value.len());
+        }
+        match (has, wanted) {
+            (Some(has), Some(wanted)) if has.value == wanted.value && has.lease == wanted.lease => {}
+            (_, Some(wanted)) => {
+                differences += 1;
+                target.put(wanted).await?;
+            }
+            (Some(has), None) => {
+                differences += 1;
+                target.delete(has.key).await?;
+            }
+            (None, None) => {}
+        }
+    }
+    target.flush().await?;
+    Ok(Pass { source: source_sum.side(), target: target_sum.side(), differences })
+}
+
+fn refused_by_source(refused: &Status) -> PassError {
+    match refused.message().contains("revision has been compacted") {
+        true => PassError::Compacted,
+        false => PassError::Failed(failed(SOURCE, refused)),
+    }
+}
+
+#[derive(Default)]
+struct Sum {
+    side: SideTotals,
+    hash: Xxh3,
+}
+
+impl Sum {
+    fn add(&mut self, kv: &KeyValue) {
+        self.side.keys += 1;
+        self.side.bytes += (kv.key.len() + kv.value.len()) as u64;
+        for number in [kv.key.len() as u64, kv.value.len() as u64, kv.lease.cast_unsigned()] {
+            self.hash.update(&number.to_le_bytes());
+        }
+        self.hash.update(&kv.key);
+        self.hash.update(&kv.value);
+    }
+
+    fn side(&self) -> SideTotals {
+        SideTotals { hash: self.hash.digest(), ..self.side }
+    }
+}

@@ -1,0 +1,240 @@
+//! `quorate migrate`: copies a running etcd into a keyspace while etcd's clients keep working.
+//!
+//! Guarantee: exit code 0 means that the keyspace had, below the prefix, exactly the keys, values and leases that
+//! etcd had at the reported revision. Both sides are read completely after the last change, and their hashes are
+//! compared. Revisions and versions are not copied, since the keyspace has its own; nor are later writes to etcd.
+//!
+//! The command copies etcd at one revision, and follows the later changes until the cutover. Then it makes both
+//! sides equal at etcd's newest revision: it reads both sides and writes the differences, until a pass finds none.
+//! After an interruption such a pass also resumes the migration, which has no state but the keyspace itself.
+
+mod copy;
+mod follow;
+pub mod pages;
+mod report;
+mod target;
+
+use std::time::Duration;
+
+use cli_support::{
+    args::{Connection, bytes_of},
+    failure::Failure,
+};
+use etcd::pb::etcdserverpb::RangeRequest;
+use serde_json::json;
+use tokio::time::sleep;
+
+use self::{
+    copy::{Pass, PassError},
+    follow::CutoverTrigger,
+    pages::Keys,
+    report::Report,
+    target::{SOURCE, TARGET, Target},
+};
+use crate::{
+    args::Migrate,
+    etcd_client::{Etcd, failed},
+    identity::{self, ExpectedData},
+};
+
+/// Number of restarts after etcd has compacted the revision in use.
+const COMPACTED_MAX: u32 = 100;
+/// Number of passes at one revision until both sides are equal. The first pass writes what following missed; leases
+/// that expire meanwhile may require another pass.
+const PASSES_MAX: u32 = 5;
+/// Pause before leases are kept alive again after a side did not answer.
+const KEEP_ALIVE_AGAIN: Duration = Duration::from_millis(500);
+
+/// Runs `quorate migrate`.
+///
+/// # Errors
+/// If a side does not answer or rejects a request, the keyspace has keys already, or both sides cannot be made
+/// equal.
+pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
+    let mut until = CutoverTrigger::new(args.until_idle_s.map(Duration::from_secs))?;
+    let prefix = bytes_of(&args.prefix);
+    let keys = Keys::of_prefix(&prefix);
+    let (source, to) = tokio::select! {
+        sides = connect(&args, &keys) => sides?,
+        () = until.signalled() => return Err(Failure::error("interrupted before anything was changed")),
+    };
+    let migration = Migration {
+        target: Target::new(source.clone(), to.clone()),
+        report: Report::new(json),
+        source: source.clone(),
+        to: to.clone(),
+        keys,
+        all_leases: prefix.is_empty(),
+    };
+    let all_leases = migration.all_leases;
+    // Leases must not expire in the target while their owners keep them alive in the source.
+    tokio::select! {
+        done = migration.run(&mut until, args.cut_over) => done,
+        never = look_after_leases(&source, &to, all_leases) => match never {},
+    }
+}
+
+/// Connects to etcd and to the keyspace, which must be empty unless the migration is resumed.
+async fn connect(args: &Migrate, keys: &Keys) -> Result<(Etcd, Etcd), Failure> {
+    let source = Etcd::connect(&args.from_etcd, args.source_access(), SOURCE).await?;
+    // The default addresses are those of `quorate dev`, which need not be the cluster that QUORATE_ENDPOINTS names.
+    let named = args.to.is_default().then(Connection::of_environment).transpose()?;
+    let expected =
+        ExpectedData { cluster: named.as_ref().filter(|named| !named.is_default()), keyspace: None };
+    let to = identity::connect(&args.to, expected, TARGET).await?;
+    if !args.resume {
+        refuse_occupied(&to, keys).await?;
+    }
+    Ok((source, to))
+}
+
+struct Migration {
+    source: Etcd,
+    to: Etcd,
+    target: Target,
+    keys: Keys,
+    /// Whether leases without keys are copied too.
+    all_leases: bool,
+    report: Report,
+}
+
+impl Migration {
+    async fn run(mut self, until: &mut CutoverTrigger, at_once: bool) -> Result<(), Failure> {
+        let mut followed = 0;
+        if !at_once {
+            followed = self.copy_and_follow(until).await?;
+        }
+        let (revision, pass) = tokio::select! {
+            equal = self.cut_over() => equal?,
+            () = until.signalled() => return Err(interrupted()),
+        };
+        let (newest, _) = copy::newest(&self.source, &self.keys).await?;
+        let (side, seconds) = (pass.source, self.report.seconds());
+        let (changes, leases) = (self.target.changes, self.target.leases());
+        let event = json!({
+            "event": "migrated",
+            "revision": revision,
+            "keys": side.keys,
+            "bytes": side.bytes,
+            "hash": format!("{:016x}", side.hash),
+            "target_hash": format!("{:016x}", pass.target.hash),
+            "leases": leases,
+            "followed": followed,
+            "written": changes,
+            "etcd_revision_now": newest,
+            "seconds": seconds,
+        });
+        let mut words = format!(
+            "migrated {} keys and {leases} leases of revision {revision}; {followed} changes followed; both sides have hash \
+             {:016x}; {seconds:.1} s",
+            side.keys, side.hash
+        );
+        if newest > revision {
+            words.push_str(&format!(
+                "\netcd is now at revision {newest}: clients still write to it, and changes after revision {revision} are not copied"
+            ));
+        }
+        self.report.finish(event, &words);
+        Ok(())
+    }
+
+    /// Copies the source, then follows its changes until it is time to cut over. Returns the number of changes
+    /// followed.
+    async fn copy_and_follow(&mut self, until: &mut CutoverTrigger) -> Result<u64, Failure> {
+        let mut followed = 0;
+        for _ in 0..COMPACTED_MAX {
+            let (revision, count) = copy::newest(&self.source, &self.keys).await?;
+            self.report.begin("copying", "copying", revision, count);
+            let copied = tokio::select! {
+                copied = self.pass(revision) => copied,
+                () = until.signalled() => return Err(interrupted()),
+            };
+            match copied {
+                Ok(_) => {}
+                Err(PassError::Compacted) => continue,
+                Err(PassError::Failed(failure)) => return Err(failure),
+            }
+            let words = format!(
+                "copied; following etcd from revision {revision} on: when its writers have stopped, press Ctrl-C to cut over"
+            );
+            self.report.tell(json!({ "event": "following", "revision": revision }), &words);
+            let Migration { source, target, keys, report, .. } = self;
+            match follow::follow(source, target, keys, revision, until, report).await {
+                Ok(changes) => return Ok(followed + changes),
+                Err(PassError::Compacted) => followed += 1,
+                Err(PassError::Failed(failure)) => return Err(failure),
+            }
+        }
+        Err(compacted())
+    }
+
+    /// Makes both sides equal at the source's newest revision. Returns that revision and the pass that found the
+    /// sides equal.
+    async fn cut_over(&mut self) -> Result<(i64, Pass), Failure> {
+        let mut passes = 0;
+        for _ in 0..COMPACTED_MAX {
+            let (revision, count) = copy::newest(&self.source, &self.keys).await?;
+            loop {
+                self.report.begin("comparing", "comparing", revision, count);
+                match self.pass(revision).await {
+                    Ok(pass) if pass.differences == 0 && pass.source == pass.target => {
+                        if self.all_leases {
+                            self.target.grant_all().await?;
+                        }
+                        return Ok((revision, pass));
+                    }
+                    Ok(_) => passes += 1,
+                    Err(PassError::Compacted) => break,
+                    Err(PassError::Failed(failure)) => return Err(failure),
+                }
+                if passes >= PASSES_MAX {
+                    return Err(Failure::error("etcd and the keyspace still differ after repeated copies")
+                        .next(
+                            "stop all other writes to the keyspace, and run the command again with --resume",
+                        ));
+                }
+            }
+        }
+        Err(compacted())
+    }
+
+    async fn pass(&mut self, revision: i64) -> Result<Pass, PassError> {
+        let Migration { source, to, target, keys, report, .. } = self;
+        copy::pass(source, to, target, keys, revision, report).await
+    }
+}
+
+async fn refuse_occupied(to: &Etcd, keys: &Keys) -> Result<(), Failure> {
+    let request = RangeRequest {
+        key: keys.start.clone(),
+        range_end: keys.end.clone(),
+        limit: 1,
+        keys_only: true,
+        ..RangeRequest::default()
+    };
+    let found = to.kv().range(request).await.map_err(|refused| failed(TARGET, &refused))?.into_inner();
+    if found.kvs.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::error("the keyspace already has keys, which a migration would replace or delete")
+        .next("use an empty keyspace; or, to continue after an interruption, add --resume"))
+}
+
+async fn look_after_leases(source: &Etcd, to: &Etcd, all: bool) -> std::convert::Infallible {
+    loop {
+        // Errors are ignored here: the task that copies meets the same errors and reports them.
+        let again = target::keep_alive(source, to, all).await;
+        sleep(again.unwrap_or(KEEP_ALIVE_AGAIN)).await;
+    }
+}
+
+fn interrupted() -> Failure {
+    Failure::error("interrupted before all keys were copied and compared")
+        .next("run the command again with --resume to continue")
+}
+
+fn compacted() -> Failure {
+    Failure::error("etcd compacted its history faster than it could be copied").next(
+        "let etcd compact less often (--auto-compaction-retention), and run the command again with --resume",
+    )
+}

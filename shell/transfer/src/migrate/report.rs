@@ -1,0 +1,88 @@
+//! Progress of a migration, as text or JSON.
+
+use std::{
+    io::IsTerminal,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Instant,
+};
+
+use cli_support::output::{say, tell};
+use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use serde_json::{Value, json};
+
+/// Counts the keys and changes done, and shows the progress as a bar or as JSON events.
+pub struct Report {
+    bar: ProgressBar,
+    json: bool,
+    started: Instant,
+    bytes: AtomicU64,
+}
+
+impl Report {
+    pub fn new(json: bool) -> Report {
+        let hidden = json || !std::io::stderr().is_terminal();
+        let target =
+            if hidden { ProgressDrawTarget::hidden() } else { ProgressDrawTarget::stderr_with_hz(10) };
+        let bar = ProgressBar::with_draw_target(None, target);
+        Report { bar, json, started: Instant::now(), bytes: AtomicU64::new(0) }
+    }
+
+    /// Reports the start of a pass over `keys` keys.
+    pub fn begin(&self, event: &str, words: &str, revision: i64, keys: u64) {
+        let template = "{prefix} [{bar:30}] {pos}/{len} keys  {msg}  {elapsed} (left {eta})";
+        let style = ProgressStyle::with_template(template).expect("a valid template");
+        self.bar.set_style(style.progress_chars("=> "));
+        self.bar.set_length(keys);
+        self.bar.set_position(0);
+        self.bar.reset_elapsed();
+        self.bar.set_prefix(words.to_owned());
+        self.bytes.store(0, Ordering::Relaxed);
+        self.tell(
+            json!({ "event": event, "revision": revision, "keys": keys }),
+            &format!("{words}: {keys} keys of revision {revision}"),
+        );
+    }
+
+    /// Counts one compared key.
+    pub fn key(&self, bytes: usize) {
+        let bytes = self.bytes.fetch_add(bytes as u64, Ordering::Relaxed) + bytes as u64;
+        self.bar.inc(1);
+        if self.bar.position().is_multiple_of(256) {
+            self.bar.set_message(HumanBytes(bytes).to_string());
+        }
+    }
+
+    /// Shows the number of changes followed so far.
+    pub fn following(&self, changes: u64, revision: i64) {
+        let style =
+            ProgressStyle::with_template("{prefix} {spinner} {msg}  {elapsed}").expect("a valid template");
+        self.bar.set_style(style);
+        self.bar.set_prefix("following");
+        self.bar.set_message(format!("{changes} changes, revision {revision}"));
+        self.bar.tick();
+    }
+
+    /// Reports an event: as JSON, or in words.
+    pub fn tell(&self, event: Value, words: &str) {
+        if self.json {
+            say!("{event}");
+        } else {
+            self.bar.suspend(|| tell!("{words}"));
+        }
+    }
+
+    /// Removes the bar and reports the last event.
+    pub fn finish(&self, event: Value, words: &str) {
+        self.bar.finish_and_clear();
+        if self.json {
+            say!("{event}");
+        } else {
+            say!("{words}");
+        }
+    }
+
+    /// Returns the seconds since the migration began.
+    pub fn seconds(&self) -> f64 {
+        self.started.elapsed().as_secs_f64()
+    }
+}

@@ -1,0 +1,142 @@
+//! `quorate export`: writes keys and values into a directory tree.
+//!
+//! Guarantee: nothing is written outside the directory, and keys that cannot be exported are listed. Exit code 0
+//! means that everything below the prefix was exported. Keys that are not valid paths get names that an import
+//! reads back. The export is not from one instant: a key that changes while it runs may be exported before or after
+//! the change.
+
+use std::{io, path::Path, time::Instant};
+
+use cli_support::{
+    args::bytes_of,
+    client::{BulkKeyspace, Call},
+    failure::{Failure, note},
+    output::{readable, say, tell},
+    progress::Progress,
+};
+use quorate::{Keyspace, Page, Read};
+use serde_json::json;
+use tokio::task;
+use types::contract::Values;
+
+use super::{
+    assemble::Assembler,
+    import::{refusal, refused_json},
+    omitted::OmittedStreams,
+    place::Place,
+};
+use crate::args::Export;
+
+/// The reason why a key with pages is not exported.
+pub(super) const PAGED: &str = "it is a Redis collection with pages, which only `quorate backup` saves";
+
+/// Runs `quorate export`.
+///
+/// # Errors
+/// If the directory cannot be written or is not empty, the cluster does not answer, or some keys could not be
+/// exported.
+pub async fn run(args: &Export, json: bool) -> Result<(), Failure> {
+    let started = Instant::now();
+    let dir =
+        args.dir.as_deref().ok_or_else(|| Failure::usage("name a directory, or --etcd-snapshot FILE"))?;
+    check_empty(dir, args.force)?;
+    let client = args.connection.client()?;
+    let keyspace = BulkKeyspace::new(client.keyspace(&args.connection.keyspace));
+    let prefix = bytes_of(&args.prefix);
+    let omitted = OmittedStreams::of(&client, [&*args.connection.keyspace]).await?;
+    if !json {
+        note_typed_values(&client.keyspace(&args.connection.keyspace)).await;
+    }
+    let place = Place::open(dir).map_err(|error| unwritable(dir, &error))?;
+    let mut assembler = Assembler::new(place);
+    let progress = Progress::new("export", None, json);
+    let (mut cursor, mut keys) = (None::<String>, 0);
+    loop {
+        let page = keyspace.page(&prefix, cursor.as_deref(), true).await?;
+        cursor = page.next.clone();
+        keys += page.items.len();
+        let bytes =
+            page.items.iter().filter_map(|item| item.value.as_ref()).map(|value| value.len() as u64).sum();
+        let (before, prefix_bytes) = (assembler.paths(), prefix.len());
+        assembler = task::spawn_blocking(move || write_page(assembler, &page, prefix_bytes))
+            .await
+            .expect("writing does not panic")
+            .map_err(|error| unwritable(dir, &error))?;
+        (before..assembler.paths()).for_each(|_| progress.add_path());
+        progress.add_bytes(bytes);
+        if cursor.is_none() {
+            break;
+        }
+    }
+    let written = assembler.finish().map_err(|error| unwritable(dir, &error))?;
+    progress.finish();
+    let seconds = started.elapsed().as_secs_f64();
+    if keys == 0 && !json {
+        let (name, begin) = (&args.connection.keyspace, readable(&prefix));
+        match begin.is_empty() {
+            true => tell!("the keyspace {name} has no keys"),
+            false => tell!("no key of the keyspace {name} begins with {begin}"),
+        }
+    }
+    if json {
+        let summary = json!({
+            "event": "exported",
+            "keys": keys,
+            "files": written.files,
+            "links": written.links,
+            "empty_directories": written.empty_directories,
+            "bytes": written.bytes,
+            "seconds": seconds,
+            "streams_omitted": omitted,
+            "refused": written.refused.iter().map(refused_json).collect::<Vec<_>>(),
+        });
+        say!("{summary}");
+    } else {
+        omitted.note();
+        let (files, links, dirs) = (written.files, written.links, written.empty_directories);
+        let size = indicatif::HumanBytes(written.bytes);
+        say!("exported {files} files ({size}), {links} links, {dirs} empty directories in {seconds:.1} s");
+    }
+    refusal("exported", &written.refused, json)
+}
+
+/// Warns if the keyspace has typed values, whose files an import cannot restore.
+async fn note_typed_values(keyspace: &Keyspace) {
+    // The export also works without a majority, and for clients that may not read the contract.
+    let Ok(found) = keyspace.describe().read(Read::Eventual).send().await else { return };
+    if found.keyspace.contract.values.as_ref().is_some_and(|values| values != Values::Register.name()) {
+        let name = keyspace.name();
+        note(
+            &format!(
+                "keyspace {name} has typed values: the files hold their internal encoding, which no import restores"
+            ),
+            Some(&format!("save the values with `quorate backup FILE --keyspace {name}`")),
+        );
+    }
+}
+
+fn write_page(mut assembler: Assembler, page: &Page, prefix_bytes: usize) -> io::Result<Assembler> {
+    for item in &page.items {
+        let key = item.key.get(prefix_bytes..).unwrap_or_default();
+        assembler.accept(key, item.value.as_deref().unwrap_or_default())?;
+    }
+    Ok(assembler)
+}
+
+fn check_empty(dir: &Path, force: bool) -> Result<(), Failure> {
+    let occupied = match std::fs::read_dir(dir) {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+        Err(error) => return Err(unwritable(dir, &error)),
+    };
+    if occupied && !force {
+        return Err(Failure::error(format!("{} is not empty", dir.display()))
+            .next("name a new directory, or add --force to replace files of the same names"));
+    }
+    Ok(())
+}
+
+fn unwritable(dir: &Path, error: &io::Error) -> Failure {
+    Failure::error(format!("cannot write {}: {error}", dir.display()))
+        .next("free disk space or name another directory, then run the export again with --force")
+}
