@@ -6,9 +6,10 @@ mod apis;
 mod directory;
 mod events;
 pub mod layout;
+mod output;
 mod patience;
 mod ports;
-mod process;
+pub mod process;
 mod supervisor;
 
 pub use apis::Apis;

@@ -1,155 +1,95 @@
-//! One node's process. A pipe tells the node when this process ends; the process is watched until it ends itself.
+//! One process of a cluster: started, stopped, killed, paused and resumed. Signals go to its process id only, and
+//! only while it is this program's child and has not been waited for.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::{self, Read, Seek, SeekFrom},
-    os::unix::{fs::OpenOptionsExt, process::ExitStatusExt},
-    path::{Path, PathBuf},
+    path::Path,
     process::{ExitStatus, Stdio},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::{
-    io::{AsyncBufReadExt, BufReader, Lines},
-    process::{Child, ChildStdin, ChildStdout, Command},
-};
+use tokio::process::{Child, ChildStdin, Command};
 
-use super::events::ProcessExit;
-
-/// Size above which a log is started again when its node starts.
-const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Size of the end of a log that is searched for the reason of a death.
+/// Number of bytes that are shown from the end of a log.
 const LAST_WORDS_BYTES: u64 = 4 * 1024;
-/// Maximum number of lines that are reported from it.
-const LAST_WORDS_LINES: usize = 4;
 
-/// A running node.
+/// A child process, which may have ended.
 #[derive(Debug)]
-pub struct NodeProcess {
-    child: Child,
-    pid: u32,
-    /// The pipe to the node, which stops when the pipe closes.
+pub struct Process {
+    pub(crate) child: Child,
+    /// The process's standard input. A node stops when it is closed, so no node continues after this process has
+    /// ended.
     _stdin: Option<ChildStdin>,
-    log: PathBuf,
-    log_start: u64,
 }
 
-impl NodeProcess {
-    /// Starts `quorate server` with this configuration file, logging to `log`.
+impl Process {
+    /// Starts the process.
     ///
     /// # Errors
-    /// If the process cannot be started, or its log cannot be opened.
-    pub fn start(config: &Path, log: &Path) -> io::Result<NodeProcess> {
-        let (file, log_start) = open_log(log)?;
-        let mut child = Command::new(std::env::current_exe()?)
-            .args(["server", "--ready-json", "--exit-on-stdin-close", "--config"])
-            .arg(config)
+    /// If it cannot be started.
+    pub fn start(command: &mut Command) -> io::Result<Process> {
+        let mut child = command
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(file)
-            // In a separate process group, so that Ctrl-C only reaches this process, which then stops the nodes one
-            // by one.
+            // The process gets its own process group, so that Ctrl-C only reaches this program, which then ends the
+            // nodes one by one.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
-        let pid = child.id().ok_or_else(|| io::Error::other("the process ended at once"))?;
         let stdin = child.stdin.take();
-        Ok(NodeProcess { child, pid, _stdin: stdin, log: log.to_owned(), log_start })
+        Ok(Process { child, _stdin: stdin })
     }
 
-    /// The process id, even after the process has ended.
-    pub fn pid(&self) -> u32 {
-        self.pid
+    /// Returns the process ID; `None` after the process has been waited for.
+    pub fn id(&self) -> Option<u32> {
+        self.child.id()
     }
 
-    /// The node's standard output, for the first caller.
-    pub fn take_output(&mut self) -> NodeOutput {
-        NodeOutput {
-            lines: self.child.stdout.take().map(|stdout| BufReader::new(stdout).lines()),
-            is_removed: false,
-        }
-    }
-
-    /// Waits until the process ends.
-    ///
-    /// # Errors
-    /// If the operating system cannot report it.
-    pub async fn ended(&mut self) -> io::Result<ProcessExit> {
-        let status = self.child.wait().await?;
-        Ok(self.describe(status))
-    }
-
-    /// Sends a signal, unless the process has already been waited for: its id may then belong to another process.
+    /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
-        let pid = self.child.id().and_then(|pid| Pid::from_raw(pid as i32));
+        let pid = self.child.id().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
         if let Some(pid) = pid {
-            // The process may have ended already, which is fine.
+            // The process may have ended by itself; then there is nothing to signal.
             let _ = kill_process(pid, signal);
         }
     }
 
-    fn describe(&self, status: ExitStatus) -> ProcessExit {
-        let failed = status.code().is_some_and(|code| code != 0);
-        let last_words = failed.then(|| last_words(&self.log, self.log_start).ok()).flatten();
-        let last_words = last_words.filter(|words| !words.is_empty());
-        ProcessExit { code: status.code(), signal: status.signal(), last_words }
+    /// Returns the exit status, if the process has ended.
+    pub fn ended(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().ok().flatten()
     }
-}
 
-/// The events that a node prints.
-#[derive(Debug)]
-pub struct NodeOutput {
-    lines: Option<Lines<BufReader<ChildStdout>>>,
-    is_removed: bool,
-}
+    /// Kills the process and waits for its end.
+    pub async fn kill(mut self) {
+        // This only fails if the process has ended.
+        let _ = self.child.kill().await;
+    }
 
-impl NodeOutput {
-    /// Waits until the node is ready. It never returns if the node does not become ready, so the caller must also wait
-    /// for its end.
-    pub async fn ready(&mut self) {
-        while let Some(event) = self.next_event().await {
-            if event == "ready" {
-                return;
-            }
+    /// Asks the process to stop, and waits. It is killed when `deadline` completes. Returns whether it stopped in time.
+    pub async fn stop(mut self, deadline: impl Future) -> bool {
+        self.signal(Signal::TERM);
+        tokio::select! {
+            biased;
+            _ = self.child.wait() => return true,
+            _ = deadline => self.kill().await,
         }
-        std::future::pending().await
-    }
-
-    /// Whether a node whose process has ended said that its cluster has removed it.
-    pub async fn reports_removal(mut self) -> bool {
-        while self.next_event().await.is_some() {}
-        self.is_removed
-    }
-
-    async fn next_event(&mut self) -> Option<String> {
-        let line = self.lines.as_mut()?.next_line().await.ok()??;
-        let object = serde_json::from_str::<serde_json::Value>(&line).unwrap_or_default();
-        let event = object["event"].as_str().unwrap_or_default();
-        self.is_removed |= event == "removed";
-        Some(event.to_owned())
+        false
     }
 }
 
-fn open_log(path: &Path) -> io::Result<(File, u64)> {
-    let length = fs::metadata(path).map_or(0, |metadata| metadata.len());
-    if length > LOG_BYTES_MAX {
-        fs::remove_file(path)?;
-    }
-    let file = File::options().create(true).append(true).mode(0o600).open(path)?;
-    let start = file.metadata()?.len();
-    Ok((file, start))
-}
-
-/// The last lines that a process wrote to its log, which had `start` bytes before.
-fn last_words(log: &Path, start: u64) -> io::Result<String> {
-    let mut file = File::open(log)?;
-    let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(start.max(length.saturating_sub(LAST_WORDS_BYTES))))?;
-    let mut bytes = Vec::new();
-    file.take(LAST_WORDS_BYTES).read_to_end(&mut bytes)?;
-    let text = String::from_utf8_lossy(&bytes);
-    let lines: Vec<_> = text.lines().filter(|line| !line.trim().is_empty()).collect();
-    Ok(lines[lines.len().saturating_sub(LAST_WORDS_LINES)..].join("\n"))
+/// Returns the last `count` lines of a log after its first `start` bytes, or nothing if the log cannot be read.
+pub fn last_words(log: &Path, start: u64, count: usize) -> String {
+    let read = || -> io::Result<String> {
+        let mut file = File::open(log)?;
+        let length = file.metadata()?.len();
+        file.seek(SeekFrom::Start(start.max(length.saturating_sub(LAST_WORDS_BYTES))))?;
+        let mut bytes = Vec::new();
+        file.take(LAST_WORDS_BYTES).read_to_end(&mut bytes)?;
+        let text = String::from_utf8_lossy(&bytes);
+        let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+        Ok(lines[lines.len().saturating_sub(count)..].join("\n"))
+    };
+    read().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -160,9 +100,9 @@ mod tests {
     fn last_words_are_those_of_the_last_process() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let log = dir.path().join("log");
-        fs::write(&log, "old\n").expect("written");
-        assert_eq!(last_words(&log, 4).expect("readable"), "");
-        fs::write(&log, "old\na\n\nb\nc\nd\ne\n").expect("written");
-        assert_eq!(last_words(&log, 4).expect("readable"), "b\nc\nd\ne");
+        std::fs::write(&log, "old\n").expect("written");
+        assert_eq!(last_words(&log, 4, 4), "");
+        std::fs::write(&log, "old\na\n\nb\nc\nd\ne\n").expect("written");
+        assert_eq!(last_words(&log, 4, 4), "b\nc\nd\ne");
     }
 }

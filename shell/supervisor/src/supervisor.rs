@@ -4,6 +4,8 @@
 use std::{
     collections::BTreeMap,
     io,
+    os::unix::process::ExitStatusExt,
+    process::Stdio,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -12,12 +14,12 @@ use std::{
 };
 
 use cli_support::failure::Failure;
-use rustix::process::Signal;
 use server::config::{Member, ServerConfig, TlsFiles};
 use tokio::{
+    process::Command,
     sync::{mpsc, watch},
     task::JoinHandle,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -25,13 +27,16 @@ use super::{
     directory::{DevNodes, Directory},
     events::{Event, EventKind, ProcessExit},
     layout::Layout,
+    output::{NodeOutput, open_log},
     patience::{Death, Decision, FAILED_STARTS_MAX, RestartPolicy},
     ports::Ports,
-    process::NodeProcess,
+    process::{Process, last_words},
 };
 
 /// Time in which a node must stop before it is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(15);
+/// Number of lines that are reported from the log of a node that failed.
+const LAST_WORDS_LINES: usize = 4;
 
 /// An order to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -221,14 +226,11 @@ impl NodeTask {
     async fn keep(mut self) {
         let mut patience = RestartPolicy::default();
         let mut restarts = 0;
-        let (config, log) = (self.directory.config(self.node), self.directory.log(self.node));
         loop {
             let started = Instant::now();
-            let (ended, was_ready) = match NodeProcess::start(&config, &log) {
-                Ok(process) => match self.watch(process, restarts).await {
-                    Some(end) => end,
-                    None => return,
-                },
+            let (ended, was_ready) = match self.run_once(restarts).await {
+                Ok(Some(end)) => end,
+                Ok(None) => return,
                 Err(error) => (not_started(&error), false),
             };
             let by_itself = ended.signal.is_none();
@@ -253,44 +255,42 @@ impl NodeTask {
         }
     }
 
-    /// Waits until the process ends. Returns its result, and whether it had been ready; `None` if it was ordered to
-    /// stop, or the cluster has removed the node.
-    async fn watch(&mut self, mut process: NodeProcess, restarts: u32) -> Option<(ProcessExit, bool)> {
-        self.pid.store(process.pid(), Ordering::Release);
+    /// Runs `quorate server` until it ends. Returns its result, and whether it had been ready; `None` if it was ordered
+    /// to stop, or the cluster has removed the node.
+    async fn run_once(&mut self, restarts: u32) -> io::Result<Option<(ProcessExit, bool)>> {
+        let (config, log) = (self.directory.config(self.node), self.directory.log(self.node));
+        let (file, log_start) = open_log(&log)?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["server", "--ready-json", "--exit-on-stdin-close", "--config"]).arg(config);
+        let mut process = Process::start(command.stdout(Stdio::piped()).stderr(file))?;
+        self.pid.store(process.id().unwrap_or(0), Ordering::Release);
         self.tell(EventKind::Starting);
-        let (mut output, mut was_ready) = (process.take_output(), false);
+        let (mut output, mut was_ready) = (NodeOutput::new(process.child.stdout.take()), false);
         let ended = loop {
             tokio::select! {
                 () = output.ready(), if !was_ready => {
                     was_ready = true;
                     self.tell(EventKind::Ready { restarts });
                 }
-                ended = process.ended() => break Some(ended.unwrap_or_else(|error| not_started(&error))),
+                status = process.child.wait() => break Some(status?),
                 () = wait_for_order(&mut self.order, Order::Stop) => break None,
             }
         };
-        if let Some(ended) = ended {
+        if let Some(status) = ended {
             if !(output.reports_removal().await && self.directory.mark_removed(self.node).is_ok()) {
-                return Some((ended, was_ready));
+                let has_failed = status.code().is_some_and(|code| code != 0);
+                let words = has_failed.then(|| last_words(&log, log_start, LAST_WORDS_LINES));
+                let last_words = words.filter(|words| !words.is_empty());
+                let ended = ProcessExit { code: status.code(), signal: status.signal(), last_words };
+                return Ok(Some((ended, was_ready)));
             }
         } else {
             self.tell(EventKind::Stopping);
-            self.end(&mut process).await;
+            process.stop(timeout(STOP_WITHIN, wait_for_order(&mut self.order, Order::Kill))).await;
             self.tell(EventKind::Stopped);
         }
         self.pid.store(0, Ordering::Release);
-        None
-    }
-
-    async fn end(&mut self, process: &mut NodeProcess) {
-        process.signal(Signal::TERM);
-        tokio::select! {
-            _ = process.ended() => return,
-            () = sleep(STOP_WITHIN) => {}
-            () = wait_for_order(&mut self.order, Order::Kill) => {}
-        }
-        process.signal(Signal::KILL);
-        let _ = process.ended().await;
+        Ok(None)
     }
 
     fn tell(&self, what: EventKind) {

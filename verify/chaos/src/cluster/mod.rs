@@ -3,7 +3,6 @@
 //!
 //! Guarantee: no process that is started here outlives the run, and no other process ever gets a signal.
 
-mod child;
 mod clocks;
 mod disks;
 mod doors;
@@ -24,13 +23,12 @@ use crate::{
     plan::{ClientApi, Links},
 };
 
-pub use child::{ProcessSpec, last_words};
 pub use clocks::FakeClocks;
 pub use disks::SmallDisks;
 pub use doors::Doors;
 pub use etcd::{join_etcd, start_etcd};
 pub use machines::Machines;
-pub use node::{Membership, Node, ProcessState};
+pub use node::{Membership, Node, ProcessSpec, ProcessState};
 pub use quorate::{Site, start};
 
 /// Requirements of a run for its cluster.
@@ -146,7 +144,7 @@ impl Cluster {
                     return Err(ChaosError::start(format!("node {number} does not start: {said}")));
                 }
                 if Instant::now() > deadline {
-                    let words = node.map(|node| last_words(node.log())).unwrap_or_default();
+                    let words = node.map(|node| node.last_words()).unwrap_or_default();
                     let message =
                         format!("node {number} is not ready after {within:?}; it last said: {words}");
                     return Err(ChaosError::start(message));

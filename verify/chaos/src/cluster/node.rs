@@ -2,18 +2,44 @@
 //! ended. If its process ends by itself, that is recorded as an error, unless the node was removed.
 
 use std::{
-    fs,
+    fs::{self, File},
+    io,
     path::PathBuf,
     sync::{Mutex, PoisonError},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::sync::Mutex as AsyncMutex;
-
-use super::child::{Process, ProcessSpec, last_words};
+use supervisor::process::{Process, last_words};
+use tokio::{process::Command, sync::Mutex as AsyncMutex, time::sleep};
 
 /// Words in the error with which a removed node exits.
 const REMOVED: &str = "was removed from the cluster, and its data directory";
+/// Longest time that a process may take to stop: it first answers the requests that it has accepted, and the
+/// machine may be busy.
+const STOP_WITHIN: Duration = Duration::from_secs(60);
+
+/// Program, arguments and environment of a process.
+#[derive(Clone, Debug, Default)]
+pub struct ProcessSpec {
+    /// The program.
+    pub program: PathBuf,
+    /// The arguments.
+    pub arguments: Vec<String>,
+    /// Variables added to the environment.
+    pub environment: Vec<(String, String)>,
+    /// The file for the process's output.
+    pub log: PathBuf,
+}
+
+impl ProcessSpec {
+    fn start(&self) -> io::Result<Process> {
+        let log = File::options().create(true).append(true).open(&self.log)?;
+        let mut command = Command::new(&self.program);
+        command.args(&self.arguments).envs(self.environment.iter().cloned());
+        Process::start(command.stdout(log.try_clone()?).stderr(log))
+    }
+}
 
 /// A machine's part in the cluster, as the operator intends it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,20 +129,14 @@ impl Node {
     /// If the process does not exist.
     pub fn foreign(pid: u32) -> Result<Node, String> {
         let foreign = ForeignProcess::of(pid).ok_or_else(|| format!("process {pid} does not exist"))?;
-        let recipe = ProcessSpec {
-            program: PathBuf::new(),
-            arguments: Vec::new(),
-            environment: Vec::new(),
-            log: PathBuf::new(),
-        };
-        let node = Node { foreign: Some(foreign), ..Node::new(recipe) };
+        let node = Node { foreign: Some(foreign), ..Node::new(ProcessSpec::default()) };
         node.set_life(ProcessState::Up);
         Ok(node)
     }
 
-    /// Returns the file of the node's log.
-    pub fn log(&self) -> &PathBuf {
-        &self.recipe.log
+    /// Returns the end of the node's log, for a message.
+    pub fn last_words(&self) -> String {
+        last_words(&self.recipe.log, 0, 3)
     }
 
     /// Returns the state of the process.
@@ -168,7 +188,9 @@ impl Node {
         if stays_down || state.process.is_some() || self.foreign.is_some() {
             return Ok(());
         }
-        let process = Process::start(&self.recipe)
+        let process = self
+            .recipe
+            .start()
             .map_err(|error| format!("{} cannot be started: {error}", self.recipe.program.display()))?;
         *self.process_id.lock().unwrap_or_else(PoisonError::into_inner) = process.id();
         state.process = Some(process);
@@ -185,12 +207,7 @@ impl Node {
         state.pauses = 0;
         let Some(process) = state.process.take() else { return true };
         self.set_life(ProcessState::Down);
-        if in_order {
-            process.stop().await
-        } else {
-            process.kill().await;
-            true
-        }
+        end(process, in_order).await
     }
 
     /// Ends a fault that kept the node down. If it was the last, the node starts.
@@ -244,7 +261,7 @@ impl Node {
         let status = state.process.as_mut()?.ended()?;
         state.process = None;
         self.set_life(ProcessState::Down);
-        let words = last_words(self.log());
+        let words = self.last_words();
         if self.membership() == Membership::Leaving && words.contains(REMOVED) {
             state.pauses = 0;
             self.set_membership(Membership::Spare);
@@ -278,11 +295,7 @@ impl Node {
         let process = self.state.lock().await.process.take();
         self.set_life(ProcessState::Down);
         match process {
-            Some(process) if in_order => process.stop().await,
-            Some(process) => {
-                process.kill().await;
-                true
-            }
+            Some(process) => end(process, in_order).await,
             None => true,
         }
     }
@@ -291,6 +304,16 @@ impl Node {
     pub async fn starts(&self) -> u32 {
         self.state.lock().await.starts
     }
+}
+
+/// Stops or kills a process, which may be paused. Returns whether it ended in time.
+async fn end(process: Process, in_order: bool) -> bool {
+    if in_order {
+        process.signal(Signal::CONT);
+        return process.stop(sleep(STOP_WITHIN)).await;
+    }
+    process.kill().await;
+    true
 }
 
 #[cfg(test)]
