@@ -15,6 +15,8 @@ use crate::{
 /// Function that parses a response. The error is for people.
 pub(crate) type Parser<T> = fn(&Answer) -> Result<T, String>;
 pub(crate) type CallFuture<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
+/// A future that is compiled once, in this crate. The body of an `async fn` is compiled in each crate that awaits it.
+pub(crate) type Erased<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
 
 /// Consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

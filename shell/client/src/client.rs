@@ -16,6 +16,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     Applied, Code, Created, Error, Keyspace, Leaderless, Receipt, Session, TraceContext, WriteCall, answers,
+    calls::Erased,
     coalesced::SharedReads,
     endpoints::Endpoints,
     gathered::BatchedWrite,
@@ -307,30 +308,37 @@ impl Client {
 
     /// Sends a request, and repeats it as often as necessary and safe.
     pub(crate) async fn call(&self, outgoing: &Outgoing) -> Result<Answer, Error> {
-        self.drive(outgoing, |attempt, headers| self.attempt(outgoing, attempt, headers)).await
+        self.call_with_earlier(outgoing).await.map(|(answer, _)| answer)
     }
 
     /// Like [`Client::call`], and also returns whether an attempt before the successful one may have been applied.
-    pub(crate) async fn call_with_earlier(&self, outgoing: &Outgoing) -> Result<(Answer, Applied), Error> {
-        let earlier = &Mutex::new(Applied::NotApplied);
-        let send = |attempt, headers| async move {
-            let result = self.attempt(outgoing, attempt, headers).await;
-            if result.as_ref().is_err_and(AttemptError::may_have_applied) {
-                *lock(earlier) = Applied::Unknown;
-            }
-            result.map(|answer| (answer, *lock(earlier)))
-        };
-        self.drive(outgoing, send).await
+    pub(crate) fn call_with_earlier<'a>(
+        &'a self,
+        outgoing: &'a Outgoing,
+    ) -> Erased<'a, Result<(Answer, Applied), Error>> {
+        Box::pin(async move {
+            let earlier = &Mutex::new(Applied::NotApplied);
+            let send = |attempt, headers| async move {
+                let result = self.attempt(outgoing, attempt, headers).await;
+                if result.as_ref().is_err_and(AttemptError::may_have_applied) {
+                    *lock(earlier) = Applied::Unknown;
+                }
+                result.map(|answer| (answer, *lock(earlier)))
+            };
+            self.drive(outgoing, send).await
+        })
     }
 
     /// Begins an endless response, and returns the node that sends it.
-    pub(crate) async fn open(&self, outgoing: &Outgoing) -> Result<(usize, Incoming), Error> {
-        let open = |attempt: Attempt, headers: Headers| async move {
-            let (endpoint, address) = (self.shared.endpoints.get(attempt.node), outgoing.address());
-            let opened = self.shared.transport.open(&endpoint, &address, &headers, attempt.wait);
-            opened.await.map(|body| (attempt.node, body))
-        };
-        self.drive(outgoing, open).await
+    pub(crate) fn open<'a>(&'a self, outgoing: &'a Outgoing) -> Erased<'a, Result<(usize, Incoming), Error>> {
+        Box::pin(async move {
+            let open = |attempt: Attempt, headers: Headers| async move {
+                let (endpoint, address) = (self.shared.endpoints.get(attempt.node), outgoing.address());
+                let opened = self.shared.transport.open(&endpoint, &address, &headers, attempt.wait);
+                opened.await.map(|body| (attempt.node, body))
+            };
+            self.drive(outgoing, open).await
+        })
     }
 
     /// Error for a failure that a node reported after its response began.

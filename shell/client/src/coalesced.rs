@@ -5,6 +5,7 @@ use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
     Applied, Client, Code, Error,
+    calls::Erased,
     client::{Answer, lock},
     outgoing::Outgoing,
     policy::Coalesce,
@@ -17,22 +18,24 @@ pub(crate) type SharedReads = Coalesce<String, oneshot::Sender<Result<Answer, Er
 const WEAK: [&str; 3] = ["read=causal", "read=bounded", "read=eventual"];
 
 impl Client {
-    pub(crate) async fn call_coalesced(&self, outgoing: &Outgoing) -> Result<Answer, Error> {
-        let address = outgoing.address();
-        let strong = !WEAK.iter().any(|weak| address.contains(weak));
-        let (answer, receiver) = oneshot::channel();
-        if lock(&self.shared.reads).join(address.clone(), strong, answer) {
-            let (client, outgoing) = (self.clone(), outgoing.clone());
-            tokio::spawn(async move { client.ask_for_all(&address, &outgoing).await });
-        } else {
-            self.count(|counters| counters.coalesced += 1);
-        }
-        let deadline = outgoing.deadline.unwrap_or_else(|| self.settings().deadline);
-        if let Ok(Ok(answer)) = timeout(deadline, receiver).await {
-            return answer;
-        }
-        let next_step = "check which nodes answer, or give the call more time";
-        Err(Error::new(Code::DeadlineExceeded, Applied::NotApplied, "the deadline passed", next_step))
+    pub(crate) fn call_coalesced<'a>(&'a self, outgoing: &'a Outgoing) -> Erased<'a, Result<Answer, Error>> {
+        Box::pin(async move {
+            let address = outgoing.address();
+            let strong = !WEAK.iter().any(|weak| address.contains(weak));
+            let (answer, receiver) = oneshot::channel();
+            if lock(&self.shared.reads).join(address.clone(), strong, answer) {
+                let (client, outgoing) = (self.clone(), outgoing.clone());
+                tokio::spawn(async move { client.ask_for_all(&address, &outgoing).await });
+            } else {
+                self.count(|counters| counters.coalesced += 1);
+            }
+            let deadline = outgoing.deadline.unwrap_or_else(|| self.settings().deadline);
+            if let Ok(Ok(answer)) = timeout(deadline, receiver).await {
+                return answer;
+            }
+            let next_step = "check which nodes answer, or give the call more time";
+            Err(Error::new(Code::DeadlineExceeded, Applied::NotApplied, "the deadline passed", next_step))
+        })
     }
 
     async fn ask_for_all(&self, address: &String, outgoing: &Outgoing) {

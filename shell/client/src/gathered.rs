@@ -11,6 +11,7 @@ use tokio::{sync::oneshot, time::timeout};
 use crate::{
     Applied, Client, Code, Error, TraceContext, answers,
     api::batch::{Batch, BatchAnswer, BatchMethod, BatchPart, BatchRequest},
+    calls::Erased,
     client::{Answer, lock},
     outgoing::{Class, Outgoing},
     policy::{
@@ -35,50 +36,56 @@ pub(crate) struct BatchedWrite {
 impl Client {
     /// Sends a change. It is batched with others if the settings allow it, and if the change is small and safe to
     /// repeat.
-    pub(crate) async fn write(&self, outgoing: Outgoing) -> Result<Answer, Error> {
-        let settings = self.settings();
-        let fits = |settings: GatherSettings| {
-            let bytes = outgoing.path.len() + outgoing.body.len();
-            outgoing.class == Class::Write
-                && outgoing.repeat() == Repeat::Keyed
-                && !outgoing.alone
-                && outgoing.patience.is_none()
-                && bytes <= settings.write_bytes_max
-        };
-        if !settings.gather.is_some_and(fits) {
-            return self.call(&outgoing).await;
-        }
-        let time = outgoing.deadline.unwrap_or(settings.deadline);
-        let key = outgoing.idempotency_key.clone();
-        let (answer, receiver) = oneshot::channel();
-        let keyspace = outgoing.keyspace.clone();
-        let (trace, deadline) = (self.trace(), self.now() + time);
-        let write = BatchedWrite { client: self.clone(), outgoing, trace, deadline, answer };
-        let queues = self.shared.queues(&keyspace);
-        let (sent, due_at) = {
-            let mut writes = lock(&queues.writes);
-            let is_first = writes.due_at().is_none();
-            let sent = writes.join(self.now(), write);
-            (sent, writes.due_at().filter(|_| is_first))
-        };
-        self.send_all(&keyspace, sent);
-        if let Some(due_at) = due_at {
-            let (client, keyspace) = (self.clone(), keyspace.clone());
-            tokio::spawn(async move {
-                tokio::time::sleep(due_at.saturating_sub(client.now())).await;
-                let sent = lock(&client.shared.queues(&keyspace).writes).on_time(client.now());
-                client.send_all(&keyspace, sent);
-            });
-        }
-        match timeout(time, receiver).await {
-            Ok(Ok(answer)) => answer,
-            _ => {
-                let next_step = "check which nodes answer, or give the call more time";
-                let late =
-                    Error::new(Code::DeadlineExceeded, Applied::Unknown, "the deadline passed", next_step);
-                Err(late.under_key(key.as_deref()).in_trace(trace.trace_id()))
+    pub(crate) fn write(&self, outgoing: Outgoing) -> Erased<'_, Result<Answer, Error>> {
+        Box::pin(async move {
+            let settings = self.settings();
+            let fits = |settings: GatherSettings| {
+                let bytes = outgoing.path.len() + outgoing.body.len();
+                outgoing.class == Class::Write
+                    && outgoing.repeat() == Repeat::Keyed
+                    && !outgoing.alone
+                    && outgoing.patience.is_none()
+                    && bytes <= settings.write_bytes_max
+            };
+            if !settings.gather.is_some_and(fits) {
+                return self.call(&outgoing).await;
             }
-        }
+            let time = outgoing.deadline.unwrap_or(settings.deadline);
+            let key = outgoing.idempotency_key.clone();
+            let (answer, receiver) = oneshot::channel();
+            let keyspace = outgoing.keyspace.clone();
+            let (trace, deadline) = (self.trace(), self.now() + time);
+            let write = BatchedWrite { client: self.clone(), outgoing, trace, deadline, answer };
+            let queues = self.shared.queues(&keyspace);
+            let (sent, due_at) = {
+                let mut writes = lock(&queues.writes);
+                let is_first = writes.due_at().is_none();
+                let sent = writes.join(self.now(), write);
+                (sent, writes.due_at().filter(|_| is_first))
+            };
+            self.send_all(&keyspace, sent);
+            if let Some(due_at) = due_at {
+                let (client, keyspace) = (self.clone(), keyspace.clone());
+                tokio::spawn(async move {
+                    tokio::time::sleep(due_at.saturating_sub(client.now())).await;
+                    let sent = lock(&client.shared.queues(&keyspace).writes).on_time(client.now());
+                    client.send_all(&keyspace, sent);
+                });
+            }
+            match timeout(time, receiver).await {
+                Ok(Ok(answer)) => answer,
+                _ => {
+                    let next_step = "check which nodes answer, or give the call more time";
+                    let late = Error::new(
+                        Code::DeadlineExceeded,
+                        Applied::Unknown,
+                        "the deadline passed",
+                        next_step,
+                    );
+                    Err(late.under_key(key.as_deref()).in_trace(trace.trace_id()))
+                }
+            }
+        })
     }
 
     /// Sends these writes in one request, and then those that were collected meanwhile.

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{
     Applied, Client, Error,
-    calls::Parser,
+    calls::{Erased, Parser},
     client::Answer,
     outgoing::Outgoing,
     policy::{Attempt, Repeat},
@@ -108,12 +108,14 @@ impl Client {
         })
     }
 
-    /// The reply and its attempt. The function is not generic, so that the loop of a call is compiled only once.
-    async fn reply(&self, outgoing: &Outgoing) -> Result<(Reply, Attempt), Error> {
-        let send = |attempt: Attempt, headers| async move {
-            self.exchange(outgoing, attempt, headers).await.map(|reply| (reply, attempt))
-        };
-        self.drive(outgoing, send).await
+    /// The reply and its attempt.
+    fn reply<'a>(&'a self, outgoing: &'a Outgoing) -> Erased<'a, Result<(Reply, Attempt), Error>> {
+        Box::pin(async move {
+            let send = |attempt: Attempt, headers| async move {
+                self.exchange(outgoing, attempt, headers).await.map(|reply| (reply, attempt))
+            };
+            self.drive(outgoing, send).await
+        })
     }
 
     /// Sends a request to one node, once.

@@ -6,6 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use futures_util::future::BoxFuture;
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use crate::{
@@ -25,32 +26,34 @@ use crate::{
 ///
 /// # Errors
 /// If the run was impossible. Then nothing is left of it.
-pub async fn run(
+pub fn run(
     request: RunRequest,
     say: ProgressSender,
     stop: watch::Receiver<u32>,
-) -> Result<Outcome, ChaosError> {
-    let scratch = tempfile::Builder::new()
-        .prefix("quorate-chaos-")
-        .tempdir()
-        .map_err(ChaosError::file(std::env::temp_dir()))?;
-    let started = OnceLock::new();
-    let mut at_once = stop.clone();
-    let outcome = tokio::select! {
-        outcome = supervised(request, say, stop, scratch.path(), &started) => outcome,
-        _ = at_once.wait_for(|times| *times >= 2) => Err(ChaosError::Interrupted),
-    };
-    if let Some(cluster) = started.into_inner() {
-        cluster.stop(false).await;
-        cluster.network.remove();
-    }
-    if let Ok(Outcome { kept: Some(kept), .. }) = &outcome
-        && kept == scratch.path()
-    {
-        // The directory is kept for an investigation: it contains histories, logs and data.
-        let _ = scratch.keep();
-    }
-    outcome
+) -> BoxFuture<'static, Result<Outcome, ChaosError>> {
+    Box::pin(async move {
+        let scratch = tempfile::Builder::new()
+            .prefix("quorate-chaos-")
+            .tempdir()
+            .map_err(ChaosError::file(std::env::temp_dir()))?;
+        let started = OnceLock::new();
+        let mut at_once = stop.clone();
+        let outcome = tokio::select! {
+            outcome = supervised(request, say, stop, scratch.path(), &started) => outcome,
+            _ = at_once.wait_for(|times| *times >= 2) => Err(ChaosError::Interrupted),
+        };
+        if let Some(cluster) = started.into_inner() {
+            cluster.stop(false).await;
+            cluster.network.remove();
+        }
+        if let Ok(Outcome { kept: Some(kept), .. }) = &outcome
+            && kept == scratch.path()
+        {
+            // The directory is kept for an investigation: it contains histories, logs and data.
+            let _ = scratch.keep();
+        }
+        outcome
+    })
 }
 
 async fn supervised(

@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use axum::{body::Bytes, http::Method};
+use futures_util::future::BoxFuture;
 use quorate_api::problem::Applied;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep};
@@ -105,18 +106,26 @@ impl LabClient {
         parse(&self.send(Method::POST, path, json).await?)
     }
 
-    async fn send(&self, method: Method, path: &str, json: Vec<u8>) -> Result<Bytes, LabError> {
-        let within = if method == Method::GET { READ_WITHIN } else { ACT_WITHIN };
-        let (status, body) =
-            self.http.send(method, self.address, path, json, within).await.map_err(|error| {
-                let detail = format!("the lab at {} did not respond: {error}", self.address);
-                let next_step = "look at the terminal of `quorate lab`, and then run `quorate lab status`";
-                LabError {
-                    applied: Applied::Unknown,
-                    ..LabError::new(ErrorKind::Unavailable, detail, next_step)
-                }
-            })?;
-        if status.is_success() { Ok(body) } else { Err(parse::<LabError>(&body)?) }
+    fn send<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        json: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Bytes, LabError>> {
+        Box::pin(async move {
+            let within = if method == Method::GET { READ_WITHIN } else { ACT_WITHIN };
+            let (status, body) =
+                self.http.send(method, self.address, path, json, within).await.map_err(|error| {
+                    let detail = format!("the lab at {} did not respond: {error}", self.address);
+                    let next_step =
+                        "look at the terminal of `quorate lab`, and then run `quorate lab status`";
+                    LabError {
+                        applied: Applied::Unknown,
+                        ..LabError::new(ErrorKind::Unavailable, detail, next_step)
+                    }
+                })?;
+            if status.is_success() { Ok(body) } else { Err(parse::<LabError>(&body)?) }
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use chaos::{LiveOptions, LiveRun};
+use futures_util::future::BoxFuture;
 use tokio::{net::TcpListener, sync::mpsc, task::JoinSet};
 
 use crate::{ErrorKind, LabError, directory::LabDirectory, lessons::Runner, routes, supervisor::Supervisor};
@@ -44,36 +45,38 @@ impl Lab {
     ///
     /// # Errors
     /// If the directory or a port cannot be used, or a node does not start. Then no node is left running.
-    pub async fn start(
+    pub fn start(
         options: LabOptions,
         progress: mpsc::UnboundedSender<String>,
-    ) -> Result<Lab, LabError> {
-        let LabOptions { binary, data_dir, nodes, http_port } = options;
-        let directory = LabDirectory::open(&data_dir).await?;
-        let client_ports: Vec<u16> = (http_port..http_port + nodes).collect();
-        for port in &client_ports {
-            listen(*port).await?;
-        }
-        let (listener, address) = listen(http_port + SUPERVISOR_PORT_OFFSET).await?;
-        let run_dir = directory.new_run()?;
-        let runner = Runner::new(&binary, directory.path(), http_port, usize::from(nodes))
-            .map_err(|error| LabError::file(directory.path(), &error))?;
-        let run =
-            LiveRun::start(LiveOptions { binary, dir: run_dir.clone(), client_ports }, progress).await?;
-        let supervisor = Arc::new(Supervisor::new(run, directory, runner));
-        let mut tasks = JoinSet::new();
-        tasks.spawn(Arc::clone(&supervisor).observe());
-        let router = routes::router(Arc::clone(&supervisor));
-        tasks.spawn(async move {
-            // The server retries after errors of its listener, and never returns.
-            let _ = axum::serve(listener, router).await;
-        });
-        let lab = Lab { supervisor, address, run_dir, tasks };
-        if let Err(error) = lab.supervisor.directory.publish(address) {
-            lab.stop().await;
-            return Err(error);
-        }
-        Ok(lab)
+    ) -> BoxFuture<'static, Result<Lab, LabError>> {
+        Box::pin(async move {
+            let LabOptions { binary, data_dir, nodes, http_port } = options;
+            let directory = LabDirectory::open(&data_dir).await?;
+            let client_ports: Vec<u16> = (http_port..http_port + nodes).collect();
+            for port in &client_ports {
+                listen(*port).await?;
+            }
+            let (listener, address) = listen(http_port + SUPERVISOR_PORT_OFFSET).await?;
+            let run_dir = directory.new_run()?;
+            let runner = Runner::new(&binary, directory.path(), http_port, usize::from(nodes))
+                .map_err(|error| LabError::file(directory.path(), &error))?;
+            let run =
+                LiveRun::start(LiveOptions { binary, dir: run_dir.clone(), client_ports }, progress).await?;
+            let supervisor = Arc::new(Supervisor::new(run, directory, runner));
+            let mut tasks = JoinSet::new();
+            tasks.spawn(Arc::clone(&supervisor).observe());
+            let router = routes::router(Arc::clone(&supervisor));
+            tasks.spawn(async move {
+                // The server retries after errors of its listener, and never returns.
+                let _ = axum::serve(listener, router).await;
+            });
+            let lab = Lab { supervisor, address, run_dir, tasks };
+            if let Err(error) = lab.supervisor.directory.publish(address) {
+                lab.stop().await;
+                return Err(error);
+            }
+            Ok(lab)
+        })
     }
 
     /// The supervisor's address.

@@ -20,6 +20,7 @@ use super::{
     attempt::{AttemptError, RemoteProblem},
     tls,
 };
+use crate::calls::Erased;
 
 /// Time limit for connecting to a node.
 const CONNECT_MS_MAX: u64 = 2_000;
@@ -226,46 +227,53 @@ impl Transport {
     }
 
     /// Like [`Transport::open`]. A body that is not empty makes the request a `POST`.
-    pub(crate) async fn open_with_body(
-        &self,
-        endpoint: &Endpoint,
-        path: &str,
-        headers: &[(HeaderName, HeaderValue)],
+    pub(crate) fn open_with_body<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        path: &'a str,
+        headers: &'a [(HeaderName, HeaderValue)],
         body: Bytes,
         wait: Duration,
-    ) -> Result<Incoming, AttemptError> {
-        let mut request = if body.is_empty() {
-            self.begin(endpoint, Method::GET, path)?
-        } else {
-            self.begin(endpoint, Method::POST, path)?.header(header::CONTENT_TYPE, "application/octet-stream")
-        };
-        for (name, value) in headers {
-            request = request.header(name, value);
-        }
-        let request = request.body(Full::new(body)).map_err(unsendable)?;
-        let opening = async {
-            let response = self.respond(request).await?;
-            if response.status() == StatusCode::OK {
-                return Ok(response.into_body());
+    ) -> Erased<'a, Result<Incoming, AttemptError>> {
+        Box::pin(async move {
+            let mut request = if body.is_empty() {
+                self.begin(endpoint, Method::GET, path)?
+            } else {
+                self.begin(endpoint, Method::POST, path)?
+                    .header(header::CONTENT_TYPE, "application/octet-stream")
+            };
+            for (name, value) in headers {
+                request = request.header(name, value);
             }
-            let status = response.status().as_u16();
-            Err(successful(read_answer(response).await?).err().unwrap_or(AttemptError::Foreign { status }))
-        };
-        tokio::time::timeout(wait, opening).await.unwrap_or(Err(AttemptError::TimedOut))
+            let request = request.body(Full::new(body)).map_err(unsendable)?;
+            let opening = async {
+                let response = self.respond(request).await?;
+                if response.status() == StatusCode::OK {
+                    return Ok(response.into_body());
+                }
+                let status = response.status().as_u16();
+                Err(successful(read_answer(response).await?)
+                    .err()
+                    .unwrap_or(AttemptError::Foreign { status }))
+            };
+            tokio::time::timeout(wait, opening).await.unwrap_or(Err(AttemptError::TimedOut))
+        })
     }
 
-    async fn exchange(
-        &self,
+    fn exchange<'a>(
+        &'a self,
         mut head: http::request::Builder,
-        request: &Request,
+        request: &'a Request,
         wait: Duration,
-    ) -> Result<Reply, AttemptError> {
-        for (name, value) in &request.headers {
-            head = head.header(name, value);
-        }
-        let request = head.body(Full::new(request.body.clone())).map_err(unsendable)?;
-        let answer = async { read_answer(self.respond(request).await?).await };
-        tokio::time::timeout(wait, answer).await.unwrap_or(Err(AttemptError::TimedOut))
+    ) -> Erased<'a, Result<Reply, AttemptError>> {
+        Box::pin(async move {
+            for (name, value) in &request.headers {
+                head = head.header(name, value);
+            }
+            let request = head.body(Full::new(request.body.clone())).map_err(unsendable)?;
+            let answer = async { read_answer(self.respond(request).await?).await };
+            tokio::time::timeout(wait, answer).await.unwrap_or(Err(AttemptError::TimedOut))
+        })
     }
 
     async fn respond(&self, request: http::Request<Full<Bytes>>) -> Result<Response<Incoming>, AttemptError> {

@@ -1,5 +1,7 @@
 //! Checks of a run: first the nodes after the last fault, then the histories.
 
+use futures_util::future::BoxFuture;
+
 use super::{LiveRun, Round, Setup};
 use crate::{
     ChaosError,
@@ -33,12 +35,14 @@ impl LiveRun {
     ///
     /// # Errors
     /// If a history cannot be written, or the run was stopped.
-    pub async fn check(&self) -> Result<Outcome, ChaosError> {
-        let mut round = self.round.lock().await;
-        self.ensure_running()?;
-        let outcome = self.check_round(&mut round).await;
-        round.resume();
-        outcome
+    pub fn check(&self) -> BoxFuture<'_, Result<Outcome, ChaosError>> {
+        Box::pin(async move {
+            let mut round = self.round.lock().await;
+            self.ensure_running()?;
+            let outcome = self.check_round(&mut round).await;
+            round.resume();
+            outcome
+        })
     }
 
     /// Checks a round, and leaves its clients paused.

@@ -5,6 +5,7 @@ use std::{
     sync::{MutexGuard, PoisonError},
 };
 
+use futures_util::future::BoxFuture;
 use scenario::ConcreteFault;
 
 use super::LiveRun;
@@ -86,22 +87,25 @@ impl LiveRun {
     ///
     /// # Errors
     /// If the fault is invalid or impossible on this machine, or too many faults are active. Then nothing was done.
-    pub async fn begin(&self, fault: ConcreteFault) -> Result<u64, ChaosError> {
-        let fault = fault.in_cluster(self.setup.cluster.size()).map_err(ChaosError::usage)?;
-        if let Some(why) = self.setup.cluster.clocks.as_ref().err().filter(|_| kind::needs_clocks(fault.kind))
-        {
-            return Err(ChaosError::usage(format!("no clock can be shifted: {why}; then start again")));
-        }
-        let mut active = self.active.lock().await;
-        self.ensure_running()?;
-        if active.len() >= ACTIVE_MAX {
-            return Err(ChaosError::usage(format!("{ACTIVE_MAX} faults are active; end one first")));
-        }
-        let began_ms = self.elapsed_ms();
-        let begun = self.injector.begin_fault(&fault, 0).await;
-        let id = self.remember(fault, began_ms);
-        active.insert(id, begun);
-        Ok(id)
+    pub fn begin(&self, fault: ConcreteFault) -> BoxFuture<'_, Result<u64, ChaosError>> {
+        Box::pin(async move {
+            let fault = fault.in_cluster(self.setup.cluster.size()).map_err(ChaosError::usage)?;
+            if let Some(why) =
+                self.setup.cluster.clocks.as_ref().err().filter(|_| kind::needs_clocks(fault.kind))
+            {
+                return Err(ChaosError::usage(format!("no clock can be shifted: {why}; then start again")));
+            }
+            let mut active = self.active.lock().await;
+            self.ensure_running()?;
+            if active.len() >= ACTIVE_MAX {
+                return Err(ChaosError::usage(format!("{ACTIVE_MAX} faults are active; end one first")));
+            }
+            let began_ms = self.elapsed_ms();
+            let begun = self.injector.begin_fault(&fault, 0).await;
+            let id = self.remember(fault, began_ms);
+            active.insert(id, begun);
+            Ok(id)
+        })
     }
 
     fn remember(&self, fault: ConcreteFault, began_ms: u64) -> u64 {

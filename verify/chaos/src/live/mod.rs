@@ -13,12 +13,13 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
+use round::Round;
 use tokio::{
     sync::{Mutex as AsyncMutex, mpsc, watch},
     task::JoinSet,
 };
 
-pub use self::check::Findings;
 use crate::{
     ChaosError,
     clock::Clock,
@@ -29,8 +30,9 @@ use crate::{
     observer::{Observer, StatusClient, is_ready},
     plan::{self, ClientApi, Links, RunPlan, RunRequest, Target},
 };
+
+pub use self::check::Findings;
 pub use control::LiveNode;
-use round::Round;
 
 /// Longest time in which a cluster must start, before the first fault.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -92,32 +94,37 @@ impl LiveRun {
     ///
     /// # Errors
     /// If the directory or a port cannot be used, or the nodes do not start. Then no process is left.
-    pub async fn start(options: LiveOptions, say: ProgressSender) -> Result<Arc<LiveRun>, ChaosError> {
-        let LiveOptions { binary, dir, client_ports } = options;
-        let scenario = scenario::parse("lab", &scenario_text(client_ports.len(), &[], 0))
-            .map_err(|problem| ChaosError::usage(problem.to_string()))?;
-        std::fs::create_dir_all(&dir).map_err(ChaosError::file(&dir))?;
-        // A node would resolve relative paths from the directory of its configuration.
-        let dir = std::path::absolute(&dir).map_err(ChaosError::file(&dir))?;
-        let request = RunRequest {
-            scenario,
-            nodes: None,
-            chaos: None,
-            seed: fastrand::u64(..1_000_000_000),
-            history: None,
-            budget: ::check::BUDGET_DEFAULT,
-            target: Target::Quorate { binary, entrance: ClientApi::Http },
-            links: Links::Proxy,
-            again: "quorate lab save lab.toml && quorate chaos run lab.toml".to_owned(),
-        };
-        let (site, started) = (Site { dir, client_ports: Some(client_ports) }, OnceLock::new());
-        let launched = LiveRun::launch(request, site, say, &started).await;
-        if let (true, Some(cluster)) = (launched.is_err(), started.get()) {
-            cluster.stop(false).await;
-        }
-        let run = Arc::new(launched?);
-        tokio::spawn(round::renew(Arc::downgrade(&run)));
-        Ok(run)
+    pub fn start(
+        options: LiveOptions,
+        say: ProgressSender,
+    ) -> BoxFuture<'static, Result<Arc<LiveRun>, ChaosError>> {
+        Box::pin(async move {
+            let LiveOptions { binary, dir, client_ports } = options;
+            let scenario = scenario::parse("lab", &scenario_text(client_ports.len(), &[], 0))
+                .map_err(|problem| ChaosError::usage(problem.to_string()))?;
+            std::fs::create_dir_all(&dir).map_err(ChaosError::file(&dir))?;
+            // A node would resolve relative paths from the directory of its configuration.
+            let dir = std::path::absolute(&dir).map_err(ChaosError::file(&dir))?;
+            let request = RunRequest {
+                scenario,
+                nodes: None,
+                chaos: None,
+                seed: fastrand::u64(..1_000_000_000),
+                history: None,
+                budget: ::check::BUDGET_DEFAULT,
+                target: Target::Quorate { binary, entrance: ClientApi::Http },
+                links: Links::Proxy,
+                again: "quorate lab save lab.toml && quorate chaos run lab.toml".to_owned(),
+            };
+            let (site, started) = (Site { dir, client_ports: Some(client_ports) }, OnceLock::new());
+            let launched = LiveRun::launch(request, site, say, &started).await;
+            if let (true, Some(cluster)) = (launched.is_err(), started.get()) {
+                cluster.stop(false).await;
+            }
+            let run = Arc::new(launched?);
+            tokio::spawn(round::renew(Arc::downgrade(&run)));
+            Ok(run)
+        })
     }
 
     /// Starts the cluster and the clients of a request. `started` gets the cluster as soon as it has processes, so that
