@@ -62,22 +62,34 @@ class Lab:
 
     def quorate(self, line: str, code: int = 0) -> str:
         """Runs a command line, requires this exit code, and returns the output of both streams."""
+        ran = self._run([self.binary, *line.split()], os.environ, 5 * WAIT_S)
+        assert ran.returncode == code, f"quorate {line}: exit code {ran.returncode}, not {code}\n{ran.stdout}"
+        return ran.stdout
+
+    def shell(self, command: str) -> str:
+        """Runs a command in a shell that finds `quorate`, and returns the lines of both streams."""
+        link = Path(self.scratch, "bin/quorate")
+        if not link.exists():
+            link.parent.mkdir()
+            link.symlink_to(self.binary)
+        ran = self._run(["sh", "-c", command], {"PATH": f"{link.parent}:{os.environ['PATH']}"}, WAIT_S)
+        return "".join(f"{line}\n" for line in ran.stdout.splitlines())
+
+    def _run(self, command: list[str], inherited: Mapping[str, str], seconds: int) -> subprocess.CompletedProcess[str]:
         endpoints = ",".join(map(self.endpoint, range(self.nodes)))
         variables = {"QUORATE_ENDPOINTS": endpoints, "QUORATE_LAB_DIR": self.data_dir, "TMPDIR": self.scratch}
-        ran = subprocess.run(
-            [self.binary, *line.split()],
+        return subprocess.run(
+            command,
             cwd=self.scratch,
-            env={**os.environ, **variables},
+            env={**inherited, **variables},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=5 * WAIT_S,
+            timeout=seconds,
             check=False,
             **self._as_user,
         )
-        assert ran.returncode == code, f"quorate {line}: exit code {ran.returncode}, not {code}\n{ran.stdout}"
-        return str(ran.stdout)
 
     def connect(self) -> http.client.HTTPConnection:
         return http.client.HTTPConnection("127.0.0.1", self.port, timeout=WAIT_S)
@@ -94,7 +106,10 @@ class Lab:
         finally:
             connection.close()
 
-    def state(self) -> Any:
-        status, body = self.request("GET", "/lab/state")
-        assert status == 200, body
+    def get(self, path: str) -> Any:
+        status, body = self.request("GET", path)
+        assert status == 200, f"{path}: {status} {body!r}"
         return json.loads(body)
+
+    def state(self) -> Any:
+        return self.get("/lab/state")

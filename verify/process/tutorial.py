@@ -9,28 +9,15 @@ blocks and their placeholders. Without `--only`, a second lab of five nodes must
 """
 
 import argparse
-import json
-import os
 import random
 import re
-import select
-import subprocess
-import urllib.parse
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
 
 import harness
-from cluster import free_base
 from docs_commands import ROOT, blocks, difference, pattern
-from servers import Client
+from lab_process import Lab
 
 PAGE = Path(ROOT, "docs/tutorial.md")
-# The lab listens on its nodes' ports, and on the tenth port after the first.
-LAB_PORTS = 11
-START_SECONDS = 120
-COMMAND_SECONDS = 120
 
 # Line number, command and expected lines.
 Step = tuple[int, str, list[str]]
@@ -44,56 +31,6 @@ def lessons() -> dict[int, list[Step]]:
     for place, command, expected in blocks(PAGE):
         steps[starts[max(start for start in starts if start < place)]].append((place, command, expected))
     return steps
-
-
-class Lab:
-    """A running lab, with the terminal of a reader."""
-
-    def __init__(self, binary: str, folder: Path, ready: dict[str, Any]) -> None:
-        self.folder, self.address = folder, urllib.parse.urlsplit(ready["address"])
-        (folder / "bin").mkdir()
-        (folder / "bin/quorate").symlink_to(binary)
-        self.environment = {
-            "PATH": f"{folder / 'bin'}:{os.environ['PATH']}",
-            "QUORATE_LAB_DIR": str(folder / "lab"),
-            "QUORATE_ENDPOINTS": ",".join(ready["endpoints"]),
-        }
-
-    def get(self, path: str) -> Any:
-        with closing(Client((self.address.hostname, self.address.port))) as client:
-            status, _, body = client.request("GET", path)
-        assert status == 200, f"{path}: {status} {body!r}"
-        return json.loads(body)
-
-    def run(self, command: str) -> str:
-        """Returns the output on both streams."""
-        ran = subprocess.run(
-            ["sh", "-c", command],
-            cwd=self.folder,
-            env=self.environment,
-            timeout=COMMAND_SECONDS,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-        )
-        return "".join(f"{line}\n" for line in ran.stdout.splitlines())
-
-
-@contextmanager
-def started_lab(binary: str, folder: Path, nodes: int = 3) -> Iterator[Lab]:
-    folder.mkdir()
-    command = [binary, "lab", "--json", "--nodes", str(nodes)]
-    command += ["--data-dir", str(folder / "lab"), "--http-port", str(free_base(LAB_PORTS))]
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            assert process.stdout
-            assert select.select([process.stdout], [], [], START_SECONDS)[0], "the lab is not ready in time"
-            line = process.stdout.readline()
-            assert line, f"the lab ended with {process.wait()}"
-            yield Lab(binary, folder, json.loads(line))
-        finally:
-            process.terminate()
 
 
 def check_served(lab: Lab, steps: dict[int, list[Step]]) -> None:
@@ -117,7 +54,7 @@ def replay(lab: Lab, number: int, steps: list[Step]) -> None:
     transcript = ""
     for place, command, expected in steps:
         print(f"      lesson {number}, line {place}: $ {command.splitlines()[0]}", flush=True)
-        said = lab.run(command)
+        said = lab.shell(command)
         # A placeholder must not hide an error.
         errors = [sum(line.startswith("error") for line in lines) for lines in (expected, said.splitlines())]
         is_right = pattern(expected).fullmatch(said) and errors[0] == errors[1]
@@ -125,21 +62,22 @@ def replay(lab: Lab, number: int, steps: list[Step]) -> None:
         transcript += said
     if number == 1:
         check_election(transcript)
-    faults = lab.get("/lab/state")["faults"]
+    faults = lab.state()["faults"]
     assert not faults, f"lesson {number} leaves faults: {faults}"
 
 
 def check_five_nodes(binary: str, folder: Path, first_command: str) -> None:
     """A lab of another size must say that the lessons do not fit it."""
-    with started_lab(binary, folder, nodes=5) as lab:
-        said = lab.run(first_command)
+    folder.mkdir()
+    with Lab(binary, str(folder), nodes=5) as lab:
+        said = lab.shell(first_command)
     assert "lessons need 3 nodes, and this lab has 5" in said, said
 
 
 def tutorial(options: argparse.Namespace, scratch: str, dice: random.Random) -> str:
     steps = lessons()
     order = options.only or dice.sample(list(steps), len(steps))
-    with started_lab(options.binary, Path(scratch, "three")) as lab:
+    with Lab(options.binary, scratch) as lab:
         check_served(lab, steps)
         for number in order:
             replay(lab, number, steps[number])
