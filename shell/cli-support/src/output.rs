@@ -115,6 +115,11 @@ pub fn document(result: &impl Serialize) -> Value {
     document
 }
 
+/// Prints the result of a command: its [`document`] with `--json`, otherwise the text.
+pub fn print_result(json: bool, result: &impl Serialize, text: String) {
+    say!("{}", if json { document(result).to_string() } else { text });
+}
+
 /// A receipt as the commands about streams and provisional writes print it: with nulls for some of the fields that
 /// nodes omit.
 pub fn full_receipt(receipt: &Receipt) -> Value {

@@ -1,11 +1,88 @@
-//! Lists of a keyspace's streams and consumer groups.
+//! Calls about a keyspace's streams and consumer groups.
 
-use quorate::{Client, Keyspace, ReadCall, streams::Listing};
+use std::time::Duration;
 
-use crate::{client::CallError, failure::Failure};
+use quorate::{
+    Applied, Client, Keyspace, ReadCall,
+    streams::{Group, GroupState, Listing, Stream},
+};
+
+use crate::{
+    args::{Connection, NamedStream},
+    client::CallError,
+    failure::{Exit, Failure},
+};
 
 /// Maximum number of names in the note about one keyspace.
 pub const NAMES_MAX: usize = 20;
+
+/// The keyspace of a command. Its methods run calls of the library, and convert their errors.
+pub struct CommandKeyspace {
+    /// The client's handle.
+    pub keyspace: Keyspace,
+}
+
+impl CommandKeyspace {
+    /// The keyspace that the flags name.
+    pub fn of(connection: &Connection) -> Result<CommandKeyspace, Failure> {
+        CommandKeyspace::within(connection, connection.timeout())
+    }
+
+    /// The keyspace, with this time limit for its calls.
+    pub fn within(connection: &Connection, timeout: Duration) -> Result<CommandKeyspace, Failure> {
+        Ok(CommandKeyspace { keyspace: connection.session_client(timeout)?.keyspace(&connection.keyspace) })
+    }
+
+    /// The keyspace and the stream that the flags name.
+    pub fn with_stream(named: &NamedStream) -> Result<(CommandKeyspace, Stream), Failure> {
+        let remote = CommandKeyspace::of(&named.connection)?;
+        let stream = remote.keyspace.stream(&named.stream);
+        Ok((remote, stream))
+    }
+
+    /// Runs a read.
+    pub async fn read<T>(
+        &self,
+        call: impl IntoFuture<Output = Result<T, quorate::Error>>,
+    ) -> Result<T, Failure> {
+        call.await.map_err(|error| CallError::of_read(&error).into())
+    }
+
+    /// Runs a change.
+    pub async fn change<T>(
+        &self,
+        call: impl IntoFuture<Output = Result<T, quorate::Error>>,
+    ) -> Result<T, Failure> {
+        call.await.map_err(|error| match Failure::from(CallError::of_change(&error)) {
+            failure if failure.applied == Some(Applied::Unknown) => {
+                failure.next("run the command again once `quorate status` shows a leader")
+            }
+            failure => failure,
+        })
+    }
+
+    /// The group's progress; `None` if the group does not exist.
+    pub async fn group_state(&self, group: &Group) -> Result<Option<GroupState>, Failure> {
+        match self.read(group.describe()).await {
+            Err(failure) if failure.exit == Exit::NotFound => Ok(None),
+            state => state.map(Some),
+        }
+    }
+
+    /// The partition that an offset refers to: the named partition, or the stream's only partition.
+    pub async fn one_partition(&self, stream: &Stream, named: Option<u32>) -> Result<u32, Failure> {
+        if let Some(partition) = named {
+            return Ok(partition);
+        }
+        match self.read(stream.describe()).await?.partitions.len() {
+            1 => Ok(0),
+            count => {
+                let message = format!("each of the stream's {count} partitions has its own offsets");
+                Err(Failure::usage(message).next("add --partition; `quorate stream show` lists the offsets"))
+            }
+        }
+    }
+}
 
 /// The first of `count` names, for a message.
 pub fn name_list(names: &[String], count: u64) -> String {

@@ -1,4 +1,4 @@
-//! The commands that copy data between a cluster and other systems: directory trees, and etcd.
+//! The commands that copy data between a cluster and other systems: directory trees, lines of records, and etcd.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -6,10 +6,12 @@ mod args;
 mod etcd_client;
 mod identity;
 mod migrate;
+mod records;
 mod tree;
 
 pub use args::{Export, Import, Migrate};
 pub use identity::ExpectedData;
+pub use records::args::{Put, Read};
 
 use cli_support::CommandFuture;
 
@@ -29,4 +31,14 @@ pub fn export<'a>(args: &'a Export, expected: ExpectedData<'a>, json: bool) -> C
 /// Runs `quorate migrate`.
 pub fn migrate(args: Migrate, json: bool) -> CommandFuture<'static> {
     Box::pin(migrate::run(args, json))
+}
+
+/// Runs `quorate stream put`.
+pub fn put_records(args: &Put, json: bool) -> CommandFuture<'_> {
+    Box::pin(records::put::run(args, json))
+}
+
+/// Runs `quorate stream read`.
+pub fn read_records(args: &Read, json: bool) -> CommandFuture<'_> {
+    Box::pin(records::read::run(args, json))
 }

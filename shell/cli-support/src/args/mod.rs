@@ -9,6 +9,10 @@ pub use login::{Credential, LOGIN_ADVICE, without_alias};
 
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
 
+use clap::{Args, builder::NonEmptyStringValueParser};
+use quorate::streams::Start;
+use types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
+
 /// Default HTTP port of the first node of `quorate dev`.
 pub const DEV_HTTP_PORT: u16 = 7400;
 /// Number of endpoints that are tried if none are named: those of `quorate dev`.
@@ -29,4 +33,38 @@ pub const KAFKA_PORT_OFFSET: u16 = 400;
 /// The bytes of an argument, whatever its encoding.
 pub fn bytes_of(text: &OsStr) -> Vec<u8> {
     text.as_bytes().to_vec()
+}
+
+/// A stream.
+#[derive(Clone, Debug, Args)]
+pub struct NamedStream {
+    /// Name of the stream: 1 to 249 of A-Z, a-z, 0-9, `.`, `_` and `-`
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub stream: String,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// Parses a position in a stream.
+pub fn start(text: &str) -> Result<Start, String> {
+    text.parse().map_err(|error: quorate::Error| error.next_step().to_owned())
+}
+
+/// Parses an idempotency key, which must be valid in a header.
+pub fn idempotency_key(text: &str) -> Result<String, String> {
+    let printable = text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+    if printable && (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&text.len()) {
+        return Ok(text.to_owned());
+    }
+    Err(format!("1 to {IDEMPOTENCY_KEY_BYTES_MAX} printable ASCII characters"))
+}
+
+/// Parses a fence, which must be valid in a header.
+pub fn fence(text: &str) -> Result<String, String> {
+    let token = text.rsplit_once(':').map(|(name, token)| (!name.is_empty(), token.parse::<u64>()));
+    match token {
+        Some((true, Ok(1..))) if text.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(text.to_owned()),
+        _ => Err("a lock's name, percent-encoded, a colon and a token".to_owned()),
+    }
 }

@@ -6,10 +6,9 @@ use clap::Args;
 use types::{
     LeaseId, SessionToken,
     contract::{Ack, Copies, Read, Reconcile},
-    limits::IDEMPOTENCY_KEY_BYTES_MAX,
 };
 
-use super::{Connection, units};
+use super::{Connection, fence, idempotency_key, units};
 
 /// A key on the command line.
 #[derive(Clone, Debug, Args)]
@@ -28,15 +27,6 @@ impl KeyArg {
         let bytes = super::bytes_of(&self.key);
         if self.percent { percent_encoding::percent_decode(&bytes).collect() } else { bytes }
     }
-}
-
-/// Parses an idempotency key, which must be valid in a header.
-pub(super) fn idempotency_key(text: &str) -> Result<String, String> {
-    let printable = text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
-    if printable && (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&text.len()) {
-        return Ok(text.to_owned());
-    }
-    Err(format!("1 to {IDEMPOTENCY_KEY_BYTES_MAX} printable ASCII characters"))
 }
 
 /// `quorate put`.
@@ -130,15 +120,6 @@ pub struct WriteOptions {
     /// Write only while the lock NAME is held with this fencing token, otherwise fail with FENCED
     #[arg(long, value_name = "NAME:TOKEN", env = "QUORATE_FENCE", value_parser = fence)]
     pub fence: Option<String>,
-}
-
-/// Parses a fence, which must be valid in a header.
-pub(super) fn fence(text: &str) -> Result<String, String> {
-    let token = text.rsplit_once(':').map(|(name, token)| (!name.is_empty(), token.parse::<u64>()));
-    match token {
-        Some((true, Ok(1..))) if text.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(text.to_owned()),
-        _ => Err("a lock's name, percent-encoded, a colon and a token".to_owned()),
-    }
 }
 
 /// `quorate get`.

@@ -2,11 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{
-    Connection,
-    data::{KeyArg, idempotency_key},
-    units,
-};
+use super::{Connection, data::KeyArg, idempotency_key, units};
 
 /// `quorate provisional`.
 #[derive(Clone, Debug, Args)]

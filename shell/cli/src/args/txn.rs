@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{Connection, ReadOptions, WriteOptions, data::idempotency_key};
+use super::{Connection, ReadOptions, WriteOptions, idempotency_key};
 
 /// `quorate txn`.
 #[derive(Clone, Debug, Args)]

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 use types::SessionToken;
 
-use super::{Connection, WriteOptions, data::idempotency_key};
+use super::{Connection, WriteOptions, idempotency_key};
 
 /// `quorate watch`.
 #[derive(Clone, Debug, Args)]

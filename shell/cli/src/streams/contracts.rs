@@ -1,18 +1,17 @@
 //! Commands that manage streams: `create`, `alter`, `show`, `list`, `delete` and `trim`.
 
-use cli_support::streams::all_pages;
+use cli_support::streams::{CommandKeyspace, all_pages};
 use quorate::{Keyspace, streams::Contract};
 use serde_json::{Value, json};
 
-use super::{CommandKeyspace, print};
 use crate::{
     args::{
-        Connection,
-        stream::{Alter, Create, Delete, NamedStream, Trim},
+        Connection, NamedStream,
+        stream::{Alter, Create, Delete, Trim},
     },
     failure::{Failure, note},
     keyspaces::confirm,
-    output::{self, readable, readable_bytes},
+    output::{self, print_result, readable, readable_bytes},
 };
 
 pub async fn create(args: &Create, json: bool) -> Result<(), Failure> {
@@ -25,7 +24,7 @@ pub async fn create(args: &Create, json: bool) -> Result<(), Failure> {
         true => format!("created stream {name}"),
         false => format!("stream {name} already exists with an equal contract"),
     };
-    print::result(json, &result, text);
+    print_result(json, &result, text);
     Ok(())
 }
 
@@ -38,7 +37,7 @@ pub async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
     let result = remote.change(stream.alter(&changes, args.if_version)).await?;
     note_unused_retention(&changes, &result.stream.contract, json);
     let text = format!("altered stream {}, contract version {}", result.stream.name, result.stream.version);
-    print::result(json, &result, text);
+    print_result(json, &result, text);
     Ok(())
 }
 
@@ -60,7 +59,7 @@ pub async fn show(args: &NamedStream, json: bool) -> Result<(), Failure> {
         [bounds.partition.to_string(), start, stable, end, readable_bytes(bounds.bytes)]
     });
     let table = output::table(["PARTITION", "START", "STABLE", "END", "SIZE"], rows);
-    print::result(json, &state, format!("{text}\n{table}"));
+    print_result(json, &state, format!("{text}\n{table}"));
     Ok(())
 }
 
@@ -71,7 +70,7 @@ pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
         [stream.name.clone(), field("partitions"), field("delivery"), field("cleanup"), field("retention_s")]
     });
     let table = output::table(["NAME", "PARTITIONS", "DELIVERY", "CLEANUP", "RETENTION S"], rows);
-    print::result(json, &json!({"streams": streams}), table);
+    print_result(json, &json!({"streams": streams}), table);
     Ok(())
 }
 
@@ -82,7 +81,7 @@ pub async fn delete(args: &Delete, json: bool) -> Result<(), Failure> {
     }
     let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
     let result = remote.change(stream.delete(args.if_version)).await?;
-    print::result(json, &result, format!("deleted stream {name} with all its records"));
+    print_result(json, &result, format!("deleted stream {name} with all its records"));
     Ok(())
 }
 
@@ -90,7 +89,7 @@ pub async fn trim(args: &Trim, json: bool) -> Result<(), Failure> {
     let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
     let partition = remote.one_partition(&stream, args.partition).await?;
     let result = remote.change(stream.trim(partition, args.before)).await?;
-    print::result(json, &result, format!("partition {partition} starts at offset {}", result.start));
+    print_result(json, &result, format!("partition {partition} starts at offset {}", result.start));
     Ok(())
 }
 

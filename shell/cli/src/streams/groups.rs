@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cli_support::streams::all_pages;
+use cli_support::streams::{CommandKeyspace, all_pages};
 use quorate::{
     Keyspace, Read,
     streams::{GroupState, Start, Stream},
 };
 use serde_json::{Value, json};
 
-use super::{CommandKeyspace, print};
 use crate::{
     args::{
         Connection,
@@ -17,7 +16,7 @@ use crate::{
     },
     failure::{Exit, Failure, note},
     keyspaces::confirm,
-    output::{self, cell, readable, readable_seconds},
+    output::{self, cell, print_result, readable, readable_seconds},
     provisional::words,
 };
 
@@ -36,7 +35,7 @@ pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
         rows.push([name, group.kind, members, streams, state.lag().to_string(), behind(state.lag_ms())]);
     }
     let table = output::table(["GROUP", "KIND", "MEMBERS", "STREAMS", "LAG", "BEHIND"], rows);
-    print::result(json, &json!({"groups": documents}), table);
+    print_result(json, &json!({"groups": documents}), table);
     Ok(())
 }
 
@@ -58,7 +57,7 @@ pub async fn lag(args: &NamedGroup, json: bool) -> Result<(), Failure> {
     });
     let header =
         ["STREAM", "PARTITION", "COMMITTED", "END", "LAG", "BEHIND", "OWNER", "ATTEMPTS", "LAST COMMIT"];
-    print::result(json, &with_lag(json!(state), &state), output::table(header, rows));
+    print_result(json, &with_lag(json!(state), &state), output::table(header, rows));
     Ok(())
 }
 
@@ -86,7 +85,7 @@ pub async fn reset(args: &Reset, json: bool) -> Result<(), Failure> {
         .unzip();
     let document =
         json!({"offsets": offsets, "new_group": is_new, "dry_run": args.dry_run, "receipt": receipt});
-    print::result(json, &document, lines.join("\n"));
+    print_result(json, &document, lines.join("\n"));
     if is_new && !json {
         note(
             &format!("{:?} is a new group", args.group),
@@ -103,7 +102,7 @@ pub async fn delete(args: &DeleteGroup, json: bool) -> Result<(), Failure> {
     }
     let remote = CommandKeyspace::of(&args.named.connection)?;
     let result = remote.change(remote.keyspace.group(name).delete()).await?;
-    print::result(json, &result, format!("deleted group {} with all its offsets", readable(name.as_bytes())));
+    print_result(json, &result, format!("deleted group {} with all its offsets", readable(name.as_bytes())));
     Ok(())
 }
 

@@ -75,7 +75,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::streams::print;
+    use crate::records::print;
 
     #[test]
     fn edited_or_incomplete_records_are_refused() {

@@ -13,7 +13,15 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use cli_support::signals::StopSignals;
+use cli_support::{
+    failure::{Failure, note},
+    input,
+    output::{full_receipt, print_result, readable_bytes},
+    progress::Progress,
+    provisional::words::counted,
+    signals::StopSignals,
+    streams::CommandKeyspace,
+};
 use quorate::{
     Applied,
     api::streams::{self as api, NewHeader},
@@ -25,17 +33,8 @@ use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    CommandKeyspace,
+    args::{LineFormat, Put},
     lines::{ChunkSettings, Chunks, FRAMING_BYTES_MAX, Line},
-    print,
-};
-use crate::{
-    args::stream::{LineFormat, Put},
-    failure::{Failure, note},
-    input,
-    output::{full_receipt, readable_bytes},
-    progress::Progress,
-    provisional::words::counted,
 };
 
 pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
@@ -127,7 +126,7 @@ impl Producer<'_> {
         if self.args.receipt {
             text += &format!("\n{:#}", full_receipt(&appended.receipt));
         }
-        print::result(json, &appended, text);
+        print_result(json, &appended, text);
         Ok(())
     }
 
@@ -150,7 +149,7 @@ impl Producer<'_> {
         if deduplicated > 0 {
             text += &format!(", {deduplicated} of them in an earlier attempt");
         }
-        print::result(json, &summary, text);
+        print_result(json, &summary, text);
         if let Some(line) = line_with_cr.filter(|_| !json) {
             note(
                 &format!(

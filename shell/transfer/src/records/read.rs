@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use cli_support::{
+    failure::{Failure, note},
+    provisional::words::counted,
+    streams::CommandKeyspace,
+};
 use quorate::streams::{Batch, Bounds, Delivery, Group, Start, Stream};
 use serde_json::json;
 use tokio::{task, time::timeout};
 use types::contract::Read as Level;
 
-use super::{CommandKeyspace, print::Format};
-use crate::{
-    args::stream::Read,
-    failure::{Failure, note},
-    provisional::words::counted,
-};
+use super::{args::Read, print::Format};
 
 /// Time for which `--follow` waits for a cluster that does not serve it.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,18 +1,11 @@
-//! Output of the stream commands. No control character of a record reaches a terminal.
+//! Output of records. No control character of a record reaches a terminal.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use cli_support::output::{self, readable};
 use quorate::streams::Record;
-use serde::Serialize;
 use serde_json::{Value, json};
-
-use crate::output::{self, readable, say};
-
-/// Prints the result of a command: the document with `--json`, otherwise the text.
-pub fn result(json: bool, document: &impl Serialize, text: String) {
-    say!("{}", if json { output::document(document).to_string() } else { text });
-}
 
 /// The format of printed records.
 #[derive(Clone, Copy, Debug)]
