@@ -9,7 +9,7 @@ use cli_support::{
     args::{PEER_PORT_OFFSET, dev_endpoint},
     client::{Call, connect},
     failure::{Exit, Failure},
-    output::say,
+    output::{say, say_result},
     status::{self, Overview},
 };
 use quorate::{
@@ -100,11 +100,11 @@ async fn measure(
         let took = killed.elapsed();
         times.push(took);
         let ms = took.as_secs_f64() * 1_000.0;
-        if json {
-            say!("{}", json!({ "event": "failover", "kill": kill, "node": leader, "ms": ms }));
-        } else {
-            say!("kill {kill:>3}: leader was node {leader}, next acknowledged write after {ms:>7.1} ms");
-        }
+        say_result!(
+            json,
+            json!({ "event": "failover", "kill": kill, "node": leader, "ms": ms }),
+            "kill {kill:>3}: leader was node {leader}, next acknowledged write after {ms:>7.1} ms"
+        );
     }
     Ok(times)
 }

@@ -78,7 +78,15 @@ macro_rules! tell {
     };
 }
 
-pub use crate::{say, tell};
+/// Prints a result: the document if `json` is true, otherwise the text. The other form is not evaluated.
+#[macro_export]
+macro_rules! say_result {
+    ($json:expr, $document:expr, $($text:tt)*) => {
+        if $json { $crate::say!("{}", $document) } else { $crate::say!($($text)*) }
+    };
+}
+
+pub use crate::{say, say_result, tell};
 
 /// A field of a response as the node sent it, so that `--json` shows the fields of any release.
 pub fn verbatim<T>(response: &Response<T>, field: &str) -> Value {

@@ -25,7 +25,7 @@ use crate::{
     },
     client::{Call, SESSION},
     failure::{Exit, Failure},
-    output::{escaped, readable, say, tell, verbatim, verbatim_items},
+    output::{escaped, readable, say, say_result, tell, verbatim, verbatim_items},
     provisional::notices,
 };
 
@@ -240,11 +240,7 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
 pub fn explain(args: &Explain, json: bool) -> Result<(), Failure> {
     let Some(code) = &args.code else {
         let names = types::ErrorCode::ALL.iter().map(|code| code.name()).collect::<Vec<_>>();
-        if json {
-            say!("{}", json!({ "codes": names }));
-        } else {
-            say!("{}", names.join("\n"));
-        }
+        say_result!(json, json!({ "codes": names }), "{}", names.join("\n"));
         return Ok(());
     };
     let name = code.to_ascii_uppercase().replace('-', "_");
@@ -253,22 +249,14 @@ pub fn explain(args: &Explain, json: bool) -> Result<(), Failure> {
             .next("list them with `quorate explain`"));
     };
     let page = server::explain(code.name()).expect("every code has a page");
-    if json {
-        say!("{}", json!({ "code": code, "page": page }));
-    } else {
-        say!("{}", page.trim_end());
-    }
+    say_result!(json, json!({ "code": code, "page": page }), "{}", page.trim_end());
     Ok(())
 }
 
 /// `quorate version`.
 pub fn version(json: bool) {
     let version = env!("CARGO_PKG_VERSION");
-    if json {
-        say!("{}", json!({ "name": "quorate", "version": version }));
-    } else {
-        say!("quorate {version}");
-    }
+    say_result!(json, json!({ "name": "quorate", "version": version }), "quorate {version}");
 }
 
 /// `quorate completions`.

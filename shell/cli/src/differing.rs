@@ -7,7 +7,7 @@ use crate::{
     args::Rebuild,
     client::{Call, only},
     failure::Failure,
-    output::say,
+    output::say_result,
 };
 
 /// `quorate node rebuild`.
@@ -18,9 +18,10 @@ pub async fn rebuild(Rebuild { node, connection }: Rebuild, json: bool) -> Resul
     let endpoint = endpoint_of(&connection, node).await?;
     let keyspace = &connection.keyspace;
     only(&connection.client()?, &endpoint).keyspace(keyspace).rebuild().send().await?;
-    match json {
-        true => say!("{}", json!({ "node": node, "keyspace": keyspace })),
-        false => say!("node {node} rebuilds its replica of {keyspace}"),
-    }
+    say_result!(
+        json,
+        json!({ "node": node, "keyspace": keyspace }),
+        "node {node} rebuilds its replica of {keyspace}"
+    );
     Ok(())
 }

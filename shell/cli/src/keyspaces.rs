@@ -25,7 +25,7 @@ use crate::{
     args::{Alter, Apply, Create, DeleteKeyspace, KeyspaceCommand, NamedKeyspace},
     client::Call,
     failure::{Exit, Failure, note},
-    output::{say, with_fields},
+    output::{say, say_result, with_fields},
 };
 
 /// The content of a contracts file, in TOML.
@@ -183,11 +183,7 @@ async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {
     }
     let found =
         change(args.connection.client()?.keyspace(&args.name).delete_keyspace(), args.if_version).await?;
-    if json {
-        say!("{}", found.json());
-    } else {
-        say!("deleted keyspace {} with all its data", args.name);
-    }
+    say_result!(json, found.json(), "deleted keyspace {} with all its data", args.name);
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use crate::{
     client::Call,
     failure::Failure,
     keyspaces::contract_of,
-    output::{say, verbatim_items},
+    output::{say, say_result, verbatim_items},
 };
 
 /// Runs `quorate lease`.
@@ -28,31 +28,31 @@ pub async fn run(command: LeaseCommand, json: bool) -> Result<(), Failure> {
 async fn grant(args: &Grant, json: bool) -> Result<(), Failure> {
     let grant = LeaseGrant { ttl_ms: args.ttl_ms, id: args.id, beside: args.beside.clone() };
     let answer = args.connection.keyspace()?.grant_lease(&grant).send().await?;
-    if json {
-        say!("{}", answer.json());
-    } else {
-        say!("granted lease {}, {} ms from the start of the request", answer.id, answer.ttl_ms);
-    }
+    say_result!(
+        json,
+        answer.json(),
+        "granted lease {}, {} ms from the start of the request",
+        answer.id,
+        answer.ttl_ms
+    );
     Ok(())
 }
 
 async fn keep_alive(args: &NamedLease, json: bool) -> Result<(), Failure> {
     let answer = args.connection.keyspace()?.renew_lease(args.lease).send().await?;
-    if json {
-        say!("{}", answer.json());
-    } else {
-        say!("lease {} lives {} ms from the start of the request", args.lease, answer.remaining_ms);
-    }
+    say_result!(
+        json,
+        answer.json(),
+        "lease {} lives {} ms from the start of the request",
+        args.lease,
+        answer.remaining_ms
+    );
     Ok(())
 }
 
 async fn revoke(args: &NamedLease, json: bool) -> Result<(), Failure> {
     let answer = args.connection.keyspace()?.revoke_lease(args.lease).send().await?;
-    if json {
-        say!("{}", answer.json());
-    } else {
-        say!("revoked lease {}, and removed its keys: {}", args.lease, answer.keys);
-    }
+    say_result!(json, answer.json(), "revoked lease {}, and removed its keys: {}", args.lease, answer.keys);
     Ok(())
 }
 

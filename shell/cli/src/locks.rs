@@ -28,7 +28,7 @@ use crate::{
     client::{Call, beginning_at},
     commands,
     failure::{Exit, Failure},
-    output::{readable, say, tell},
+    output::{readable, say, say_result, tell},
 };
 
 /// Number of keep-alives in one time to live of the lease.
@@ -296,11 +296,7 @@ async fn proclaim(args: &Proclaim, json: bool) -> Result<(), Failure> {
     let request = locks::Proclaim { lease: args.lease, token: args.token, value, value_base64: None };
     let call = |keyspace: &Keyspace| keyspace.proclaim(bytes_of(&args.name), &request);
     let answer = commands::write(&args.connection, &args.writing, None, call).await?;
-    if json {
-        say!("{}", answer.json());
-    } else {
-        say!("proclaimed at revision {}", answer.mod_revision);
-    }
+    say_result!(json, answer.json(), "proclaimed at revision {}", answer.mod_revision);
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use crate::{
     args::LostWrites,
     client::Call,
     failure::{Failure, note},
-    output::{say, verbatim_items},
+    output::{say, say_result, verbatim_items},
 };
 
 /// Number of items acknowledged in one request.
@@ -53,10 +53,12 @@ pub async fn run(args: LostWrites, json: bool) -> Result<(), Failure> {
             for some in chosen.chunks(ACKNOWLEDGED_AT_ONCE) {
                 acknowledged += client.acknowledge_lost_writes(some).send().await?.acknowledged;
             }
-            match json {
-                true => say!("{}", json!({"acknowledged": acknowledged})),
-                false => say!("acknowledged {acknowledged} of {}", chosen.len()),
-            }
+            say_result!(
+                json,
+                json!({"acknowledged": acknowledged}),
+                "acknowledged {acknowledged} of {}",
+                chosen.len()
+            );
         }
     }
     Ok(())

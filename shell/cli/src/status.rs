@@ -5,7 +5,7 @@ use cli_support::status::{Copies, Overview, StatusResult, ask_all, denial, notes
 use crate::{
     args::{Connection, KEYSPACE_DEFAULT},
     failure::{Exit, Failure},
-    output::{coloured_line, say},
+    output::{coloured_line, say, say_result},
 };
 
 /// Runs `quorate status`.
@@ -66,11 +66,7 @@ fn show_overview(overview: &Overview, json: bool) -> Result<(), Failure> {
 }
 
 fn show_copies(copies: &Copies, json: bool) -> Result<(), Failure> {
-    if json {
-        say!("{}", copies.json());
-    } else {
-        say!("{}", copies.table());
-    }
+    say_result!(json, copies.json(), "{}", copies.table());
     if copies.serves() {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use crate::{
     args::UpgradeCommand,
     client::{Call, CallError, only},
     failure::Failure,
-    output::{cell, readable_seconds, say},
+    output::{cell, readable_seconds, say_result},
 };
 
 /// Runs `quorate upgrade`.
@@ -18,10 +18,7 @@ pub async fn run(command: UpgradeCommand, json: bool) -> Result<(), Failure> {
     let changed = match &command {
         UpgradeCommand::Status(args) => {
             let upgrade = ask(&args.connection.client()?, Client::upgrade).await?;
-            match json {
-                true => say!("{}", upgrade.json()),
-                false => say!("{}\n{}", members(&upgrade), summary(&upgrade)),
-            }
+            say_result!(json, upgrade.json(), "{}\n{}", members(&upgrade), summary(&upgrade));
             return Ok(());
         }
         UpgradeCommand::Hold(args) => {
@@ -30,10 +27,7 @@ pub async fn run(command: UpgradeCommand, json: bool) -> Result<(), Failure> {
         }
         UpgradeCommand::Finalize(args) => ask(&args.connection.client()?, Client::finalize_upgrade).await?,
     };
-    match json {
-        true => say!("{}", changed.json()),
-        false => say!("{}", summary(&changed.upgrade)),
-    }
+    say_result!(json, changed.json(), "{}", summary(&changed.upgrade));
     Ok(())
 }
 

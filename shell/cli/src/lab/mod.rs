@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::{
     args::{LabArgs, LabCheck, LabClock, LabCommand, LabCut, LabHeal, LabNode, LabSlow, LabWait},
     failure::{Exit, Failure},
-    output::say,
+    output::{say, say_result},
 };
 
 /// Exit codes of `quorate lab check`, as of `quorate chaos run`.
@@ -90,10 +90,7 @@ async fn act(lab: &LabClient, command: LabCommand, json: bool) -> Result<(), Fai
 }
 
 fn show(summary: &Summary, json: bool) {
-    match json {
-        true => say!("{}", json!(summary)),
-        false => say!("{}", summary.text),
-    }
+    say_result!(json, json!(summary), "{}", summary.text);
 }
 
 async fn resolve(lab: &LabClient, LabNode { node, keyspace }: LabNode) -> Result<NodeState, Failure> {
@@ -102,10 +99,7 @@ async fn resolve(lab: &LabClient, LabNode { node, keyspace }: LabNode) -> Result
 
 async fn url(lab: &LabClient, target: LabNode, json: bool) -> Result<(), Failure> {
     let node = resolve(lab, target).await?;
-    match json {
-        true => say!("{}", json!(node)),
-        false => say!("{}", node.endpoint),
-    }
+    say_result!(json, json!(node), "{}", node.endpoint);
     Ok(())
 }
 
@@ -154,10 +148,7 @@ async fn wait(lab: &LabClient, options: LabWait, json: bool) -> Result<(), Failu
 async fn save(lab: &LabClient, file: &Path, json: bool) -> Result<(), Failure> {
     write(file, &lab.timeline().await?)?;
     let name = file.display().to_string();
-    match json {
-        true => say!("{}", json!({ "file": name })),
-        false => say!("saved; replay it with `quorate chaos run {name}`"),
-    }
+    say_result!(json, json!({ "file": name }), "saved; replay it with `quorate chaos run {name}`");
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use super::wait::{self, Goal};
 use crate::{
     args::ChangeOptions,
     failure::{Failure, note},
-    output::{say, with_fields},
+    output::{say, say_result, with_fields},
 };
 
 /// The last line of a dry run.
@@ -39,10 +39,12 @@ pub(super) async fn finish(
         return Ok(());
     }
     let nodes = wait::until(client, goal, json).await?;
-    match json {
-        true => say!("{}", with_fields(change.json(), [("cluster", json!(nodes))])),
-        false => say!("{}", standing(&nodes, change.node)),
-    }
+    say_result!(
+        json,
+        with_fields(change.json(), [("cluster", json!(nodes))]),
+        "{}",
+        standing(&nodes, change.node)
+    );
     Ok(())
 }
 

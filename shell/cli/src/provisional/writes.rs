@@ -21,7 +21,7 @@ use crate::{
     },
     client::connect,
     failure::{Exit, Failure, note},
-    output::{document, escaped, readable, say, tell, with_fields},
+    output::{document, escaped, readable, say, say_result, tell, with_fields},
 };
 
 /// Runs `quorate provisional`.
@@ -158,10 +158,7 @@ async fn watch(context: &Context, after: Option<&str>, limit: Option<u64>) -> Re
 
 async fn decide(context: &Context, id: &str, decision: Decision) -> Result<(), Failure> {
     let outcome = context.changed(context.keyspace.decide(id, decision).await)?;
-    match context.json {
-        true => say!("{}", json!(outcome)),
-        false => say!("{id}  {}", words::outcome(&outcome)),
-    }
+    say_result!(context.json, json!(outcome), "{id}  {}", words::outcome(&outcome));
     if outcome.state.has_effect() == (decision == Decision::Apply) {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use cli_support::output::{say, tell};
+use cli_support::output::{say, say_result, tell};
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Value, json};
 
@@ -74,11 +74,7 @@ impl Report {
     /// Removes the bar and reports the last event.
     pub fn finish(&self, event: Value, words: &str) {
         self.bar.finish_and_clear();
-        if self.json {
-            say!("{event}");
-        } else {
-            say!("{words}");
-        }
+        say_result!(self.json, event, "{words}");
     }
 
     /// Returns the seconds since the migration began.
