@@ -39,7 +39,7 @@ pub fn run(args: Mcp) -> CommandFuture<'static> {
         let tools = Tools::new(cluster, &args);
         let broken = |error: &dyn std::fmt::Display| {
             Failure::error(format!("the client does not speak the Model Context Protocol: {error}"))
-                .next("start it from an MCP client: docs/concepts/agents.md")
+                .next("start it from an MCP client: docs/reference/agents.md")
         };
         let service = tools.serve(stdio()).await.map_err(|error| broken(&error))?;
         service.waiting().await.map_err(|error| broken(&error))?;

@@ -122,7 +122,7 @@ Examples:
 Regular files with any bytes and any names, symbolic links (as links) and empty directories. Files
 larger than 1 MiB are split over several keys. Other files are listed as not imported; the exit code is then 1.
 The import waits for failed nodes. If it gives up, run it again: it replaces existing files.
-Files in the store that are not in DIR are kept. docs/operating/files-as-keys.md describes the layout.")]
+Files in the store that are not in DIR are kept. docs/reference/files-as-keys.md describes the layout.")]
 pub struct Import {
     /// The directory
     pub dir: PathBuf,
