@@ -9,9 +9,9 @@ use std::time::Duration;
 use access::Need;
 use backup::{Kind, Section, SectionError, Shard, Subject, Users};
 use futures_util::future::BoxFuture;
-use gateway::{NodeHandle, unexpected};
+use gateway::{NodeHandle, Scope, unexpected};
 use keyspace::{Command, LeaseOutcome, Outcome, Query, QueryAnswer, Restore};
-use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, ReplyBody, Request};
+use node::{Fact, FactOp, KeyspaceInfo, Options};
 use quorate_api::backup::SectionRestored;
 use tokio::time::{Instant, sleep};
 use types::{
@@ -150,25 +150,17 @@ impl Target<'_> {
         self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
     }
 
-    async fn ask(&self, keyspace: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
-        let request = Request { keyspace: keyspace.to_owned(), op, options };
-        Ok(self.node.request(request, self.time_left()).await?.body)
+    fn scope(&self) -> Scope {
+        Scope::new(&self.keyspace, self.time_left())
+    }
+
+    pub(crate) fn reading(&self, read: Read) -> Scope {
+        self.scope().with(Options { read: Some(read), ..Options::default() })
     }
 
     pub(crate) async fn command(&self, command: Command) -> Result<Outcome, Problem> {
         let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
-        match self.ask(&self.keyspace, Op::Command(command), options).await? {
-            ReplyBody::Outcome(outcome) => Ok(outcome),
-            _ => Err(unexpected()),
-        }
-    }
-
-    pub(crate) async fn query(&self, query: Query, read: Read) -> Result<QueryAnswer, Problem> {
-        let options = Options { read: Some(read), ..Options::default() };
-        match self.ask(&self.keyspace, Op::Query(query), options).await? {
-            ReplyBody::Answer(answer) => Ok(answer),
-            _ => Err(unexpected()),
-        }
+        Ok(self.node.command(self.scope().with(options), command).await?.0)
     }
 
     /// Restores a step with `count` records, and returns that number.
@@ -193,18 +185,12 @@ impl Target<'_> {
     }
 
     pub(crate) async fn info(&self) -> Result<KeyspaceInfo, Problem> {
-        match self.ask(&self.keyspace, Op::Catalog(CatalogOp::Show), Options::default()).await? {
-            ReplyBody::Catalog(CatalogAnswer::Shown(info)) => Ok(info),
-            _ => Err(unexpected()),
-        }
+        Ok(self.node.keyspace(self.scope()).await?.0)
     }
 
     /// Reads or writes the fact that marks the keyspace's restore as running.
     pub(crate) async fn mark(&self, op: FactOp) -> Result<Fact, Problem> {
-        match self.ask(&self.mark_name(), Op::Catalog(CatalogOp::Fact(op)), Options::default()).await? {
-            ReplyBody::Catalog(CatalogAnswer::Fact(fact)) => Ok(fact),
-            _ => Err(unexpected()),
-        }
+        Ok(self.node.fact(Scope::new(self.mark_name(), self.time_left()), op).await?.0)
     }
 
     fn mark_name(&self) -> String {
@@ -310,7 +296,7 @@ impl Target<'_> {
             }
         };
         let query = Query::Range { range: keyspace::KeyRange::default(), limit: 1, keys_only: true };
-        match self.query(query, read).await? {
+        match self.node.query(self.reading(read), query).await?.0 {
             QueryAnswer::Range { items, next, .. } => Ok(!items.is_empty() || next.is_some()),
             _ => Err(unexpected()),
         }

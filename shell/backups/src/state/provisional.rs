@@ -7,7 +7,7 @@ use backup::{
     state_records::{Decision, PendingWrite, PendingWrites, ProvisionalStart, Reservation, Writer},
 };
 use futures_util::future::{BoxFuture, try_join_all};
-use gateway::{NodeHandle, unexpected};
+use gateway::{NodeHandle, Scope, unexpected};
 use keyspace::{
     Command, DecodeError, Outcome,
     provisional::{
@@ -15,7 +15,6 @@ use keyspace::{
     },
 };
 use node::{
-    Op, ReplyBody, Request,
     backup::ShardView,
     degrade::{Lookup, LookupAnswer, stored_disk, stored_writes},
 };
@@ -90,11 +89,9 @@ pub fn export_pending<'a>(
     Box::pin(async move {
         let (mut pending, mut after) = (PendingWrites::default(), None);
         loop {
-            let request = Request::new(keyspace, Op::Provisional(Lookup::Pending { shard, after }));
-            let ReplyBody::Lookup(answer) = node.request(request, time_limit).await?.body else {
-                return Err(unexpected());
-            };
-            let LookupAnswer::Pending { writes, more, disk } = *answer else { return Err(unexpected()) };
+            let (answer, _) =
+                node.look_up(Scope::new(keyspace, time_limit), Lookup::Pending { shard, after }).await?;
+            let LookupAnswer::Pending { writes, more, disk } = answer else { return Err(unexpected()) };
             writes.iter().for_each(|write| pending.push(pending_write(write)));
             after = writes.last().filter(|_| more).map(|write| write.id);
             if after.is_none() {

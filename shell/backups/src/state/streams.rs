@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use backup::{Kind, Section};
 use futures_util::future::join_all;
 use gateway::unexpected;
-use keyspace::{Command, Outcome, Query, QueryAnswer};
+use keyspace::{Command, Outcome};
 use node::{FactOp, backup::ShardView};
 use stream::{Answer, BlockRun, Change, ChangeResult, Refusal, RestoreStep};
 use tokio::time::{Instant, sleep};
@@ -114,9 +114,8 @@ async fn restore_blocks(target: &Target<'_>, runs: &[BlockRun]) -> Result<(), Pr
 
 async fn restored_bytes(target: &Target<'_>, run: &BlockRun) -> Result<Option<u64>, Problem> {
     let query = stream::Query::Restored { at: run.at.clone(), segment_end: run.segment_end };
-    match target.query(Query::Stream(query), Read::Strong).await? {
-        QueryAnswer::Stream { result: Ok(Answer::Restored(bytes)), .. } => Ok(bytes),
-        QueryAnswer::Stream { result: Err(refusal), .. } => Err(refusal.into()),
+    match target.node.query_streams(target.reading(Read::Strong), query).await?.0? {
+        Answer::Restored(bytes) => Ok(bytes),
         _ => Err(unexpected()),
     }
 }
