@@ -22,8 +22,8 @@ pub struct VerifiedBackup {
     pub contents: Contents,
     /// Further facts about each keyspace, by its name.
     pub details: BTreeMap<String, KeyspaceDetails>,
-    /// Whether the backup has sections of the whole cluster.
-    pub has_cluster_state: bool,
+    /// The cluster version that the sections of the whole cluster need; `None` without such sections.
+    pub cluster_state_version: Option<u32>,
 }
 
 /// The facts about a keyspace's backup that a restore needs before it begins.
@@ -33,8 +33,8 @@ pub struct KeyspaceDetails {
     pub streams: BTreeSet<String>,
     /// Names of the consumer groups.
     pub groups: BTreeSet<String>,
-    /// The newest format of a section.
-    pub format: u32,
+    /// The cluster version that the sections need.
+    pub cluster_version: u32,
     /// Size of all sections in bytes.
     pub bytes: u64,
     /// The amounts that pending writes take from reservations.
@@ -44,12 +44,15 @@ pub struct KeyspaceDetails {
 impl VerifiedBackup {
     /// Adds a section that the totals have accepted.
     fn add(&mut self, LocatedSection { section, bytes, .. }: &LocatedSection) {
-        self.has_cluster_state |= section.kind().is_cluster();
+        if section.kind().is_cluster() {
+            self.cluster_state_version =
+                self.cluster_state_version.max(Some(section.kind().cluster_version()));
+        }
         let Some(keyspace) = self.contents.keyspaces.last().filter(|_| !self.contents.is_whole()) else {
             return;
         };
         let details = self.details.entry(keyspace.name.clone()).or_default();
-        details.format = details.format.max(section.kind().format());
+        details.cluster_version = details.cluster_version.max(section.kind().cluster_version());
         details.bytes += bytes.len() as u64;
         match section.kind() {
             Kind::Streams => {

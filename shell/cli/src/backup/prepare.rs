@@ -67,11 +67,11 @@ struct Restrictions {
 pub async fn prepare(
     target: &Target,
     wanted: &[KeyspaceRestore<'_>],
-    has_cluster_state: bool,
+    cluster_state_version: Option<u32>,
 ) -> Result<Vec<String>, Failure> {
     let client = target.client();
     let (known, nodes) = keyspaces(client, false).await?;
-    check_version(client, wanted, has_cluster_state).await?;
+    check_version(client, wanted, cluster_state_version).await?;
     let restrictions = Restrictions::of(client).await?;
     let mut plans = Vec::new();
     for wanted in wanted {
@@ -250,23 +250,13 @@ impl Restrictions {
 async fn check_version(
     client: &Client,
     wanted: &[KeyspaceRestore<'_>],
-    has_cluster_state: bool,
+    cluster_state_version: Option<u32>,
 ) -> Result<(), Failure> {
     let needs = wanted.iter().map(|KeyspaceRestore { content, details, name }| {
-        let has_records =
-            content.shards.iter().any(|shard| shard.redis.collections + shard.redis.deadlines > 0);
-        let of_sections = if has_records {
-            Feature::Pages.since()
-        } else if details.format > 1 {
-            Feature::CompleteRestores.since()
-        } else {
-            versions::FIRST
-        };
         let of_contract = content.contract.cluster_version().max(content.contract.restore_version());
-        (of_contract.max(of_sections), format!("keyspace {name}"))
+        (of_contract.max(details.cluster_version), format!("keyspace {name}"))
     });
-    let of_cluster =
-        has_cluster_state.then(|| (Feature::CompleteRestores.since(), "the restore of users".to_owned()));
+    let of_cluster = cluster_state_version.map(|version| (version, "the restore of users".to_owned()));
     let Some((needed, subject)) = needs.chain(of_cluster).max() else { return Ok(()) };
     let mut version = cluster_version(client).await?;
     if version < needed {

@@ -70,8 +70,9 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
     let only = args.connection.named_keyspace();
     let id = verified.contents.start.as_ref().map(|start| start.id.clone()).unwrap_or_default();
     let target = Target::new(client, &id, args.replace);
-    let mut notes = prepare(&target, &chosen, verified.has_cluster_state && only.is_none()).await?;
-    if verified.has_cluster_state && only.is_some() {
+    let mut notes =
+        prepare(&target, &chosen, verified.cluster_state_version.filter(|_| only.is_none())).await?;
+    if verified.cluster_state_version.is_some() && only.is_some() {
         notes.push(format!("{CLUSTER_STATE_NOUNS} were not restored, since --keyspace selects one keyspace"));
     }
     let caveats = Caveats::of(&verified.contents, only);
