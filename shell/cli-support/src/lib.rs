@@ -15,6 +15,7 @@ pub mod provisional;
 pub mod signals;
 pub mod status;
 pub mod streams;
+pub mod upgrade;
 
 use std::pin::Pin;
 

@@ -8,7 +8,6 @@
 
 mod accounts;
 mod args;
-mod backup;
 mod chaos;
 mod check;
 mod commands;
@@ -29,8 +28,6 @@ mod plan;
 mod probe;
 mod provisional;
 mod recover;
-mod repository;
-mod rewind;
 mod server_command;
 mod status;
 mod streams;
@@ -147,7 +144,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Pipeline(args) => erased(pipeline::run(args, json)).await,
         Command::Watch(args) => erased(watch::run(args, json)).await,
         Command::Compact(args) => erased(watch::compact(args, json)).await,
-        Command::Rewind(args) => erased(rewind::run(args, json)).await,
+        Command::Rewind(args) => backup_commands::rewind(args, json).await,
         Command::Defragment(args) => erased(defragment::run(&args.connection, json)).await,
         Command::LostWrites(args) => erased(lost::run(args, json)).await,
         Command::Node(args) => erased(nodes::run(args.command, json)).await,
@@ -162,9 +159,9 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Stream(args) => erased(streams::run(args.command, json)).await,
         Command::Import(args) => transfer::import(args, json).await,
         Command::Export(args) => transfer::export(&args, given.expected_data(&args), json).await,
-        Command::Backup(args) => erased(backup::run(args, json)).await,
-        Command::Restore(args) => erased(backup::restore(args, json)).await,
-        Command::Repository(args) => erased(repository::run(args.command, json)).await,
+        Command::Backup(args) => backup_commands::backup(args, json).await,
+        Command::Restore(args) => backup_commands::restore(args, json).await,
+        Command::Repository(args) => backup_commands::repository(args.command, json).await,
         Command::Migrate(args) => transfer::migrate(args, json).await,
         Command::Ledger(args) => erased(ledger::run(&args.connection, json)).await,
         Command::Probe(args) => erased(probe::run(&args, json)).await,

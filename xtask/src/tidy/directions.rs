@@ -9,7 +9,7 @@ use super::SourceFile;
 /// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
 /// is its only way to the node. Each API also has only its own protocol. The node and its host know no users. No API
 /// depends on the console, so a changed page rebuilds little. No part of a server can reach the lab's faults.
-const ALLOWED: [(&str, &[&str]); 22] = [
+const ALLOWED: [(&str, &[&str]); 23] = [
     ("quorate-console", &[]),
     ("planner", &[]),
     ("survey", &["planner"]),
@@ -43,6 +43,7 @@ const ALLOWED: [(&str, &[&str]); 22] = [
     ),
     ("lab", &["gateway", "server", "quorate-console", "survey", "cli-support"]),
     ("cli-support", &["survey"]),
+    ("backup-commands", &["cli-support", "server"]),
     ("transfer", &["cli-support", "etcd", "redis"]),
     ("mcp", &["cli-support", "server"]),
     ("supervisor", &["cli-support", "server"]),

@@ -16,7 +16,6 @@ use super::{
     stream::StreamCommand,
 };
 use crate::{
-    backup,
     failure::{Failure, IgnoredOption},
     nodes,
 };
@@ -200,7 +199,7 @@ impl GivenOptions {
             Command::Restore(args) if args.dry_run => {
                 [rule(&HTTP, only_file), rule(&["replace"], only_file)].concat()
             }
-            Command::Backup(_) | Command::Restore(_) => self.waits(backup::PATIENCE),
+            Command::Backup(_) | Command::Restore(_) => self.waits(backup_commands::PATIENCE),
             Command::Export(args) if args.etcd_snapshot.is_none() => {
                 rule(&ETCD, "the option applies only to --etcd-snapshot")
             }

@@ -1,7 +1,6 @@
 //! The command line as types: the commands, their flags, and the text that `--help` shows. A command with a crate of
 //! its own has its flags there.
 
-mod backup;
 mod chaos;
 mod check;
 mod cluster;
@@ -22,8 +21,6 @@ mod plan;
 mod probe;
 pub mod provisional;
 mod recover;
-mod repository;
-mod rewind;
 pub mod stream;
 mod style;
 mod txn;
@@ -32,7 +29,6 @@ mod users;
 pub mod value;
 mod watch;
 
-pub use backup::{Backup, BackupLocation, BackupRead, Restore};
 pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun};
 pub use check::Check;
 pub use cli_support::args::*;
@@ -59,16 +55,13 @@ pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleComma
 pub use plan::Plan;
 pub use probe::Probe;
 pub use recover::{RecoverArgs, RecoverCommand};
-pub use repository::{
-    CheckRepository, PruneRepository, RepositoryAccess, RepositoryArgs, RepositoryCommand, RepositoryLocation,
-};
-pub use rewind::Rewind;
 pub use txn::{Pipeline, Txn};
 pub use upgrade::{UpgradeArgs, UpgradeCommand};
 pub use users::{CreateToken, Named, OfUser, SetUser, TokenCommand, UserCommand, UserFields, UserRoles};
 pub use value::ValueArgs;
 pub use watch::{Compact, Watch};
 
+use backup_commands::args::{Backup, RepositoryArgs, Restore, Rewind};
 use bench::Bench;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;

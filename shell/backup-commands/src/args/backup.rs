@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use ::repository::BackupId;
 use clap::{Args, ValueEnum};
+use cli_support::args::{Connection, units};
+use repository::BackupId;
 
-use super::{Connection, RepositoryAccess, units};
+use super::RepositoryAccess;
 
 const TIMEOUT_HELP: &str =
     "Give up a request after this many milliseconds, but not before a minute has passed";

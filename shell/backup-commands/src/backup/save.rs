@@ -5,9 +5,15 @@ use std::{
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
-use ::repository::{Recipients, Summary};
 use backup::{Contents, FORMAT, Kind, Section, Start};
+use cli_support::{
+    failure::{Failure, note},
+    output::{say, tell},
+    progress::Progress,
+    provisional::words::counted,
+};
 use indicatif::HumanBytes;
+use repository::{Recipients, Summary};
 use serde_json::json;
 
 use super::{
@@ -19,13 +25,7 @@ use super::{
     output::{Destination, Output, WrittenBackup},
     stopped::StoppedSource,
 };
-use crate::{
-    args::{Backup, BackupRead},
-    failure::{Failure, note},
-    output::{say, tell},
-    progress::Progress,
-    provisional::words::counted,
-};
+use crate::args::{Backup, BackupRead};
 
 /// Number of times that an encrypted file is begun. Such a file cannot be rewound when a node fails.
 const ATTEMPTS_MAX: u32 = 3;

@@ -1,11 +1,13 @@
 //! The data that a backup lacks, or may lack. The backup records it, so all commands name it in the same words.
 
 use backup::{Contents, Omission, Start, inventory::GAPS};
-use cli_support::streams::{NAMES_MAX, name_list};
+use cli_support::{
+    failure::note,
+    provisional::words::counted,
+    streams::{NAMES_MAX, name_list},
+};
 use serde::Serialize;
 use serde_json::{Value, json};
-
-use crate::{failure::note, provisional::words::counted};
 
 /// The kind of omission for all data outside of keyspaces.
 pub const CLUSTER_STATE: &str = "cluster_state";

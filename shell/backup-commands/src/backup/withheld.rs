@@ -10,11 +10,10 @@ use backup::{
     KeyspaceContent, Kind, Section, SectionBuilder,
     state_records::{PendingWrite, ProvisionalEnd, Reservation},
 };
+use cli_support::output::readable;
 use keyspace::provisional::Write;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
-
-use crate::output::readable;
 
 /// Bytes of a key that are escaped in a command. The shell and the parser of options interpret no other byte.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b':').remove(b'-');

@@ -6,7 +6,11 @@ use std::{
 };
 
 use backup::{FORMAT, Omission, Section, state_records::PendingWrites};
-use cli_support::streams::{group_names, stream_names};
+use cli_support::{
+    client::{Call, only},
+    failure::{Exit, Failure},
+    streams::{group_names, stream_names},
+};
 use quorate::{
     Client, Read,
     api::nodes::{Membership, Node},
@@ -22,10 +26,6 @@ use super::{
     output::Output,
     parts::{ShardCopier, ShardRequest, address_of, read_all},
     selected,
-};
-use crate::{
-    client::{Call, only},
-    failure::{Exit, Failure},
 };
 
 /// Time limit of a request without which the backup can continue.

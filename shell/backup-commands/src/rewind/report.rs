@@ -1,6 +1,11 @@
 //! The output of a rewind: its differences, its plan, the skipped keys, and the commands that continue and undo it.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use cli_support::{
+    args::units::rfc3339,
+    failure::note,
+    output::{readable, readable_bytes, say, with_fields},
+};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use quorate::api::{
     binary::Text,
@@ -9,11 +14,7 @@ use quorate::api::{
 use serde_json::{Value, json};
 
 use super::revisions::{ShardSpan, list};
-use crate::{
-    args::{Rewind, units::rfc3339},
-    failure::note,
-    output::{readable, readable_bytes, say, with_fields},
-};
+use crate::args::Rewind;
 
 /// The bytes of a prefix that a printed command encodes.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b':').remove(b'-');

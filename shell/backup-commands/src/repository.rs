@@ -2,16 +2,17 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use ::repository::{BackupInfo, CheckOptions, CheckReport, PruneOptions, Repository, Step};
-use comfy_table::{Table, presets};
-use serde_json::json;
-
-use crate::{
-    args::{CheckRepository, PruneRepository, RepositoryCommand, RepositoryLocation},
+use cli_support::{
     failure::{Failure, note},
     output::{readable_bytes, say},
     progress::Progress,
+    provisional::words::counted,
 };
+use comfy_table::{Table, presets};
+use repository::{BackupInfo, CheckOptions, CheckReport, PruneOptions, Repository, Step};
+use serde_json::json;
+
+use crate::args::{CheckRepository, PruneRepository, RepositoryCommand, RepositoryLocation};
 
 /// Runs `quorate repository`.
 ///
@@ -142,10 +143,6 @@ async fn prune(args: PruneRepository, json: bool) -> Result<(), Failure> {
         note(&format!("no piece is deleted while backup {id} is running"), Some(next_step));
     }
     Ok(())
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// A progress bar that appears once the number of pieces is known.

@@ -2,14 +2,13 @@
 
 use backup::{End, KeyspaceContent, Kind, Section, Shard};
 use bytes::Bytes;
-use quorate::{Client, Condition, api::backup::SectionRestored};
-use tokio::task::JoinSet;
-use types::Contract;
-
-use crate::{
+use cli_support::{
     client::{BulkKeyspace, Call, CallError, for_long_requests},
     failure::Failure,
 };
+use quorate::{Client, Condition, api::backup::SectionRestored};
+use tokio::task::JoinSet;
+use types::Contract;
 
 /// Keys that are removed concurrently.
 const AT_ONCE: usize = 64;

@@ -1,12 +1,10 @@
 //! SIGINT and SIGTERM as errors, so that a command can clean up and say how far it came.
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
-
-use crate::failure::Failure;
+use cli_support::{failure::Failure, signals::StopSignals};
 
 /// A listener for both signals. The default value leaves the signals their usual effect.
 #[derive(Default)]
-pub struct Interruption(Option<(Signal, Signal)>);
+pub struct Interruption(Option<StopSignals>);
 
 impl Interruption {
     /// Begins to listen. From now on, the signals no longer end the process.
@@ -14,7 +12,7 @@ impl Interruption {
     /// # Errors
     /// If the operating system refuses.
     pub fn listen() -> Result<Interruption, Failure> {
-        Ok(Interruption(Some((signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?))))
+        Ok(Interruption(Some(StopSignals::listen()?)))
     }
 
     /// Runs `work` until it ends, or a signal has arrived.
@@ -22,11 +20,10 @@ impl Interruption {
     /// # Errors
     /// If `work` fails, or is interrupted.
     pub async fn guard<T>(&mut self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        let Some((interrupt, terminate)) = &mut self.0 else { return work.await };
+        let Some(signals) = &mut self.0 else { return work.await };
         tokio::select! {
             biased;
-            _ = interrupt.recv() => Err(Failure::error("interrupted")),
-            _ = terminate.recv() => Err(Failure::error("terminated")),
+            cause = signals.next() => Err(Failure::error(cause)),
             result = work => result,
         }
     }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use backup::{Omission, Section};
+use cli_support::failure::Failure;
 use server::offline::{OfflineError, StoppedCopy};
 use tokio::{runtime::Handle, task::block_in_place};
 
@@ -16,7 +17,6 @@ use super::{
     output::Output,
     selected,
 };
-use crate::failure::Failure;
 
 /// The selected data of a stopped node.
 pub struct StoppedSource {

@@ -7,12 +7,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ::repository::{EncryptingWriter, Recipients};
 use backup::{End, Kind, Section};
+use cli_support::failure::Failure;
+use repository::{EncryptingWriter, Recipients};
 use tempfile::NamedTempFile;
 use xxhash_rust::xxh3::Xxh3;
-
-use crate::failure::Failure;
 
 /// An unfinished backup file.
 pub struct BackupFile {

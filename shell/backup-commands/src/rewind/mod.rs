@@ -8,6 +8,13 @@ mod revisions;
 
 use std::io::{self, IsTerminal, Write};
 
+use cli_support::{
+    client::{Call, CallError},
+    failure::{Exit, Failure},
+    output::{say, tell},
+    progress::Progress,
+    provisional::words::counted,
+};
 use quorate::{
     Keyspace,
     api::rewind::{KeyDifference, REWIND_KEYS_MAX, RewindRequest},
@@ -16,14 +23,7 @@ use report::{Action, Plan, Printer, SkipReason};
 use revisions::ShardSpan;
 use serde_json::json;
 
-use crate::{
-    args::Rewind,
-    client::{Call, CallError},
-    failure::{Exit, Failure},
-    output::{say, tell},
-    progress::Progress,
-    provisional::words::counted,
-};
+use crate::args::Rewind;
 
 /// Number of differences that are printed before the question. `--dry-run` and `--json` print all.
 const SHOWN_MAX: u64 = 40;

@@ -4,6 +4,12 @@ use std::time::Instant;
 
 use backup::{Kind, LocatedSection, Shard};
 use bytes::Bytes;
+use cli_support::{
+    failure::{Failure, note},
+    output::say,
+    progress::Progress,
+    provisional::words::{command, counted},
+};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -17,13 +23,7 @@ use super::{
     target::Target,
     withheld::{WithheldAmount, has_reconciled_spends},
 };
-use crate::{
-    args::Restore,
-    failure::{Failure, note},
-    output::say,
-    progress::Progress,
-    provisional::words::{command, counted},
-};
+use crate::args::Restore;
 
 /// Result of a section that was sent concurrently.
 struct SectionResult {

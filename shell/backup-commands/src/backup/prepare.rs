@@ -6,7 +6,13 @@
 use std::time::Duration;
 
 use backup::KeyspaceContent;
-use cli_support::streams::{group_names, name_list, stream_names};
+use cli_support::{
+    client::{Call, only},
+    failure::{Exit, Failure},
+    provisional::words::counted,
+    streams::{group_names, name_list, stream_names},
+    upgrade,
+};
 use quorate::{
     Client,
     api::access::{EVERY_KEYSPACE, Identity, Protection},
@@ -16,12 +22,6 @@ use tokio::time::{sleep, timeout};
 use types::{Contract, ErrorCode, Feature, versions};
 
 use super::{check::KeyspaceDetails, keyspaces, target::Target};
-use crate::{
-    client::{Call, only},
-    failure::{Exit, Failure},
-    provisional::words::counted,
-    upgrade,
-};
 
 /// Time for the nodes to learn of a cluster version that was just raised.
 const LAG_PAUSE: Duration = Duration::from_secs(1);

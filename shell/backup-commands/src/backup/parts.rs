@@ -11,6 +11,10 @@ use backup::{
     state_records::PendingWrites,
 };
 use bytes::Bytes;
+use cli_support::{
+    client::{CallError, is_temporary, over, pause},
+    failure::Failure,
+};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use quorate::{
@@ -26,10 +30,6 @@ use super::{
     PATIENCE,
     output::{Output, SectionFailure},
     voters::Voters,
-};
-use crate::{
-    client::{CallError, is_temporary, over, pause},
-    failure::Failure,
 };
 
 /// Silence after which a connection counts as lost.

@@ -6,12 +6,12 @@ use backup::{
     Contents, Kind, LocatedSection, ShardContent,
     stream_records::{GroupRecord, StreamCounts, StreamRecord},
 };
+use cli_support::{failure::Failure, output::say, progress::Progress, provisional::words::counted};
 use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
 use super::{caveats::Caveats, input::Input, withheld::PendingDraws};
-use crate::{failure::Failure, output::say, progress::Progress, provisional::words::counted};
 
 /// A backup that was read to its end without an error.
 #[derive(Default)]

@@ -6,10 +6,11 @@ use std::{
     path::Path,
 };
 
-use ::repository::{ENCRYPTED_PREFIX_BYTES, Identities, Reader, Selector, StoredBackup, is_encrypted};
 use backup::{Damage, LocatedSection, Sections};
+use cli_support::failure::Failure;
+use repository::{ENCRYPTED_PREFIX_BYTES, Identities, Reader, Selector, StoredBackup, is_encrypted};
 
-use crate::{args::BackupLocation, failure::Failure};
+use crate::args::BackupLocation;
 
 /// Size of one read from a file.
 const READ_BYTES: usize = 1024 * 1024;

@@ -3,8 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{ArgGroup, Args};
-
-use super::{Connection, units};
+use cli_support::args::{Connection, units};
 
 /// `quorate rewind`.
 #[derive(Clone, Debug, Args)]
@@ -53,7 +52,7 @@ pub struct Rewind {
 impl Rewind {
     /// The bytes of the prefix.
     pub fn prefix_bytes(&self) -> Vec<u8> {
-        let text = super::bytes_of(&self.prefix);
+        let text = cli_support::args::bytes_of(&self.prefix);
         if self.percent { percent_encoding::percent_decode(&text).collect() } else { text }
     }
 }

@@ -1,13 +1,14 @@
 //! The revisions between which each shard is rewound.
 
-use quorate::{Keyspace, api::rewind::RevisionAtTime};
-
-use crate::{
-    args::{Rewind, units::rfc3339},
+use cli_support::{
+    args::units::rfc3339,
     client::{Call, CallError},
     failure::{Failure, note},
     provisional::words::counted,
 };
+use quorate::{Keyspace, api::rewind::RevisionAtTime};
+
+use crate::args::Rewind;
 
 /// The two revisions of one shard.
 #[derive(Clone, Copy, Debug)]

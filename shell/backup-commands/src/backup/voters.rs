@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use cli_support::{
+    client::Call,
+    failure::{Exit, Failure},
+};
 use quorate::{
-    Client,
+    Client, Read,
     api::nodes::{Membership, Node},
 };
 
 use super::PATIENCE;
-use crate::{
-    failure::{Exit, Failure},
-    nodes,
-};
 
 /// Interval at which a backup asks whether the voters have stopped changing.
 const POLL_EVERY: Duration = Duration::from_millis(200);
@@ -32,7 +32,7 @@ impl Voters {
     pub async fn settled(client: &Client) -> Result<Voters, Failure> {
         let began = Instant::now();
         loop {
-            let mut listed = nodes::current(client).await?;
+            let mut listed = client.nodes().read(Read::Strong).send().await?.into_result();
             listed.nodes.retain(|node| node.membership == Membership::Voter);
             // While data moves, all voters are changing. A single voter may only be waiting for its successor.
             if listed.nodes.iter().any(|voter| !voter.changing) {

@@ -1,10 +1,8 @@
 //! Flags of `quorate repository`, and the flags with which other commands reach a repository.
 
-use ::repository::{BackupId, Options, Repository};
 use clap::{Args, Subcommand};
-
-use super::units;
-use crate::failure::Failure;
+use cli_support::{args::units, failure::Failure};
+use repository::{BackupId, Options, Repository};
 
 /// Access to a repository.
 #[derive(Clone, Debug, Args)]

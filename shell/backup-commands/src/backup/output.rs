@@ -5,14 +5,15 @@ use std::{
     path::PathBuf,
 };
 
-use ::repository::{Committed, Recipients, Repository, Summary, Writer};
 use backup::{
     Contents, Damage, Kind, LocatedSection, Section, Start, preamble_of,
     stream_records::{DIGEST_BYTES, Segment},
 };
+use cli_support::{failure::Failure, progress::Progress};
+use repository::{Committed, Recipients, Repository, Summary, Writer};
 
 use super::file::{BackupFile, FilePosition};
-use crate::{args::Backup, failure::Failure, progress::Progress};
+use crate::args::Backup;
 
 /// The place to which a backup is written.
 pub enum Destination {
@@ -92,7 +93,7 @@ pub struct Mark {
 
 enum SinkPosition {
     File(Box<FilePosition>),
-    Repository(::repository::Mark),
+    Repository(repository::Mark),
 }
 
 /// A complete backup.
@@ -216,7 +217,7 @@ impl<'a> Output<'a> {
 }
 
 /// Adds a verified section to a repository, which keeps the batches of each closed segment apart.
-async fn store(writer: &mut Writer, found: &LocatedSection) -> Result<(), ::repository::Error> {
+async fn store(writer: &mut Writer, found: &LocatedSection) -> Result<(), repository::Error> {
     let segment = match found.section.kind() {
         Kind::Batches => return writer.batches(&found.bytes).await,
         Kind::Segment => found.section.record::<Segment>().expect("the section was verified"),

@@ -21,10 +21,11 @@ mod withheld;
 
 use std::time::Duration;
 
+use cli_support::{client::Call, failure::Failure};
 use quorate::{Client, Read};
 use types::Contract;
 
-use crate::{args::Backup, client::Call, failure::Failure};
+use crate::args::Backup;
 
 pub use restore::run as restore;
 
@@ -58,8 +59,8 @@ async fn keyspaces(client: &Client, is_eventual: bool) -> Result<(Vec<ExistingKe
     let call = if is_eventual { client.keyspaces().read(Read::Eventual) } else { client.keyspaces() };
     let found = call.send().await?.into_result();
     let known = found.keyspaces.into_iter().map(|keyspace| {
-        let contract = crate::keyspaces::contract_of(&keyspace.contract).map_err(|failure| {
-            Failure::error(format!("the contract of keyspace {:?} is invalid: {failure}", keyspace.name))
+        let contract = serde_json::from_value(serde_json::json!(keyspace.contract)).map_err(|error| {
+            Failure::error(format!("the contract of keyspace {:?} is invalid: {error}", keyspace.name))
                 .next("use a binary of the cluster's release")
         })?;
         Ok(ExistingKeyspace { name: keyspace.name, contract })

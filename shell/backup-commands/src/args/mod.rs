@@ -1,0 +1,11 @@
+//! The flags of the commands.
+
+mod backup;
+mod repository;
+mod rewind;
+
+pub use self::backup::{Backup, BackupLocation, BackupRead, Restore};
+pub use self::repository::{
+    CheckRepository, PruneRepository, RepositoryAccess, RepositoryArgs, RepositoryCommand, RepositoryLocation,
+};
+pub use self::rewind::Rewind;

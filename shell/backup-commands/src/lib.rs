@@ -1,0 +1,32 @@
+//! The commands that save data and bring it back. The crate `backups` is the nodes' part.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod args;
+mod backup;
+mod repository;
+mod rewind;
+
+use cli_support::CommandFuture;
+
+pub use self::backup::PATIENCE;
+
+/// Runs `quorate backup`.
+pub fn backup(args: args::Backup, json: bool) -> CommandFuture<'static> {
+    Box::pin(backup::run(args, json))
+}
+
+/// Runs `quorate restore`.
+pub fn restore(args: args::Restore, json: bool) -> CommandFuture<'static> {
+    Box::pin(backup::restore(args, json))
+}
+
+/// Runs `quorate repository`.
+pub fn repository(args: args::RepositoryCommand, json: bool) -> CommandFuture<'static> {
+    Box::pin(repository::run(args, json))
+}
+
+/// Runs `quorate rewind`.
+pub fn rewind(args: args::Rewind, json: bool) -> CommandFuture<'static> {
+    Box::pin(rewind::run(args, json))
+}
