@@ -61,7 +61,7 @@ ci_cargo() {
 # `build TARGET...` builds a part of the step `test`. With one test among the targets, dependencies have the features
 # of that step, and are built only once.
 build() {
-    ci_cargo build --profile test --workspace --test check "$@"
+    ci_cargo build --workspace --test check "$@"
 }
 
 is_installed() {

@@ -2,6 +2,7 @@
 
 use std::{path::Path, process::Command};
 
+mod builds;
 mod defaults;
 mod directions;
 pub mod docs;
@@ -56,6 +57,9 @@ pub fn run(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(guarantees::check(&files));
     findings.extend(limits::check(&files));
     findings.extend(lists::check(&files));
+    let tree = |scope| output(root, "cargo", &[&builds::TREE[..], &[scope]].concat());
+    findings.extend(builds::check_features(&tree("--edges=no-dev")?, &tree("--workspace")?));
+    findings.extend(builds::check_unused_tests(&files));
     findings.sort();
     Ok(findings)
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{SourceFile, defaults, docs, guarantees, layout, lists, marks, metrics, rules};
+use super::{SourceFile, builds, defaults, docs, guarantees, layout, lists, marks, metrics, rules};
 
 fn file(path: &str, text: &str) -> SourceFile {
     SourceFile { path: path.into(), text: text.into() }
@@ -223,4 +223,21 @@ fn a_copy_of_a_list_that_lacks_a_name_is_found() {
 fn a_page_that_the_summary_lacks_is_found() {
     let files = [file(docs::SUMMARY, "- [A](a.md)"), file("docs/a.md", ""), file("docs/b.md", "")];
     assert_eq!(docs::check_summary(&files), ["docs/SUMMARY.md: no line for docs/b.md"]);
+}
+
+#[test]
+fn the_tests_may_add_crates_but_no_features() {
+    assert!(builds::check_features("a [x]\na [x] (*)", "a [x]\nb []").is_empty());
+    assert_eq!(builds::check_features("a [x]", "a [x,y]").len(), 1);
+}
+
+#[test]
+fn a_manifest_turns_off_no_test_that_exists() {
+    let findings = |setting: &str, source: &str| {
+        let manifest = file("a/Cargo.toml", &format!("[package]\n\n[lib]\n{setting} = false\n"));
+        builds::check_unused_tests(&[manifest, file("a/src/lib.rs", source)]).len()
+    };
+    let sources = ["#[cfg(test)]", "//! ```\n//! f();\n//! ```\n", "//! ```text\n//! a\n//! ```\n"];
+    assert_eq!(sources.map(|source| findings("test", source)), [1, 0, 0]);
+    assert_eq!(sources.map(|source| findings("doctest", source)), [0, 1, 0]);
 }
