@@ -13,10 +13,7 @@ use quorate_api::keyspaces::{
     self as api, Keyspace, KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails, Keyspaces,
 };
 use tokio::time::Instant;
-use types::{
-    Contract, ErrorCode, Receipt,
-    contract::{Changes, Collections},
-};
+use types::{Contract, ErrorCode, Receipt, contract::Changes};
 
 use super::{HttpProblem, RequestState, body, conditions, idempotency, options, params, path, receipt};
 use crate::route::{
@@ -229,26 +226,7 @@ fn described(KeyspaceInfo { name, group, version, contract, .. }: KeyspaceInfo) 
 
 /// The settings of a contract that are set.
 pub(crate) fn settings(contract: Contract) -> api::Contract {
-    api::Contract {
-        replication: Some(contract.replication.to_string()),
-        on_partition: Some(contract.on_partition.to_string()),
-        replicas: contract.replicas.map(Some),
-        ack: Some(contract.ack.to_string()),
-        read: Some(contract.read.to_string()),
-        lease_reads: Some(contract.lease_reads),
-        values: Some(contract.values.to_string()),
-        shards: Some(contract.shards),
-        quota_bytes: contract.quota_bytes.map(Some),
-        requests_per_s: contract.requests_per_s.map(Some),
-        idempotency_ttl_s: Some(contract.idempotency_ttl_s),
-        history_ttl_s: Some(contract.history_ttl_s),
-        degrade_after_ms: contract.degrade_after_ms.map(Some),
-        reconcile: contract.reconcile.map(|rule| rule.to_string()),
-        at_least: contract.at_least.map(Some),
-        // Programs of earlier releases reject the field, so its default is left out.
-        collections: (contract.collections != Collections::Whole).then(|| contract.collections.to_string()),
-        unknown: Default::default(),
-    }
+    serde_json::from_value(serde_json::json!(contract)).expect("both types have the same JSON")
 }
 
 fn explained(explanation: planner::Explanation) -> api::Explanation {
@@ -267,7 +245,7 @@ fn explained(explanation: planner::Explanation) -> api::Explanation {
 
 #[cfg(test)]
 mod tests {
-    use types::contract::{OnPartition, Read};
+    use types::contract::{Collections, OnPartition, Read};
 
     use super::*;
 
@@ -284,6 +262,7 @@ mod tests {
             ..Contract::default()
         };
         for contract in [Contract::default(), full.resolved(3)] {
+            assert!(settings(contract).unknown.is_empty());
             let shared = serde_json::to_string(&settings(contract)).unwrap();
             assert_eq!(shared, serde_json::to_string(&contract).unwrap());
         }

@@ -40,11 +40,9 @@ const LISTS: [List; 3] = [
     },
     List {
         entry: "the field of contracts",
-        source: part("core/types/src/contract/mod.rs", "pub struct Contract {", "\n}", "\n    pub *: "),
+        source: part("core/types/src/contract/fields.rs", "\ncontract! {", "\n}", "\n    *: "),
         copies: &[
-            part("core/types/src/contract/parse.rs", "fn set(", "\n    }\n", "\"*\" => "),
             part("shell/api-types/src/keyspaces.rs", "pub struct Contract {", "\n}", "\n    pub *: "),
-            part("shell/cli/src/args/keyspace.rs", "pub struct Fields {", "\n}", "\n    pub *: "),
             part("docs/reference/contracts.md", "\n## Fields", "\n## ", "\n| `*` | "),
         ],
     },

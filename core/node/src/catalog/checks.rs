@@ -107,19 +107,5 @@ pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32, versi
         SYSTEM_KEYSPACE => versions::require("the audit log", Feature::Users.since(), version),
         _ => check_name(name),
     };
-    if let Err(problem) = checked {
-        return Some(problem);
-    }
-    let invalid = |message: String, next_step| {
-        Some(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step))
-    };
-    if let Err(refusal) = contract.check(nodes) {
-        let next_step = format!("change it, for example {}", refusal.changes.join(", "));
-        return invalid(refusal.reason, next_step);
-    }
-    if let Err(problem) = versions::require("the contract", contract.cluster_version(), version) {
-        return Some(problem);
-    }
-    let unsupported = contract.unsupported(nodes)?;
-    invalid(unsupported.to_string(), format!("create it with {} = {}", unsupported.field, unsupported.works))
+    checked.and_then(|()| contract.admit(nodes, version)).err()
 }

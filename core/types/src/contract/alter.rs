@@ -8,17 +8,7 @@ use serde::{
     de::{Error, MapAccess, Visitor},
 };
 
-use super::{Contract, OnPartition, parse::FieldValue};
-
-/// Fields that cannot change after the keyspace was created, each with the reason. `on_partition` can change
-/// between `reject` and `degrade`.
-const FIXED: [(&str, &str); 5] = [
-    ("replication", "each replication protocol stores and orders writes in its own way"),
-    ("on_partition", "a node that is partitioned away would continue with the old setting"),
-    ("replicas", "a keyspace either follows the cluster's size, or keeps its number of replicas"),
-    ("values", "stored values cannot be converted to another type"),
-    ("shards", "keys would have to move between shards, and each shard has revisions of its own"),
-];
+use super::{Contract, FIELDS, OnPartition, parse::FieldValue};
 
 /// New values for some fields of a contract. In JSON and TOML it is a table of them; `null` unsets a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,12 +66,13 @@ impl<'de> Visitor<'de> for Table {
 
 impl Contract {
     /// The first field that prevents a change from this contract to the other, with the reason; `None` if the
-    /// change is allowed.
+    /// change is allowed. `on_partition` can change between `reject` and `degrade`.
     pub fn refuses_change(&self, other: &Contract) -> Option<(&'static str, &'static str)> {
         let accepts = [self, other].iter().any(|contract| contract.on_partition == OnPartition::Accept);
         let other = if accepts { *other } else { Contract { on_partition: self.on_partition, ..*other } };
-        let pairs = self.fields().into_iter().zip(other.fields());
-        let mut changed = pairs.filter(|(ours, theirs)| ours != theirs).map(|((field, _), _)| field);
-        changed.find_map(|field| FIXED.into_iter().find(|(fixed, _)| *fixed == field))
+        FIELDS
+            .iter()
+            .filter(|field| field.differs(self, &other))
+            .find_map(|field| Some((field.name, field.fixed?)))
     }
 }

@@ -3,15 +3,18 @@
 
 mod alter;
 mod check;
+mod fields;
 mod parse;
 mod support;
 
 pub use alter::Changes;
 pub use check::Refusal;
+pub use fields::{Contract, FIELDS, Field, FieldKind};
 pub use support::UnsupportedSetting;
 
 use std::fmt;
 
+use self::parse::{FieldType, FieldValue, UntypedValue};
 use crate::{ErrorCode, Feature, Guarantee, Problem, limits::KEYSPACE_NAME_BYTES_MAX, versions};
 
 /// Defines an enum of settings, each with its name in contracts.
@@ -32,6 +35,18 @@ macro_rules! words {
                 match self {
                     $($name::$variant => $word,)+
                 }
+            }
+        }
+
+        impl FieldType for $name {
+            const KIND: FieldKind = FieldKind::Word(&[$($word),+]);
+
+            fn parse(field: &str, value: UntypedValue) -> Result<$name, String> {
+                parse::word(field, value, &[$($word),+]).map(|index| $name::ALL[index])
+            }
+
+            fn value(self) -> FieldValue {
+                FieldValue::Text(self.name().to_owned())
             }
         }
 
@@ -172,70 +187,6 @@ impl fmt::Display for Read {
     }
 }
 
-/// The guarantees of a keyspace. In JSON and TOML it is a table with the same field names. A missing field has its
-/// default, and an unknown one is an error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Contract {
-    /// Method by which replicas agree.
-    pub replication: Replication,
-    /// Behaviour of a side of a partition without a majority.
-    pub on_partition: OnPartition,
-    /// Number of nodes with a replica; `None`: all nodes of the cluster.
-    pub replicas: Option<u32>,
-    /// Condition for the acknowledgement of writes.
-    pub ack: Ack,
-    /// Default consistency level of reads.
-    pub read: Read,
-    /// Whether a leader with a lease serves strong reads without a round to a majority. Such reads depend on the
-    /// speed of clocks.
-    pub lease_reads: bool,
-    /// Type of the values.
-    pub values: Values,
-    /// Number of independent groups over which the keys are spread.
-    pub shards: u32,
-    /// Largest total size of keys and values in bytes; `None`: no limit.
-    pub quota_bytes: Option<u64>,
-    /// Most client requests per second at each node; `None`: no limit.
-    pub requests_per_s: Option<u32>,
-    /// Time for which the outcome of a request with an idempotency key is kept, in seconds.
-    pub idempotency_ttl_s: u64,
-    /// Shortest time for which a revision can be watched and read, in seconds, unless the group has more newer
-    /// revisions than it keeps.
-    pub history_ttl_s: u64,
-    /// Time without a majority before the keyspace degrades, in milliseconds. Only with [`OnPartition::Degrade`].
-    pub degrade_after_ms: Option<u64>,
-    /// Treatment of provisional writes. Only with [`OnPartition::Degrade`].
-    pub reconcile: Option<Reconcile>,
-    /// Minimum of every counter: operations that lower a counter below it are rejected. Only with
-    /// [`Values::Counter`] and [`Replication::Raft`].
-    pub at_least: Option<u64>,
-    /// Storage of Redis' hashes, sets and sorted sets.
-    pub collections: Collections,
-}
-
-impl Default for Contract {
-    fn default() -> Contract {
-        Contract {
-            replication: Replication::Raft,
-            on_partition: OnPartition::Reject,
-            replicas: None,
-            ack: Ack::Quorum,
-            read: Read::Strong,
-            lease_reads: false,
-            values: Values::Register,
-            shards: 1,
-            quota_bytes: None,
-            requests_per_s: None,
-            idempotency_ttl_s: 24 * 60 * 60,
-            history_ttl_s: 60 * 60,
-            degrade_after_ms: None,
-            reconcile: None,
-            at_least: None,
-            collections: Collections::Whole,
-        }
-    }
-}
-
 /// Default of `degrade_after_ms`, in milliseconds.
 pub const DEGRADE_AFTER_MS_DEFAULT: u64 = 10_000;
 
@@ -265,11 +216,28 @@ impl Contract {
 
     /// The first cluster version whose releases can all keep the contract.
     pub fn cluster_version(&self) -> u32 {
-        if self.collections == Collections::Paged {
-            return Feature::Pages.since();
+        let set = FIELDS.iter().filter(|field| field.differs(self, &Contract::default()));
+        let degrade = (self.on_partition == OnPartition::Degrade).then_some(Feature::Degrade);
+        set.filter_map(|field| field.needs)
+            .chain(degrade)
+            .map(Feature::since)
+            .max()
+            .unwrap_or(versions::FIRST)
+    }
+
+    /// Checks that a cluster of this size and version can keep the contract.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for a contradiction or an unsupported setting, or `UNSUPPORTED_VERSION`.
+    pub fn admit(&self, nodes: u32, version: u32) -> Result<(), Problem> {
+        let invalid =
+            |message, next_step| Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step));
+        if let Err(refusal) = self.check(nodes) {
+            return invalid(refusal.reason, format!("change it, for example {}", refusal.changes.join(", ")));
         }
-        let is_new = self.on_partition == OnPartition::Degrade || self.at_least.is_some();
-        if is_new { Feature::Degrade.since() } else { versions::FIRST }
+        versions::require("the contract", self.cluster_version(), version)?;
+        let Some(setting) = self.unsupported(nodes) else { return Ok(()) };
+        invalid(setting.to_string(), format!("create it with {} = {}", setting.field, setting.works))
     }
 
     /// The lowest cluster version at which a backup can be restored into a keyspace with this contract.
@@ -278,8 +246,8 @@ impl Contract {
     }
 
     /// All fields with their values as text, in the order of the documentation. `None`: the field is not set.
-    pub fn fields(&self) -> [(&'static str, Option<String>); 16] {
-        self.given().map(|(field, value)| (field, value.text()))
+    pub fn fields(&self) -> Vec<(&'static str, Option<String>)> {
+        FIELDS.iter().map(|field| (field.name, (field.get)(self).text())).collect()
     }
 
     /// The fields in which `other` differs, each as `field: this value -> other value`.

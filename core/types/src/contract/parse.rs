@@ -8,7 +8,7 @@ use serde::{
     ser::SerializeMap,
 };
 
-use super::{Ack, Collections, Contract, Copies, OnPartition, Read, Reconcile, Replication, Values};
+use super::{Ack, Contract, Copies, FIELDS, FieldKind, Read, Reconcile};
 
 /// Largest edit distance at which a known word is suggested.
 const GUESS_DISTANCE_MAX: usize = 3;
@@ -18,10 +18,12 @@ const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
 impl Serialize for Contract {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        for (field, value) in self.given().into_iter().filter(|(_, value)| *value != FieldValue::Nothing) {
-            // Releases before cluster version 8 reject this field, even with its default.
-            if field != "collections" || self.collections != Collections::Whole {
-                map.serialize_entry(field, &value)?;
+        for field in
+            FIELDS.iter().filter(|field| field.needs.is_none() || field.differs(self, &Contract::default()))
+        {
+            match (field.get)(self) {
+                FieldValue::Nothing => {}
+                value => map.serialize_entry(field.name, &value)?,
             }
         }
         map.end()
@@ -97,7 +99,7 @@ impl<'de> Deserialize<'de> for FieldValue {
             UntypedValue::Text(text) => Ok(FieldValue::Text(text)),
             UntypedValue::Truth(truth) => Ok(FieldValue::Truth(truth)),
             UntypedValue::Nothing(()) => Ok(FieldValue::Nothing),
-            number => self::number("a field", number).map(FieldValue::Number).map_err(|_| {
+            number => u64::parse("a field", number).map(FieldValue::Number).map_err(|_| {
                 D::Error::custom("a field is a word, a whole number without a sign, true or false, or null")
             }),
         }
@@ -118,126 +120,110 @@ pub(super) enum UntypedValue {
 }
 
 impl Contract {
-    /// All fields with their values, in the order of the documentation.
-    pub(super) fn given(&self) -> [(&'static str, FieldValue); 16] {
-        // Naming every field lets the compiler find a forgotten one.
-        let Contract {
-            replication,
-            on_partition,
-            replicas,
-            ack,
-            read,
-            lease_reads,
-            values,
-            shards,
-            quota_bytes,
-            requests_per_s,
-            idempotency_ttl_s,
-            history_ttl_s,
-            degrade_after_ms,
-            reconcile,
-            at_least,
-            collections,
-        } = *self;
-        let word = |name: &str| FieldValue::Text(name.to_owned());
-        let number = |number: Option<u64>| number.map_or(FieldValue::Nothing, FieldValue::Number);
-        [
-            ("replication", word(replication.name())),
-            ("on_partition", word(on_partition.name())),
-            ("replicas", number(replicas.map(u64::from))),
-            ("ack", word(ack.name())),
-            ("read", word(&read.to_string())),
-            ("lease_reads", FieldValue::Truth(lease_reads)),
-            ("values", word(values.name())),
-            ("shards", number(Some(shards.into()))),
-            ("quota_bytes", number(quota_bytes)),
-            ("requests_per_s", number(requests_per_s.map(u64::from))),
-            ("idempotency_ttl_s", number(Some(idempotency_ttl_s))),
-            ("history_ttl_s", number(Some(history_ttl_s))),
-            ("degrade_after_ms", number(degrade_after_ms)),
-            ("reconcile", reconcile.map_or(FieldValue::Nothing, |rule| word(rule.name()))),
-            ("at_least", number(at_least)),
-            ("collections", word(collections.name())),
-        ]
-    }
-
     /// Sets a field from a value of any type.
-    pub(super) fn set(&mut self, field: &str, value: UntypedValue) -> Result<(), String> {
-        match field {
-            "replication" => self.replication = word(field, value, Replication::ALL, Replication::name)?,
-            "on_partition" => self.on_partition = word(field, value, OnPartition::ALL, OnPartition::name)?,
-            "replicas" => self.replicas = optional(value, |value| small(field, value))?,
-            "ack" => self.ack = word(field, value, Ack::ALL, Ack::name)?,
-            "read" => self.read = read(value)?,
-            "lease_reads" => self.lease_reads = truth(field, value)?,
-            "values" => self.values = word(field, value, Values::ALL, Values::name)?,
-            "shards" => self.shards = small(field, value)?,
-            "quota_bytes" => self.quota_bytes = optional(value, |value| number(field, value))?,
-            "requests_per_s" => self.requests_per_s = optional(value, |value| small(field, value))?,
-            "idempotency_ttl_s" => self.idempotency_ttl_s = number(field, value)?,
-            "history_ttl_s" => self.history_ttl_s = number(field, value)?,
-            "degrade_after_ms" => self.degrade_after_ms = optional(value, |value| number(field, value))?,
-            "reconcile" => {
-                let rule = |value| word(field, value, Reconcile::ALL, Reconcile::name);
-                self.reconcile = optional(value, rule)?;
-            }
-            "collections" => self.collections = word(field, value, Collections::ALL, Collections::name)?,
-            "at_least" => self.at_least = optional(value, |value| number(field, value))?,
-            _ => {
-                let known = Contract::default().fields().map(|(name, _)| name);
-                let (guess, known) = (nearest(field, &known), known.join(", "));
-                return Err(format!("unknown field {field:?}{guess}; the fields are {known}"));
-            }
+    pub(super) fn set(&mut self, name: &str, value: UntypedValue) -> Result<(), String> {
+        if let Some(field) = FIELDS.iter().find(|field| field.name == name) {
+            return (field.set)(self, value);
         }
-        Ok(())
+        let known: Vec<&str> = FIELDS.iter().map(|field| field.name).collect();
+        Err(format!("unknown field {name:?}{}; the fields are {}", nearest(name, &known), known.join(", ")))
     }
 }
 
-/// The value of an optional field; JSON's `null` unsets it.
-fn optional<T>(
-    value: UntypedValue,
-    parse: impl Fn(UntypedValue) -> Result<T, String>,
-) -> Result<Option<T>, String> {
-    match value {
-        UntypedValue::Nothing(()) => Ok(None),
-        value => parse(value).map(Some),
-    }
+/// A type that a field of a contract can have.
+pub(super) trait FieldType: Sized {
+    const KIND: FieldKind;
+
+    /// Parses a value. An error names `field`.
+    fn parse(field: &str, value: UntypedValue) -> Result<Self, String>;
+
+    fn value(self) -> FieldValue;
 }
 
-fn number(field: &str, value: UntypedValue) -> Result<u64, String> {
-    match value {
-        UntypedValue::Number(value) => Ok(value),
-        UntypedValue::Fraction(value) if value.fract() == 0.0 && (0.0..=EXACT_MAX).contains(&value) => {
-            Ok(value as u64)
+/// JSON's `null` unsets an optional field.
+impl<T: FieldType> FieldType for Option<T> {
+    const KIND: FieldKind = T::KIND;
+
+    fn parse(field: &str, value: UntypedValue) -> Result<Option<T>, String> {
+        match value {
+            UntypedValue::Nothing(()) => Ok(None),
+            value => T::parse(field, value).map(Some),
         }
-        _ => Err(format!("{field} must be a whole number, without a sign")),
+    }
+
+    fn value(self) -> FieldValue {
+        self.map_or(FieldValue::Nothing, T::value)
     }
 }
 
-fn small(field: &str, value: UntypedValue) -> Result<u32, String> {
-    u32::try_from(number(field, value)?).map_err(|_| format!("{field} must be a number below 4294967296"))
-}
+impl FieldType for u64 {
+    const KIND: FieldKind = FieldKind::Number(u64::MAX);
 
-fn truth(field: &str, value: UntypedValue) -> Result<bool, String> {
-    match value {
-        UntypedValue::Truth(truth) => Ok(truth),
-        _ => Err(format!("{field} must be true or false")),
+    fn parse(field: &str, value: UntypedValue) -> Result<u64, String> {
+        match value {
+            UntypedValue::Number(value) => Ok(value),
+            UntypedValue::Fraction(value) if value.fract() == 0.0 && (0.0..=EXACT_MAX).contains(&value) => {
+                Ok(value as u64)
+            }
+            _ => Err(format!("{field} must be a whole number, without a sign")),
+        }
+    }
+
+    fn value(self) -> FieldValue {
+        FieldValue::Number(self)
     }
 }
 
-fn word<T: Copy>(
-    field: &str,
-    value: UntypedValue,
-    all: &[T],
-    name: fn(T) -> &'static str,
-) -> Result<T, String> {
-    let names: Vec<&str> = all.iter().map(|value| name(*value)).collect();
+impl FieldType for u32 {
+    const KIND: FieldKind = FieldKind::Number(u32::MAX as u64);
+
+    fn parse(field: &str, value: UntypedValue) -> Result<u32, String> {
+        u32::try_from(u64::parse(field, value)?)
+            .map_err(|_| format!("{field} must be a number below 4294967296"))
+    }
+
+    fn value(self) -> FieldValue {
+        FieldValue::Number(self.into())
+    }
+}
+
+impl FieldType for bool {
+    const KIND: FieldKind = FieldKind::Truth;
+
+    fn parse(field: &str, value: UntypedValue) -> Result<bool, String> {
+        match value {
+            UntypedValue::Truth(truth) => Ok(truth),
+            _ => Err(format!("{field} must be true or false")),
+        }
+    }
+
+    fn value(self) -> FieldValue {
+        FieldValue::Truth(self)
+    }
+}
+
+impl FieldType for Read {
+    const KIND: FieldKind = FieldKind::ReadLevel;
+
+    fn parse(field: &str, value: UntypedValue) -> Result<Read, String> {
+        match value {
+            UntypedValue::Text(text) => read_word(&text),
+            _ => Err(format!("{field} must be one of {}", READS.join(", "))),
+        }
+    }
+
+    fn value(self) -> FieldValue {
+        FieldValue::Text(self.to_string())
+    }
+}
+
+/// The index of a value among the words that its field allows.
+pub(super) fn word(field: &str, value: UntypedValue, names: &[&str]) -> Result<usize, String> {
     let UntypedValue::Text(text) = value else {
         return Err(format!("{field} must be one of {}", names.join(", ")));
     };
-    let found = all.iter().copied().find(|value| name(*value) == text);
-    found.ok_or_else(|| {
-        format!("{field} cannot be {text:?}{}; it is one of {}", nearest(&text, &names), names.join(", "))
+    names.iter().position(|name| *name == text).ok_or_else(|| {
+        format!("{field} cannot be {text:?}{}; it is one of {}", nearest(&text, names), names.join(", "))
     })
 }
 
@@ -246,7 +232,7 @@ impl FromStr for Ack {
 
     /// Parses the name in contracts.
     fn from_str(text: &str) -> Result<Ack, String> {
-        word("ack", UntypedValue::Text(text.into()), Ack::ALL, Ack::name)
+        Ack::parse("ack", UntypedValue::Text(text.into()))
     }
 }
 
@@ -255,7 +241,7 @@ impl FromStr for Copies {
 
     /// Parses the name in requests.
     fn from_str(text: &str) -> Result<Copies, String> {
-        word("copies", UntypedValue::Text(text.into()), Copies::ALL, Copies::name)
+        Copies::parse("copies", UntypedValue::Text(text.into()))
     }
 }
 
@@ -264,7 +250,7 @@ impl FromStr for Reconcile {
 
     /// Parses the name in contracts.
     fn from_str(text: &str) -> Result<Reconcile, String> {
-        word("reconcile", UntypedValue::Text(text.into()), Reconcile::ALL, Reconcile::name)
+        Reconcile::parse("reconcile", UntypedValue::Text(text.into()))
     }
 }
 
@@ -278,13 +264,6 @@ impl FromStr for Read {
 }
 
 const READS: [&str; 4] = ["strong", "causal", "bounded(5s)", "eventual"];
-
-fn read(value: UntypedValue) -> Result<Read, String> {
-    match value {
-        UntypedValue::Text(text) => read_word(&text),
-        _ => Err(format!("read must be one of {}", READS.join(", "))),
-    }
-}
 
 fn read_word(text: &str) -> Result<Read, String> {
     match text {

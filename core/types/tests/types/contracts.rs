@@ -6,13 +6,39 @@
 
 use types::{
     Contract,
-    contract::{Ack, Changes, Collections, OnPartition, Read, Reconcile, Replication, Values, check_name},
+    contract::{
+        Ack, Changes, Collections, FIELDS, OnPartition, Read, Reconcile, Replication, Values, check_name,
+    },
 };
 
 #[test]
 fn scripts() {
     scripts::check(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/contracts"), |script| {
         scripts::below(script, step)
+    });
+}
+
+#[test]
+fn the_console_has_the_table_of_fields() {
+    let mut module =
+        "// Generated from the fields of a contract: UPDATE=1 cargo test -p types the_console\n\n\
+        /** @type {Record<string, {label: string, unit?: string, unset?: string, omitted?: string}>} */\n\
+        export const CONTRACT_FIELDS = {\n"
+            .to_owned();
+    for (field, (_, default)) in FIELDS.iter().zip(Contract::default().fields()) {
+        let omitted = field.needs.and(default.as_deref());
+        let members = [
+            ("label", Some(field.label)),
+            ("unit", field.unit()),
+            ("unset", field.unset),
+            ("omitted", omitted),
+        ];
+        let members: Vec<_> =
+            members.into_iter().filter_map(|(name, text)| Some(format!("{name}: {:?}", text?))).collect();
+        module += &format!("  {}: {{ {} }},\n", field.name, members.join(", "));
+    }
+    scripts::check(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shell/console/ui/generated"), |_| {
+        format!("{module}}};\n")
     });
 }
 

@@ -14,7 +14,7 @@ use quorate_api::keyspaces::{self as api, ContractChecked, ContractRefusal};
 use tokio::time::Instant;
 use types::{
     Contract,
-    contract::{Ack, Collections, OnPartition, Read, Reconcile, Replication, Values, check_name},
+    contract::{FIELDS, Read, check_name},
 };
 
 use super::{CONTRACT_BYTES_MAX, explained, parse_changes, settings};
@@ -80,8 +80,7 @@ async fn check(
     let refusal = bad_name
         .map(|problem| refused(problem.message, problem.next_step))
         .or_else(|| fixed_field(name.as_deref()?, &existing?, &resolved))
-        .or_else(|| contradiction(&wanted, existing, nodes))
-        .or_else(|| unsupported(&wanted, nodes, version));
+        .or_else(|| not_admitted(&wanted, existing, nodes, version));
     Ok(Json(ContractChecked {
         explanation: refusal.is_none().then(|| explained(planner::explain(&resolved, nodes))),
         refusal,
@@ -103,39 +102,21 @@ fn fixed_field(name: &str, existing: &Contract, wanted: &Contract) -> Option<Con
     ))
 }
 
-fn contradiction(wanted: &Contract, existing: Option<Contract>, nodes: u32) -> Option<ContractRefusal> {
-    let refusal = wanted.check(nodes).err()?;
-    let nearest = *refusal.nearest;
-    let is_reachable = existing.is_none_or(|old| old.refuses_change(&nearest.resolved(nodes)).is_none());
-    Some(ContractRefusal {
-        reason: refusal.reason,
-        next_step: format!("change it, for example {}", refusal.changes.join(", ")),
-        nearest: is_reachable.then(|| settings(nearest)),
-    })
-}
-
-fn unsupported(wanted: &Contract, nodes: u32, version: u32) -> Option<ContractRefusal> {
-    let needed = wanted.cluster_version();
-    if needed > version {
-        return Some(refused(
-            format!("the contract needs cluster version {needed}, and the cluster is at {version}"),
-            "once all nodes run this release, finalize the upgrade: quorate upgrade finalize".to_owned(),
-        ));
-    }
-    let setting = wanted.unsupported(nodes)?;
-    Some(refused(setting.to_string(), format!("choose another value for {}", setting.field)))
+fn not_admitted(
+    wanted: &Contract,
+    existing: Option<Contract>,
+    nodes: u32,
+    version: u32,
+) -> Option<ContractRefusal> {
+    let problem = wanted.admit(nodes, version).err()?;
+    let is_reachable = |nearest: &Contract| {
+        existing.is_none_or(|old| old.refuses_change(&nearest.resolved(nodes)).is_none())
+    };
+    let nearest = wanted.check(nodes).err().map(|refusal| *refusal.nearest).filter(is_reachable);
+    Some(ContractRefusal { nearest: nearest.map(settings), ..refused(problem.message, problem.next_step) })
 }
 
 fn choices() -> BTreeMap<String, Vec<String>> {
-    fn words(field: &str, all: &[impl ToString]) -> (String, Vec<String>) {
-        (field.to_owned(), all.iter().map(ToString::to_string).collect())
-    }
-    BTreeMap::from([
-        words("replication", Replication::ALL),
-        words("on_partition", OnPartition::ALL),
-        words("ack", Ack::ALL),
-        words("values", Values::ALL),
-        words("reconcile", Reconcile::ALL),
-        words("collections", Collections::ALL),
-    ])
+    let owned = |words: &[&str]| words.iter().map(ToString::to_string).collect();
+    FIELDS.iter().filter_map(|field| Some((field.name.to_owned(), owned(field.choices()?)))).collect()
 }

@@ -6,7 +6,7 @@ use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, transform::tra
 use serde_json::{Map, Value, json};
 use types::{
     ErrorCode,
-    contract::{Ack, Collections, OnPartition, Reconcile, Replication, Values},
+    contract::{FIELDS, Values},
     limits,
 };
 
@@ -28,20 +28,17 @@ const _: () = {
 /// The words of fields that are plain strings in their types, because the core lists the words: component, field and
 /// schema.
 fn word_fields() -> Vec<(&'static str, &'static str, Value)> {
-    vec![
+    let contract =
+        FIELDS.iter().filter_map(|field| Some(("Contract", field.name, json!({"enum": field.choices()?}))));
+    let others = [
         ("Problem", "code", words(ErrorCode::ALL, ErrorCode::name)),
-        ("Contract", "replication", words(Replication::ALL, Replication::name)),
-        ("Contract", "on_partition", words(OnPartition::ALL, OnPartition::name)),
-        ("Contract", "ack", words(Ack::ALL, Ack::name)),
-        ("Contract", "values", words(Values::ALL, Values::name)),
-        ("Contract", "reconcile", words(Reconcile::ALL, Reconcile::name)),
-        ("Contract", "collections", words(Collections::ALL, Collections::name)),
         ("Grant", "action", words(&Action::ALL, Action::name)),
         ("CertificateName", "api", words(&Api::ALL, Api::name)),
         ("AccessRole", "audit", words(&AuditLevel::ALL, AuditLevel::name)),
         ("RoleUpdate", "audit", words(&AuditLevel::ALL, AuditLevel::name)),
         ("ValueAnswer", "kind", words(Values::ALL, Values::name)),
-    ]
+    ];
+    contract.chain(others).collect()
 }
 
 /// The named schemas that the bodies of a document refer to.

@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
-use serde::Serialize;
-use serde_json::{Value, json};
+use clap::{
+    Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand, builder::TypedValueParser, value_parser,
+};
+use serde_json::{Map, Value};
+use types::contract::{FIELDS, Field, FieldKind};
 
 use super::{Connection, units};
 
@@ -175,74 +177,58 @@ pub struct Apply {
     pub connection: Connection,
 }
 
-/// Fields of a contract. Missing ones have their defaults.
-#[derive(Clone, Debug, Args, Serialize)]
-#[command(next_help_heading = "Contract")]
-pub struct Fields {
-    /// raft, paxos or leaderless
-    #[arg(long, value_name = "WORD")]
-    pub replication: Option<String>,
-    /// Behaviour of nodes without a majority: reject, accept (leaderless), or degrade (old reads, provisional writes)
-    #[arg(long, value_name = "WORD")]
-    pub on_partition: Option<String>,
-    /// Number of nodes with a replica [default: all]
-    #[arg(long, value_name = "N")]
-    pub replicas: Option<u32>,
-    /// none, leader, quorum or all
-    #[arg(long, value_name = "WORD")]
-    pub ack: Option<String>,
-    /// strong, causal, bounded(5s) or eventual
-    #[arg(long, value_name = "WORD", value_parser = read_word)]
-    pub read: Option<String>,
-    /// Whether a leader with a lease serves strong reads alone, relying on clocks: true or false
-    #[arg(long, value_name = "BOOL")]
-    pub lease_reads: Option<bool>,
-    /// register, counter, set, map, sorted_set or siblings
-    #[arg(long, value_name = "WORD")]
-    pub values: Option<String>,
-    /// Number of independent groups over which the keys are spread
-    #[arg(long, value_name = "N")]
-    pub shards: Option<u32>,
-    /// Largest total size of keys and values, in bytes
-    #[arg(long, value_name = "BYTES", value_parser = units::bytes(units::ANY))]
-    pub quota_bytes: Option<u64>,
-    /// Maximum number of requests per second at each node
-    #[arg(long, value_name = "N")]
-    pub requests_per_s: Option<u32>,
-    /// Time for which outcomes of idempotency keys are kept, in seconds
-    #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]
-    pub idempotency_ttl_s: Option<u64>,
-    /// Time for which every revision can be watched and read, in seconds
-    #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]
-    pub history_ttl_s: Option<u64>,
-    /// With degrade: time without a majority before the keyspace degrades, in milliseconds; at least 3000
-    /// [default: 10000]
-    #[arg(long, value_name = "MS", value_parser = units::milliseconds(units::ANY))]
-    pub degrade_after_ms: Option<u64>,
-    /// With degrade: rule for a provisional write whose key the majority changed: refuse, apply, merge (typed values)
-    /// or hold [default: refuse]
-    #[arg(long, value_name = "WORD")]
-    pub reconcile: Option<String>,
-    /// With counters: minimum below which no write lowers a counter
-    #[arg(long, value_name = "N")]
-    pub at_least: Option<u64>,
-    /// Storage of Redis' large hashes, sets and sorted sets: whole (one value each) or paged (cheap changes)
-    #[arg(long, value_name = "WORD")]
-    pub collections: Option<String>,
-}
-
-/// Spells a consistency level as contracts do. The check of the contract reports an invalid level.
-fn read_word(text: &str) -> Result<String, std::convert::Infallible> {
-    Ok(units::read_level(text).map_or_else(|_| text.to_owned(), |level| level.to_string()))
-}
+/// The fields of a contract that have a flag on the command line.
+#[derive(Clone, Debug)]
+pub struct Fields(Map<String, Value>);
 
 impl Fields {
     /// The given fields as JSON.
     pub fn json(&self) -> Value {
-        let mut given = json!(self);
-        if let Value::Object(fields) = &mut given {
-            fields.retain(|_, value| !value.is_null());
+        self.0.clone().into()
+    }
+}
+
+/// The flag of a field. Words pass unchecked, since the contract's parser has the better errors.
+fn flag(field: &Field) -> Arg {
+    let choices = field.choices().map(|words| format!(" [possible values: {}]", words.join(", ")));
+    let help = field.help.trim_end_matches('.').to_owned() + &choices.unwrap_or_default();
+    let long: &'static str = field.name.replace('_', "-").leak();
+    let named = |value_name| Arg::new(field.name).long(long).help(help).value_name(value_name);
+    let text = clap::builder::StringValueParser::new();
+    let level = |text: String| Value::from(units::read_level(&text).map_or(text, |level| level.to_string()));
+    match (field.kind, field.unit()) {
+        (FieldKind::Word(_), _) => named("WORD").value_parser(text.map(Value::from)),
+        (FieldKind::ReadLevel, _) => named("WORD").value_parser(text.map(level)),
+        (FieldKind::Truth, _) => {
+            named("BOOL").value_parser(clap::builder::BoolValueParser::new().map(Value::from))
         }
-        given
+        (_, Some("bytes")) => named("BYTES").value_parser(units::bytes(units::ANY).map(Value::from)),
+        (_, Some("s")) => named("S").value_parser(units::seconds(units::ANY).map(Value::from)),
+        (_, Some("ms")) => named("MS").value_parser(units::milliseconds(units::ANY).map(Value::from)),
+        (FieldKind::Number(max), _) => {
+            named("N").value_parser(value_parser!(u64).range(0..=max).map(Value::from))
+        }
+    }
+}
+
+impl Args for Fields {
+    fn augment_args(command: Command) -> Command {
+        command.next_help_heading("Contract").args(FIELDS.iter().map(flag))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Fields::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Fields {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Fields, clap::Error> {
+        let given =
+            |field: &Field| Some((field.name.to_owned(), matches.get_one::<Value>(field.name)?.clone()));
+        Ok(Fields(FIELDS.iter().filter_map(given).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Fields::from_arg_matches(matches).map(|given| self.0.extend(given.0))
     }
 }

@@ -1,5 +1,6 @@
 // The form for a contract. The node checks and explains each choice: the page knows no rule of its own.
 
+import { CONTRACT_FIELDS } from '../../generated/contract-fields.js';
 import { isAbort, path, request } from '../../lib/api.js';
 import { dialog } from '../../lib/dialog.js';
 import { h, render } from '../../lib/dom.js';
@@ -9,30 +10,21 @@ import { button, facts, field, notice, select } from '../../lib/ui.js';
 
 /** @typedef {Record<string, string | number | boolean | null>} Contract */
 /** @typedef {{name: string, version: number, contract: Contract, changes?: string[]}} Keyspace */
-/** @typedef {{label: string, unit?: string, unset?: string, format?: (value: number) => string}} Field */
 
-const seconds = (/** @type {number} */ value) => duration(value * 1000);
+/** The fields that the form shows without "More". */
+const MAIN_FIELDS = ['replication', 'on_partition', 'ack', 'read', 'values', 'shards'];
+/** @type {Record<string, (value: number) => string>} */
+const FORMATS = { bytes, ms: duration, s: (value) => duration(value * 1000) };
 
-/** The fields of a contract, the most important first. @type {Record<string, Field>} */
-export const FIELDS = {
-  replication: { label: 'Replication' },
-  on_partition: { label: 'On partition' },
-  ack: { label: 'Write ack' },
-  read: { label: 'Reads' },
-  values: { label: 'Values' },
-  shards: { label: 'Shards' },
-  replicas: { label: 'Replicas', unset: 'all nodes' },
-  lease_reads: { label: 'Lease reads' },
-  quota_bytes: { label: 'Quota', unit: 'bytes', unset: 'none', format: bytes },
-  requests_per_s: { label: 'Requests per second', unset: 'no limit' },
-  idempotency_ttl_s: { label: 'Idempotency keys kept', unit: 's', format: seconds },
-  history_ttl_s: { label: 'History kept', unit: 's', format: seconds },
-  degrade_after_ms: { label: 'Degrade after', unit: 'ms', unset: 'default', format: duration },
-  reconcile: { label: 'Reconcile', unset: 'default' },
-  at_least: { label: 'Minimum of counters', unset: 'none' },
-  collections: { label: 'Redis collections' },
-};
-const MAIN_FIELDS = 6;
+/** The fields of a contract, the most important first. */
+export const FIELDS = Object.fromEntries(
+  [...MAIN_FIELDS, ...Object.keys(CONTRACT_FIELDS)].map((id) => [
+    id,
+    { ...CONTRACT_FIELDS[id], format: FORMATS[CONTRACT_FIELDS[id].unit ?? ''] },
+  ]),
+);
+/** The values of the fields that a response omits. */
+const OMITTED = Object.fromEntries(Object.entries(FIELDS).map(([id, { omitted }]) => [id, omitted ?? null]));
 
 /** The levels of reads that the console offers. */
 export const READ_LEVELS = ['strong', 'causal', 'bounded(200ms)', 'bounded(1s)', 'bounded(5s)', 'eventual'];
@@ -68,7 +60,7 @@ async function check(json, query) {
 export async function editContract(existing) {
   const { choices, contract: defaults } = await check({});
   /** @type {Contract} */
-  const base = { collections: 'whole', ...(existing?.contract ?? { ...defaults, replicas: null }) };
+  const base = { ...OMITTED, ...(existing?.contract ?? { ...defaults, replicas: null }) };
   let draft = { ...base };
   let name = existing?.name ?? '';
   let turn = 0;
@@ -105,7 +97,7 @@ export async function editContract(existing) {
       return [notice('ok', 'This contract is valid', lines), explanationView(explanation)];
     }
     const adopt = async () => {
-      draft = { collections: 'whole', ...refusal.nearest };
+      draft = { ...OMITTED, ...refusal.nearest };
       build();
       main.querySelector('select')?.focus();
     };
@@ -147,8 +139,8 @@ export async function editContract(existing) {
 
   function build() {
     const controls = Object.keys(FIELDS).map(control);
-    main.replaceChildren(...controls.slice(0, MAIN_FIELDS));
-    more.replaceChildren(...controls.slice(MAIN_FIELDS));
+    main.replaceChildren(...controls.slice(0, MAIN_FIELDS.length));
+    more.replaceChildren(...controls.slice(MAIN_FIELDS.length));
     update();
   }
 
