@@ -38,7 +38,7 @@ use crate::{
         host::Host,
         network::{Frame, Network},
         reads::Proofs,
-        releases::Release,
+        releases::{self, Release},
     },
     world::{
         constrain::{Constraints, Cut},
@@ -187,6 +187,8 @@ pub struct World {
     pub(crate) cluster: ClusterId,
     /// The highest cluster version that any node has used.
     pub(crate) version: u32,
+    /// The version of the older release; the first version in a world with only one release.
+    pub(crate) older_version: u32,
 }
 
 impl World {
@@ -254,13 +256,16 @@ impl World {
             false => Trace::new(options.keep_trace, looked_for),
         };
         trace.line(0, format_args!("seed {seed} {plan:?}"));
+        let older = plan.faults.contains(&Fault::Release).then(|| releases::draw_older(seed));
+        if let Some(version) = older {
+            trace.line(0, format_args!("the older release has version {version}"));
+        }
         World {
             met: BTreeMap::new(),
             hosts: (0..plan.machines())
                 .map(|node| {
                     let host = Host::new(NodeId(node), &mut dice, plan.clock_drift_ppm);
-                    let older = plan.faults.contains(&Fault::Release);
-                    let newest = if older { versions::FIRST } else { versions::NEWEST };
+                    let newest = older.unwrap_or(versions::NEWEST);
                     Host { release: Release::new(newest), gone: node >= plan.nodes, ..host }
                 })
                 .collect(),
@@ -297,6 +302,7 @@ impl World {
             book: ResponseLog::default(),
             cluster: ClusterId(cluster),
             version: versions::FIRST,
+            older_version: older.unwrap_or(versions::FIRST),
             plan,
         }
     }
