@@ -101,6 +101,8 @@ features! {
     8 Pages: "contracts with `collections = paged`, and the restore of pages and deadlines", else "rejected";
     8 RevokeWithin: "the revocation of a lease checks the caller's grants when it is applied",
         else "the lease's keys are checked just before the request";
+    9 IdempotencyTime: "idempotency keys that last their time at any rate of writes",
+        else "a shard remembers 100,000 keys, and a restore keeps the keys of the writes that it removes";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.
