@@ -106,6 +106,19 @@ tests:
           - exp_labels: { severity: critical, instance: a, keyspace: orders }
             exp_annotations: { summary: a will soon refuse provisional writes to keyspace orders }
 
+  - name: a limit shortens the life of idempotency keys
+    interval: 1m
+    input_series:
+      - { series: 'quorate_idempotency_ttl_seconds{instance="a", keyspace="orders"}', values: 3600x2 }
+      - { series: 'quorate_idempotency_window_seconds{instance="a", keyspace="orders"}', values: 3600 3600 55 }
+    alert_rule_test:
+      - { alertname: QuorateIdempotencyWindowShort, eval_time: 1m }
+      - alertname: QuorateIdempotencyWindowShort
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, keyspace: orders }
+            exp_annotations: { summary: keyspace orders may apply a retry again after 55 s }
+
   - name: only the clock of a connected peer counts
     interval: 1m
     input_series:

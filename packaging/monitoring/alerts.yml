@@ -66,6 +66,12 @@ groups:
         annotations:
           summary: "{{ $value }} acknowledged writes did not survive a failover"
 
+      - alert: QuorateIdempotencyWindowShort
+        expr: min by (keyspace) (quorate_idempotency_window_seconds < quorate_idempotency_ttl_seconds)
+        labels: { severity: warning }
+        annotations:
+          summary: "keyspace {{ $labels.keyspace }} may apply a retry again after {{ $value }} s"
+
       - alert: QuorateDegraded
         expr: quorate_degraded_groups > 0
         labels: { severity: warning }

@@ -115,7 +115,7 @@ pub fn treatment(place: Place, name: &[u8]) -> Option<Treatment> {
 fn of_raft(row: RaftRow, rest: &[u8]) -> Option<Treatment> {
     use RaftRow::*;
     Some(match row {
-        IdempotencyClock | IdempotencyKey | IdempotencyOrder | OutcomeChunk => BackedUp,
+        AutomaticKeyOrder | IdempotencyClock | IdempotencyKey | IdempotencyOrder | OutcomeChunk => BackedUp,
         Lease | LeasedKey | Queue | Page | KeyRecord => BackedUp,
         Expiry | RedisTotals => Rebuilt,
         Dropped => OfOldCluster("the backup lacks the pages of dropped collections"),

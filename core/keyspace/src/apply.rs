@@ -24,7 +24,7 @@ use crate::members;
 use crate::operate;
 use crate::program;
 use crate::provisional;
-use crate::remembered::IdempotencyTable;
+use crate::remembered::{ExpiryEntry, IdempotencyTable};
 use crate::restore;
 use crate::rewind;
 use crate::streams;
@@ -59,22 +59,14 @@ pub enum ApplyError {
         /// The decoding error.
         source: DecodeError,
     },
-    /// An internal record of the group is invalid: the state is damaged, or of a newer version.
-    #[error("group {group}: an idempotency record cannot be decoded: {reason}")]
-    BadRecord {
-        /// The group.
-        group: GroupId,
-        /// Description of the problem.
-        reason: String,
-    },
     /// Reading the old row failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 /// Applies the entry at `position`, and updates the group's state. Empty `data` is the entry with which a new
-/// leader begins its term: it changes no row and has no outcome. A [`ClockEntry`] and a change of the
-/// [`Members`] have no outcome either.
+/// leader begins its term: it changes no row and has no outcome. A [`ClockEntry`], an [`ExpiryEntry`] and a
+/// change of the [`Members`] have no outcome either.
 ///
 /// # Panics
 ///
@@ -97,6 +89,9 @@ pub fn apply(
         None
     } else if let Some(entry) = ClockEntry::from_entry(data) {
         entry.map_err(undecodable)?.apply(rows, group, &mut state, position)?;
+        None
+    } else if let Some(entry) = ExpiryEntry::from_entry(data) {
+        IdempotencyTable::of(rows, group, position.index, &mut state).expire(entry.map_err(undecodable)?)?;
         None
     } else if let Some(next) = Members::from_entry(data) {
         let malformed = |reason: &str| DecodeError::Malformed { what: COMMAND, reason: reason.to_owned() };
@@ -130,8 +125,7 @@ pub fn apply(
         let once = bounds.once.filter(|once| Some(&once.key) != own_key.as_ref());
         let carry_out = |rows: &mut dyn WriteRows, state: &mut GroupState| match once {
             None => run(rows, group, state, command, bounds)
-                .map(|outcome| Effect::Done { outcome, deduplicated: false })
-                .map_err(ApplyError::from),
+                .map(|outcome| Effect::Done { outcome, deduplicated: false }),
             Some(once) => {
                 IdempotencyTable::of(rows, group, position.index, state).run_once(once, command, bounds)
             }

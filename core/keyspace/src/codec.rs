@@ -52,6 +52,8 @@ pub mod kind {
     pub const CLOCK: u8 = 43;
     /// [`crate::Command::Restore`]. Written from cluster version 2 on.
     pub const RESTORE: u8 = 44;
+    /// [`crate::remembered::ExpiryEntry`]. Only in a log entry, from cluster version 9 on.
+    pub const IDEMPOTENCY_EXPIRY: u8 = 45;
     /// [`crate::LeaseCommand::Grant`].
     pub const LEASE_GRANT: u8 = 48;
     /// [`crate::LeaseCommand::Revoke`].

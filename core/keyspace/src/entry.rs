@@ -6,7 +6,7 @@
 use prost::Message;
 use stream::RuleSet;
 use types::contract::Values;
-use types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
+use types::limits::{AUTOMATIC_KEY_PREFIX, IDEMPOTENCY_KEY_BYTES_MAX};
 use types::{ErrorCode, GroupId, NodeId, Now, Problem, SessionToken};
 use values::codec::{kind_number, kind_of_number};
 
@@ -14,6 +14,7 @@ use crate::codec::{COMMAND, DecodeError, decode_command, encode, encode_command,
 use crate::command::Command;
 use crate::lease::{Fence, FenceBody};
 use crate::messages::{EarlyBody, EntryBody, NowBody, OnceBody, SeenBody};
+use crate::remembered::Retention;
 
 /// Protobuf key of [`EntryBody::command`]: field 1, length-delimited.
 const COMMAND_KEY: u8 = 0x0a;
@@ -46,6 +47,12 @@ impl IdempotencyKey {
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
+
+    /// Whether a client library made the key for its own retries. The mark is a part of the key, so every API, format
+    /// and release passes it on.
+    pub fn is_automatic(&self) -> bool {
+        self.0.starts_with(AUTOMATIC_KEY_PREFIX.as_bytes())
+    }
 }
 
 /// Idempotency key of a command, with the limits for remembering keys.
@@ -53,13 +60,11 @@ impl IdempotencyKey {
 pub struct IdempotencyTerms {
     /// The key.
     pub key: IdempotencyKey,
-    /// Milliseconds of the leader's monotonic clock since its last entry with a key in this term; 0 for
-    /// the first. Their sum over a log is never more than the time that passed.
+    /// Milliseconds of the leader's monotonic clock that no earlier entry of its term has counted.
+    /// Their sum over a log is never more than the time that passed.
     pub elapsed_ms: u64,
-    /// Shortest time for which a key is remembered, in milliseconds, unless `keys_max` newer keys were used.
-    pub ttl_ms: u64,
-    /// Number of newer keys after which a key may be forgotten earlier.
-    pub keys_max: u64,
+    /// The leader's limits.
+    pub retention: Retention,
 }
 
 /// Marks a write that its leader may acknowledge once it is on the leader's own disk (`ack = leader`). If another
@@ -151,8 +156,9 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     let once = once.as_ref().map(|once| OnceBody {
         key: once.key.0.clone(),
         elapsed_ms: once.elapsed_ms,
-        ttl_ms: once.ttl_ms,
-        keys_max: once.keys_max,
+        ttl_ms: once.retention.ttl_ms,
+        keys_max: once.retention.keys_max,
+        automatic: once.retention.automatic,
     });
     let seen = seen.iter().map(|(group, index)| SeenBody { group: group.0, index }).collect();
     let early = early.as_ref().map(|early| EarlyBody {
@@ -284,7 +290,8 @@ fn decode_rules(number: Option<u32>) -> Result<RuleSet, DecodeError> {
 
 fn decode_once(body: OnceBody) -> Result<IdempotencyTerms, DecodeError> {
     let key = IdempotencyKey::new(body.key).map_err(|problem| malformed(problem.message))?;
-    Ok(IdempotencyTerms { key, elapsed_ms: body.elapsed_ms, ttl_ms: body.ttl_ms, keys_max: body.keys_max })
+    let retention = Retention { ttl_ms: body.ttl_ms, keys_max: body.keys_max, automatic: body.automatic };
+    Ok(IdempotencyTerms { key, elapsed_ms: body.elapsed_ms, retention })
 }
 
 fn decode_seen(body: &[SeenBody]) -> Result<SessionToken, DecodeError> {

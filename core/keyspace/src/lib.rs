@@ -27,7 +27,7 @@ pub mod provisional;
 pub mod query;
 mod records;
 pub mod recovery;
-mod remembered;
+pub mod remembered;
 pub mod restore;
 pub mod rewind;
 mod streams;

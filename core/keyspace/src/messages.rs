@@ -117,6 +117,8 @@ pub struct OnceBody {
     pub ttl_ms: u64,
     #[prost(uint64, tag = "4")]
     pub keys_max: u64,
+    #[prost(message, optional, tag = "5")]
+    pub automatic: Option<crate::remembered::AutomaticRetention>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -96,6 +96,9 @@ impl Command {
             | Command::ReclaimPages { .. } => Feature::Pages,
             Command::CompactBefore { .. } => Feature::CompactBefore,
             Command::Rewind(_) => Feature::Rewind,
+            Command::Restore { restore: crate::Restore::Begin { replaces: true, .. }, .. } => {
+                Feature::IdempotencyTime
+            }
             Command::Provisional(crate::provisional::ProvisionalCommand::Restore { .. })
             | Command::Restore { restore: crate::Restore::Superseded(_), .. } => Feature::CompleteRestores,
             Command::Provisional(_) => Feature::Degrade,

@@ -105,7 +105,8 @@ pub use raft::{
 };
 pub use router::acquire::{leave, proclaim};
 pub use status::{
-    GroupStatus, LeaderlessStatus, NodeStatus, PaxosStatus, PeerReplica, RedisStatus, ReplicaStatus,
+    GroupStatus, IdempotencyLimit, IdempotencyStatus, LeaderlessStatus, NodeStatus, PaxosStatus, PeerReplica,
+    RedisStatus, ReplicaStatus,
 };
 pub use types::Timing;
 pub use watch::{WatchEvent, WatchRequest};

@@ -260,11 +260,21 @@ pub(crate) fn no_space_left(node: NodeId) -> Problem {
     )
 }
 
+pub(crate) fn no_space_for_key(node: NodeId) -> Problem {
+    Problem::not_applied(
+        ErrorCode::NoSpace,
+        format!("node {node} has no disk space to remember another idempotency key"),
+        "delete without an idempotency key, as `quorate delete` does, or lower the keyspace's idempotency_ttl_s",
+    )
+}
+
 pub(crate) fn idempotency_key_reused() -> Problem {
     Problem::not_applied(
         ErrorCode::IdempotencyKeyReused,
-        "the idempotency key was used with another request: another key, value, condition or method",
-        "use a new idempotency key for every new request; keep one only to send the same request again",
+        "an earlier request with this idempotency key was carried out; this request differs from it in a key, value, \
+         condition or method",
+        "do not repeat the operation under a new key, which could pay twice: read the data, or send the first request \
+         unchanged to get its response",
     )
 }
 

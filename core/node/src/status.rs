@@ -33,6 +33,8 @@ pub struct NodeStatus {
     pub leaderless: Vec<LeaderlessStatus>,
     /// Replicas of keyspaces with `replication = paxos`.
     pub paxos: Vec<PaxosStatus>,
+    /// The idempotency keys of each Raft and Paxos keyspace.
+    pub idempotency: Vec<IdempotencyStatus>,
     /// Client requests waiting.
     pub pending_requests: u64,
     /// Whether client writes are accepted as far as disk space goes.
@@ -55,6 +57,35 @@ pub struct NodeStatus {
     pub upgrade: UpgradeStatus,
     /// The last run of [`crate::Input::DecideAnew`] that has completed.
     pub decided_anew: u64,
+}
+
+/// The time for which a keyspace remembers idempotency keys, over this node's replicas of its shards.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct IdempotencyStatus {
+    /// Name of the keyspace.
+    pub keyspace: String,
+    /// Number of remembered keys; `None` for a Paxos keyspace, which does not count them.
+    pub keys: Option<u64>,
+    /// The contract's time, in seconds.
+    pub ttl_s: u64,
+    /// The age up to which no key was forgotten early, in seconds; at most `ttl_s`.
+    pub window_s: u64,
+    /// The limit that can shorten the window. A window can also be short from a limit that no longer applies.
+    pub limit: Option<IdempotencyLimit>,
+}
+
+/// A reason to forget idempotency keys early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IdempotencyLimit {
+    /// The node's configuration sets `idempotency_keys_max`.
+    Configured,
+    /// The cluster's version has a limit by count.
+    ClusterVersion,
+    /// The keyspace is from an earlier release, and a disk has little space.
+    DiskSpace,
+    /// Each register holds a limited number of keys.
+    Paxos,
 }
 
 /// A group's replica on one node.

@@ -109,6 +109,8 @@ pub struct Answer {
     pub response: Response,
     /// Number of acceptors that are known to have the register.
     pub acks: u32,
+    /// The oldest idempotency key of a register that has no room for more, with the wall-clock time of its use.
+    pub next_evicted: Option<(keyspace::IdempotencyKey, u64)>,
     /// Number of turns that it took.
     pub turns: u32,
 }

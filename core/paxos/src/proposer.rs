@@ -444,7 +444,8 @@ impl Proposer {
                 (Operation::Change(_), Some(outcome)) => Response::Changed(outcome.clone()),
                 _ => return true,
             };
-            out.push(Output::Answer(Answer { id: *id, response, acks, turns: *turns }));
+            let next_evicted = register.next_evicted();
+            out.push(Output::Answer(Answer { id: *id, response, acks, next_evicted, turns: *turns }));
             false
         });
     }

@@ -197,6 +197,12 @@ impl Register {
             && self.remembered.iter().all(|known| wall_ms.saturating_sub(known.at_ms) > ttl_ms)
     }
 
+    /// The idempotency key that the next change drops at any age, with the wall-clock time of its use.
+    pub(crate) fn next_evicted(&self) -> Option<(IdempotencyKey, u64)> {
+        let oldest = self.remembered.first().filter(|_| self.remembered.len() >= REMEMBERED_MAX)?;
+        Some((IdempotencyKey::new(oldest.key.clone()).ok()?, oldest.at_ms))
+    }
+
     /// The ballot of this node's last change.
     pub(crate) fn mark_of(&self, node: NodeId) -> Option<Ballot> {
         self.marks.iter().find(|mark| mark.node == node).copied()

@@ -111,6 +111,10 @@ pub const FRAME_MESSAGES_MAX: usize = 4_096;
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
 /// Longest idempotency key, in bytes; a UUID has 36. Its record repeats it twice.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+/// Beginning of the idempotency keys that client libraries make for their own retries.
+pub const AUTOMATIC_KEY_PREFIX: &str = "~auto:";
+/// Time for which such a key is remembered at any rate of writes, in milliseconds.
+pub const AUTOMATIC_KEY_TTL_MS: u64 = 10 * 60 * 1_000;
 /// Longest encoded outcome that is kept for an idempotency key, in bytes. It is stored in rows of some tens of
 /// bytes each.
 pub const OUTCOME_BYTES_MAX: usize = 4 * 1024;
@@ -192,8 +196,10 @@ pub struct Limits {
     /// Minimum free disk space, in bytes. If less space is free, client writes are rejected with `NO_SPACE`, except
     /// writes that free space.
     pub disk_free_bytes_min: u64,
-    /// Maximum number of idempotency keys that each shard of a keyspace retains.
+    /// Number of the newest idempotency keys of each kind that a shard retains for the contract's time in any case.
     pub idempotency_keys_max: u64,
+    /// Whether the operator has set `idempotency_keys_max`. A shard then retains no further keys, whatever their age.
+    pub caps_idempotency_keys: bool,
     /// Maximum number of revisions that each shard of a keyspace retains for watches. Beyond this limit, the oldest
     /// revisions are compacted regardless of their age.
     pub history_revisions_max: u64,
@@ -234,6 +240,7 @@ impl Default for Limits {
             store_cache_bytes: 64 * MIB as usize,
             disk_free_bytes_min: 128 * MIB,
             idempotency_keys_max: 100_000,
+            caps_idempotency_keys: false,
             history_revisions_max: 1_000_000,
             watchers_max: 65_536,
             stream_share_percent: 30,

@@ -30,9 +30,11 @@ macro_rules! letters {
 letters! {
     /// Rows of a Raft group, after the reserved prefix.
     RaftRow {
+        /// An automatic idempotency key, by its entry.
+        AutomaticKeyOrder = b'a',
         /// The shard's clock, and the [`ClockRow`]s.
         Clock = b'b',
-        /// The clock and the totals of idempotency keys.
+        /// The clock and the totals of idempotency keys, or the revision of a restore that replaced their data.
         IdempotencyClock = b'c',
         /// A page of a Redis collection.
         Page = b'd',

@@ -275,6 +275,9 @@ pub struct NodeHeartbeat {
     /// How far the sender has followed the topology; absent while the cluster's nodes have never changed.
     #[prost(message, optional, tag = "16")]
     pub report: Option<WireReport>,
+    /// Disk space that the sender can fill before it nears refusing any write, in bytes; absent if it is unknown.
+    #[prost(uint64, optional, tag = "17")]
+    pub spare_bytes: Option<u64>,
 }
 
 /// The fields of a [`types::topology::NodeReport`].

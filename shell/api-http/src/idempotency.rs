@@ -4,6 +4,7 @@
 
 use axum::http::{HeaderMap, HeaderName};
 use keyspace::IdempotencyKey;
+use node::{IdempotencyLimit, IdempotencyStatus};
 use types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 
 use super::HttpProblem;
@@ -31,6 +32,24 @@ pub(super) fn none(headers: &HeaderMap, why: &str, next_step: &str) -> Result<()
         ));
     }
     Ok(())
+}
+
+/// Warning that a keyspace forgets keys before the time that its contract states.
+pub(super) fn short_window(status: &IdempotencyStatus) -> Option<String> {
+    let IdempotencyStatus { keyspace, ttl_s, window_s, limit, .. } = status;
+    let advice = match limit {
+        Some(IdempotencyLimit::Configured) => "remove limits.idempotency_keys_max from the configuration",
+        Some(IdempotencyLimit::ClusterVersion) => "finalize the upgrade",
+        Some(IdempotencyLimit::DiskSpace) => "add disk space, or lower idempotency_ttl_s",
+        Some(IdempotencyLimit::Paxos) => "move keys that change often to a Raft keyspace",
+        None => "the window grows again, unless the leader has limits.idempotency_keys_max",
+    };
+    (window_s < ttl_s).then(|| {
+        format!(
+            "keyspace {keyspace} remembers idempotency keys for only {window_s} s of the contract's {ttl_s} s, so a later \
+             retry is applied again: {advice}"
+        )
+    })
 }
 
 fn parse(text: &[u8]) -> Option<Vec<u8>> {

@@ -169,7 +169,7 @@ fn title(code: ErrorCode) -> &'static str {
         ErrorCode::Compacted => "The revision was compacted",
         ErrorCode::Fenced => "The fencing token is stale",
         ErrorCode::LeaseNotFound => "The lease does not exist",
-        ErrorCode::IdempotencyKeyReused => "The idempotency key was used with another request",
+        ErrorCode::IdempotencyKeyReused => "Another request with this idempotency key was carried out",
         ErrorCode::QuotaExceeded => "The write exceeds the keyspace's quota",
         ErrorCode::Unauthenticated => "The request is not authenticated",
         ErrorCode::PermissionDenied => "The user lacks a permission",

@@ -23,7 +23,7 @@ use types::{NodeId, Timing, contract::Collections, limits::VALUE_BYTES_MAX, topo
 
 use super::{HttpApi, HttpProblem, RequestState, disk_space};
 use crate::{
-    params, path, replicas,
+    idempotency, params, path, replicas,
     route::{Content, Route, parameters::KEYSPACE},
 };
 
@@ -63,6 +63,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     // The probes leave these warnings out, since they would tell anybody which API is open.
     warnings.extend(state.access_warnings());
     warnings.extend(costly_collections(state, &status));
+    warnings.extend(status.idempotency.iter().filter_map(idempotency::short_window));
     let NodeStatus {
         node,
         members,
@@ -78,6 +79,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         clock: _,
         peers,
         log,
+        idempotency: _,
         lost_writes: _,
         upgrade: _,
         decided_anew: _,

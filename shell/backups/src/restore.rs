@@ -15,7 +15,7 @@ use node::{Fact, FactOp, KeyspaceInfo, Options};
 use quorate_api::backup::SectionRestored;
 use tokio::time::{Instant, sleep};
 use types::{
-    ErrorCode, Problem,
+    ClusterVersion, ErrorCode, Feature, Problem,
     contract::{Ack, Read, Replication},
 };
 
@@ -242,8 +242,10 @@ impl Target<'_> {
     /// Begins the restore in a shard's group. The rest of its history is removed first: no version that is restored
     /// may exist from before.
     async fn begin_shard(&self, revision: u64) -> Result<(), Problem> {
+        let replaces = self.replace && self.node.cluster_version().has(Feature::IdempotencyTime);
         while Instant::now() < self.deadline {
-            let command = Command::Restore { shard: self.shard, restore: Restore::Begin { revision } };
+            let command =
+                Command::Restore { shard: self.shard, restore: Restore::Begin { revision, replaces } };
             match self.command(command).await? {
                 Outcome::Restored { .. } => return Ok(()),
                 Outcome::Conflict { revision, .. } => {

@@ -4,6 +4,7 @@
 
 mod admission;
 mod groups;
+mod idempotency;
 mod lanes;
 mod leaderless;
 mod leaders;
@@ -34,6 +35,7 @@ pub(crate) use lanes::{LaneCounters, LaneMetrics};
 pub use leaders::LeaderChanges;
 
 pub use crate::peer::{LinkMetrics, PeerMetrics};
+use idempotency::IdempotencyMetrics;
 use provisional::ProvisionalMetrics;
 
 /// Metrics that are computed from the node's status when they are requested.
@@ -60,6 +62,7 @@ pub struct Metrics {
     pub(crate) reads_with_shared_proof: Counter<u64, AtomicU64>,
     pub(crate) shared_keep_alives: Counter<u64, AtomicU64>,
     pub(crate) provisional: ProvisionalMetrics,
+    idempotency: IdempotencyMetrics,
     pub(crate) log_syncs: Counter<u64, AtomicU64>,
     pub(crate) log_batches: Counter<u64, AtomicU64>,
     pub(crate) log_bytes: Counter<u64, AtomicU64>,
@@ -102,6 +105,7 @@ impl Default for Metrics {
                 "Keep-alives that shared the request of a concurrent keep-alive",
             ),
             provisional: ProvisionalMetrics::register(of),
+            idempotency: IdempotencyMetrics::register(of),
             log_syncs: counter(
                 of,
                 "log_syncs",
@@ -179,6 +183,7 @@ impl Metrics {
         if let Some(status) = status {
             self.groups.update(status);
             self.provisional.update(status);
+            self.idempotency.update(status);
         }
         for view in self.views.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             view.update(status, self);

@@ -117,6 +117,7 @@ pub fn check(scenario: &Scenario) -> Vec<String> {
     found.list("disk.overlay_kib", disk.overlay_kib.as_ref(), (4, 1_048_576));
     found.list("disk.segment_kib", disk.segment_kib.as_ref(), (32, 1_048_576));
     found.list("disk.idempotency_keys", disk.idempotency_keys.as_ref(), (1, 1_000_000));
+    found.list("disk.idempotency_keys_min", disk.idempotency_keys_min.as_ref(), (1, 1_000_000));
     found.list("disk.provisional_writes", disk.provisional_writes.as_ref(), (1, 10_000));
     found.list("disk.history_revisions", disk.history_revisions.as_ref(), (1, 10_000_000));
     found.list("disk.snapshot_chunk_kib", disk.snapshot_chunk_kib.as_ref(), (1, 256));

@@ -238,6 +238,8 @@ pub struct Disk {
     pub snapshot_chunk_kib: Option<Vec<u64>>,
     /// Largest number of idempotency keys that a shard remembers.
     pub idempotency_keys: Option<Vec<u64>>,
+    /// Number of idempotency keys beyond which a shard keeps keys only for the sake of their time.
+    pub idempotency_keys_min: Option<Vec<u64>>,
     /// Largest number of pending and held provisional writes of a shard.
     pub provisional_writes: Option<Vec<u64>>,
 }

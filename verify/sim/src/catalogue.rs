@@ -78,6 +78,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::LeasesRestarted | Planted::RenewalNotLogged => Outcomes("lease_failovers"),
         Planted::LeasesByWallClock => Outcomes("jumping_clocks"),
         Planted::KeysForgottenByNextLeader | Planted::OperationsNotDeduplicated => Outcomes("retries"),
+        Planted::KeysEvictedByCount => Outcomes("key_flood"),
         Planted::KeyApartFromEffect => Outcomes("kills"),
         Planted::SnapshotWithoutKeys => Outcomes("snapshots"),
         Planted::PromiseNotPersisted

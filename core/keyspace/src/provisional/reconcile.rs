@@ -140,7 +140,7 @@ impl Shard<'_> {
             _ if write.draw.is_some() => return Ok(None),
             Some(Effect::KeyReused) => Reason::KeyReused,
             None if is_unchanged => return Ok(None),
-            None if self.records().forgotten_index()? > Some(write.base.index) => Reason::KeyForgotten,
+            None if self.records().may_have_forgotten(key, write.base.index)? => Reason::KeyForgotten,
             None => return Ok(None),
         };
         Ok(Some(Plan::Skip(Verdict::Refused(reason))))

@@ -10,10 +10,10 @@ use super::{
     codec::{decode_numbers, encode_numbers},
 };
 use crate::{
-    ApplyError, Command, Effect, IdempotencyKey, IdempotencyTerms, Outcome,
+    Command, Effect, IdempotencyKey, IdempotencyTerms, Outcome,
     apply::{self, Bounds},
     records,
-    remembered::{self, IdempotencyTable},
+    remembered::{self, IdempotencyTable, Summary},
 };
 
 /// Number of the newest decisions that a shard keeps, besides those of listed differences.
@@ -51,7 +51,7 @@ impl<'a> Records<'a> {
 
     /// Whether the shard has applied any [`super::ProvisionalCommand`].
     pub fn is_open(self) -> Result<bool, StoreError> {
-        Ok(self.forgotten_index()?.is_some())
+        Ok(self.forgotten_chosen_index()?.is_some())
     }
 
     /// Sums over the records.
@@ -84,15 +84,27 @@ impl<'a> Records<'a> {
 
     /// The effect of a command whose idempotency key the shard remembers; `None` if the key is not remembered.
     pub fn repetition(self, key: &IdempotencyKey, command: &Command) -> Result<Option<Effect>, StoreError> {
-        let effect =
-            remembered::replay(self.rows, self.group, key.as_bytes(), remembered::fingerprint(command));
-        effect.map_err(|error| self.failed(error))
+        remembered::repetition(self.rows, self.group, key, command)
     }
 
-    /// An upper bound for the indexes of entries whose idempotency keys were forgotten; `None` unless the shard
+    /// An upper bound for the indexes of entries whose chosen idempotency keys were forgotten; `None` unless the shard
     /// [is open](Records::is_open).
-    pub fn forgotten_index(self) -> Result<Option<u64>, StoreError> {
+    pub(super) fn forgotten_chosen_index(self) -> Result<Option<u64>, StoreError> {
         Ok(self.numbers(&ProvisionalRow::Forgotten.key([]))?.map(|[index]| index))
+    }
+
+    /// An upper bound for the indexes of entries whose idempotency keys of either kind were forgotten; `None` unless the
+    /// shard [is open](Records::is_open).
+    pub fn forgotten_index(self) -> Result<Option<u64>, StoreError> {
+        let automatic = Summary::of(self.rows, self.group)?.forgotten_automatic_index();
+        Ok(self.forgotten_chosen_index()?.map(|chosen| chosen.max(automatic)))
+    }
+
+    /// Whether the shard may have forgotten a use of this idempotency key in an entry after an index.
+    pub(super) fn may_have_forgotten(self, key: &IdempotencyKey, index: u64) -> Result<bool, StoreError> {
+        let forgotten =
+            if key.is_automatic() { self.forgotten_index()? } else { self.forgotten_chosen_index()? };
+        Ok(forgotten > Some(index))
     }
 
     /// The provisional write that made a revision.
@@ -140,13 +152,6 @@ impl<'a> Records<'a> {
         self.corrupt("a record about provisional writes cannot be decoded".into())
     }
 
-    fn failed(self, error: ApplyError) -> StoreError {
-        match error {
-            ApplyError::Store(error) => error,
-            other => self.corrupt(other.to_string()),
-        }
-    }
-
     fn corrupt(self, reason: String) -> StoreError {
         StoreError::Corrupt { file: format!("the state of group {}", self.group), reason }
     }
@@ -173,7 +178,7 @@ impl<'a> Shard<'a> {
         let totals = Records::of(rows, group).totals()?;
         let mut shard = Shard { rows, group, state, bounds, totals };
         if !shard.records().is_open()? {
-            let index = shard.remembered().oldest_index().map_err(|error| shard.records().failed(error))?;
+            let index = Summary::of(shard.rows, group)?.forgotten_chosen_index();
             shard.put(&ProvisionalRow::Forgotten.key([]), encode_numbers([index]))?;
         }
         Ok(shard)
@@ -216,7 +221,7 @@ impl<'a> Shard<'a> {
     ) -> Result<(), StoreError> {
         let Some(once) = self.bounds.once else { return Ok(()) };
         let once = IdempotencyTerms { key: key.clone(), ..*once };
-        self.remembered().record(&once, command, outcome).map_err(|error| self.records().failed(error))
+        self.remembered().record(&once, command, outcome)
     }
 
     /// Records the next decision, and drops the oldest one beyond [`OUTCOMES_MAX`].
@@ -265,7 +270,7 @@ pub(crate) fn note_forgotten(
     state: &mut GroupState,
     index: u64,
 ) -> Result<(), StoreError> {
-    if Records::of(rows, group).forgotten_index()?.is_some_and(|known| known < index) {
+    if Records::of(rows, group).forgotten_chosen_index()?.is_some_and(|known| known < index) {
         records::put(rows, group, state, &ProvisionalRow::Forgotten.key([]), encode_numbers([index]))?;
     }
     Ok(())

@@ -129,7 +129,7 @@ impl Shard<'_> {
             return Ok(self.outcome(ProvisionalOutcome::Unchanged));
         }
         // The base index 0 marks a write whose idempotency key the backup may have forgotten.
-        if self.records().forgotten_index()? == Some(0) {
+        if self.records().forgotten_chosen_index()? == Some(0) {
             self.put(&ProvisionalRow::Forgotten.key([]), encode_numbers([1]))?;
         }
         let started = self.bounds.position.index;

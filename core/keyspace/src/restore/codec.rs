@@ -22,6 +22,7 @@ const END: u32 = 5;
 const SUPERSEDED: u32 = 6;
 const PAGES: u32 = 7;
 const KEYS: u32 = 8;
+const REPLACE: u32 = 9;
 
 #[derive(Clone, PartialEq, Message)]
 struct Head {
@@ -131,7 +132,7 @@ impl From<RestoredBody> for RestoredRow {
 /// Appends a step.
 pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
     let (step, revision) = match restore {
-        Restore::Begin { revision } => (BEGIN, *revision),
+        Restore::Begin { revision, replaces } => (if *replaces { REPLACE } else { BEGIN }, *revision),
         Restore::Leases(_) => (LEASES, 0),
         Restore::Rows(_) => (ROWS, 0),
         Restore::Once(_) => (ONCE, 0),
@@ -182,13 +183,13 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
         return Err(malformed("it claims too many records"));
     }
     let has_records = matches!(step, LEASES | ROWS | ONCE | TIMES | SUPERSEDED | PAGES | KEYS);
-    if (step != BEGIN && revision != 0) || (!has_records && records != 0) {
+    if (!matches!(step, BEGIN | REPLACE) && revision != 0) || (!has_records && records != 0) {
         return Err(DecodeError::NotCanonical { what });
     }
     let body = &mut body;
     let restore =
         match step {
-            BEGIN => Restore::Begin { revision },
+            BEGIN | REPLACE => Restore::Begin { revision, replaces: step == REPLACE },
             END => Restore::End,
             SUPERSEDED => Restore::Superseded(all(what, body, records, |write: Vec<u8>| write)?),
             LEASES => Restore::Leases(all(what, body, records, |LeaseBody { id, ms: ttl_ms, until_ms }| {

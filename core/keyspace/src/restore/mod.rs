@@ -28,7 +28,7 @@ use types::{
 };
 
 use crate::{
-    apply::{ApplyError, Bounds, add},
+    apply::{Bounds, add},
     codec::decode_outcome,
     command::Outcome,
     history,
@@ -50,12 +50,15 @@ pub enum Restore {
     Begin {
         /// A revision far above that of the backup.
         revision: u64,
+        /// Whether the group was emptied for this restore, which undid the commands of its idempotency keys. Set from
+        /// cluster version 9 on.
+        replaces: bool,
     },
     /// Leases. Their time does not run yet.
     Leases(Vec<RestoredLease>),
     /// Keys. Those of leases that have ended are omitted.
     Rows(Vec<RestoredRow>),
-    /// Outcomes of commands with idempotency keys, the oldest first.
+    /// Outcomes of commands with idempotency keys, in the order in which they are forgotten.
     Once(Vec<RestoredOnce>),
     /// Starts the time of leases, which the leader measures. It changes no row.
     Times(Vec<LeaseTime>),
@@ -163,7 +166,9 @@ impl Restore {
     pub(crate) fn validate(&self) -> Result<(), Problem> {
         check("the number of records in a step of a restore", self.records(), 0..=RECORDS_MAX)?;
         match self {
-            Restore::Begin { revision } => check("a restored shard's revision", *revision, 1..=u64::MAX / 2),
+            Restore::Begin { revision, .. } => {
+                check("a restored shard's revision", *revision, 1..=u64::MAX / 2)
+            }
             Restore::Times(_) | Restore::End => Ok(()),
             Restore::Superseded(writes) => {
                 let bytes: usize = writes.iter().map(Vec::len).sum();
@@ -244,7 +249,7 @@ pub(crate) fn run(
     let index = bounds.position.index;
     let begun = rows.get(group, &begun_key())?.map(|row| row.value);
     let proceed = match &restore {
-        Restore::Begin { revision } => match &begun {
+        Restore::Begin { revision, .. } => match &begun {
             Some(begun) => *begun == revision.to_le_bytes(),
             None => history::is_empty(rows, group)? && !program::totals(rows, group)?.has_pages(),
         },
@@ -259,10 +264,15 @@ pub(crate) fn run(
         return Ok(Outcome::Conflict { revision: state.revision, current: 0 });
     }
     match restore {
-        Restore::Begin { revision } if begun.is_none() => {
-            if revision > state.revision {
-                state.revision = revision;
-                history::compact(rows, group, state, revision)?;
+        Restore::Begin { revision, replaces } if begun.is_none() => {
+            // A new revision separates the replaced idempotency records from later records.
+            let first = revision.max(state.revision + u64::from(replaces));
+            if first > state.revision {
+                state.revision = first;
+                history::compact(rows, group, state, first)?;
+            }
+            if replaces {
+                IdempotencyTable::of(rows, group, index, state).note_replacement()?;
             }
             records::put(rows, group, state, &begun_key(), revision.to_le_bytes().to_vec())?;
         }
@@ -299,16 +309,7 @@ pub(crate) fn run(
             let revision = state.revision;
             history::compact(rows, group, state, revision)?;
         }
-        Restore::Once(records) => {
-            let restored = IdempotencyTable::of(rows, group, index, state).restore(records);
-            restored.map_err(|error| match error {
-                ApplyError::Store(error) => error,
-                other => StoreError::Corrupt {
-                    file: format!("the state of group {group}"),
-                    reason: other.to_string(),
-                },
-            })?;
-        }
+        Restore::Once(records) => IdempotencyTable::of(rows, group, index, state).restore(records)?,
     }
     Ok(Outcome::Restored { revision: state.revision })
 }
@@ -381,7 +382,7 @@ pub fn rows(
     failed.map_or(Ok(next), Err)
 }
 
-/// Visits the outcomes of a group's idempotency keys from a position on (`None`: the oldest), until `visit` returns
+/// Visits the outcomes of a group's idempotency keys from a position on (`None`: the first), until `visit` returns
 /// false. Returns the position to continue at; `None` after the last.
 ///
 /// # Errors
@@ -392,6 +393,5 @@ pub fn once(
     from: Option<&[u8]>,
     visit: &mut dyn FnMut(RestoredOnce) -> bool,
 ) -> Result<Option<Place>, StoreError> {
-    let first = remembered::first_used();
-    remembered::read(rows, group, from.unwrap_or(&first), visit)
+    remembered::read(rows, group, from.unwrap_or_default(), visit)
 }

@@ -10,6 +10,7 @@ mod once;
 mod programs;
 mod properties;
 mod provisional;
+mod retention;
 mod rewind;
 mod scripts;
 mod streams;

@@ -75,7 +75,7 @@ fn backups_and_restores_leave_the_members_alone() {
     let mut rows = MemoryRows::default();
     apply(&mut rows, &joint().to_entry()).unwrap();
     assert_eq!(restore::rows(&rows, GROUP, &[], &mut |row| panic!("a backup has {row:?}")), Ok(None));
-    for restore in [Restore::Begin { revision: 1_000 }, Restore::End] {
+    for restore in [Restore::Begin { revision: 1_000, replaces: false }, Restore::End] {
         apply(&mut rows, &encode_command(&Command::Restore { shard: 0, restore })).unwrap();
     }
     assert_eq!(rows.state(GROUP).revision, 1_000);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use keyspace::{
     Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, LogCommand, Outcome, Terms, apply, codec,
-    entry,
+    entry, remembered::Retention,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -32,7 +32,7 @@ fn commands() -> impl Strategy<Value = Command> {
 fn onces() -> impl Strategy<Value = IdempotencyTerms> {
     (0..6_u8, 0..40_u64, 0..100_u64, 1..8_u64).prop_map(|(key, elapsed_ms, ttl_ms, keys_max)| {
         let key = IdempotencyKey::new(vec![key]).unwrap();
-        IdempotencyTerms { key, elapsed_ms, ttl_ms, keys_max }
+        IdempotencyTerms { key, elapsed_ms, retention: Retention { ttl_ms, keys_max, automatic: None } }
     })
 }
 
@@ -65,7 +65,7 @@ proptest! {
         let (mut rows, mut plain) = (MemoryRows::default(), MemoryRows::default());
         let mut model: BTreeMap<IdempotencyKey, (Command, Outcome)> = BTreeMap::new();
         for (once, command) in entries {
-            let once = IdempotencyTerms { ttl_ms: u64::MAX, keys_max: u64::MAX, ..once };
+            let once = IdempotencyTerms { retention: Retention { ttl_ms: u64::MAX, keys_max: u64::MAX, automatic: None }, ..once };
             let effect = run(&mut rows, &entry::encode_entry(&Terms::from(once.clone()), &command));
             match model.get(&once.key) {
                 Some((first, outcome)) if *first == command => {
@@ -100,7 +100,7 @@ proptest! {
             now_ms += elapsed_ms;
             let key = IdempotencyKey::new(vec![name]).unwrap();
             let command = Command::Put { key: b"k".to_vec(), value: vec![name], expect: Expect::Anything, lease: None };
-            let once = IdempotencyTerms { key, elapsed_ms, ttl_ms, keys_max };
+            let once = IdempotencyTerms { key, elapsed_ms, retention: Retention { ttl_ms, keys_max, automatic: None } };
             let effect = run(&mut rows, &entry::encode_entry(&Terms::from(once.clone()), &command));
             let Effect::Done { deduplicated, .. } = effect else { panic!("the request is the same") };
             if let Some((first_ms, newer)) = used.get(&name) {

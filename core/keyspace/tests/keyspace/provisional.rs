@@ -9,6 +9,7 @@ use keyspace::{
         Base, Holder, OUTCOMES_MAX, ProvisionalCommand, ProvisionalId, Records, ReservationSpend,
         RestoreStep, SavedReservation, Write,
     },
+    remembered::Retention,
     restore::RestoredRow,
 };
 use storage::ReadRows;
@@ -61,8 +62,7 @@ fn entry(command: ProvisionalCommand) -> Vec<u8> {
     let once = command.idempotency_key().map(|key| IdempotencyTerms {
         key,
         elapsed_ms: 5,
-        ttl_ms: 1_000,
-        keys_max: 10,
+        retention: Retention { ttl_ms: 1_000, keys_max: 10, automatic: None },
     });
     let terms = Terms { once, values: Some(Values::Counter), at_least: Some(0), ..Terms::default() };
     encode_entry(&terms, &Command::Provisional(command))
@@ -232,7 +232,7 @@ fn restore_of(old: &MemoryRows, pending: Write) -> Vec<Vec<u8>> {
         RestoreStep::Return,
         RestoreStep::Return,
     ];
-    let keys = [Restore::Begin { revision: 1_000 }, Restore::Rows(vec![row])];
+    let keys = [Restore::Begin { revision: 1_000, replaces: false }, Restore::Rows(vec![row])];
     let keys = keys.map(|restore| encode_entry(&Terms::default(), &Command::Restore { shard: 0, restore }));
     keys.into_iter().chain(steps.map(|step| entry(ProvisionalCommand::Restore { shard: 0, step }))).collect()
 }

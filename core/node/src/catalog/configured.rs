@@ -22,7 +22,10 @@ impl Catalog {
         if config.keyspaces.iter().all(|name| directory.contains(name)) {
             return;
         }
-        let from = self.revisions_from_now(clock);
+        let creation = records::Creation {
+            revisions_from: self.revisions_from_now(clock),
+            version: config.newest_version,
+        };
         let meta = raft.meta().raft();
         if meta.role() != Role::Leader {
             return;
@@ -34,7 +37,7 @@ impl Catalog {
                 continue;
             }
             let contract = Contract::default().resolved(directory.topology().size());
-            if raft.propose_own(GroupId::META, &records::create(name, &contract, false, from)) {
+            if raft.propose_own(GroupId::META, &records::create(name, &contract, false, creation)) {
                 self.proposed.retain(|(of_term, _)| *of_term == term);
                 self.proposed.insert(proposed);
             }

@@ -44,5 +44,5 @@ pub(crate) fn revisions_from(store: &Store, name: &str) -> Result<u64, Fatal> {
     };
     let deleted = store.meta(GroupId::META, &facts::key(DELETED))?;
     let again = deleted.is_some_and(|deleted| deleted.create_revision < record.create_revision);
-    Ok(if again { records::revisions_from(&record.value) } else { 0 })
+    Ok(if again { records::creation(&record.value).revisions_from } else { 0 })
 }

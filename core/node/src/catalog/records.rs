@@ -3,7 +3,7 @@
 
 use keyspace::{Command, Expect};
 use prost::Message;
-use storage::Row;
+use storage::{ReadRows, Row, StoreError};
 use types::{Contract, GroupId, Topology, contract::Replication, versions};
 
 use crate::{api::catalog::KeyspaceInfo, catalog::facts, directory::KEYSPACES};
@@ -35,6 +35,18 @@ struct KeyspaceRecord {
     /// it does if the number is below the cluster's size at the keyspace's creation.
     #[prost(bool, optional, tag = "6")]
     has_fixed_replicas: Option<bool>,
+    /// See [`Creation::version`].
+    #[prost(uint32, tag = "7")]
+    creator_version: u32,
+}
+
+/// The facts of a keyspace that its creation fixes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Creation {
+    /// The revision above which the keyspace's revisions begin.
+    pub revisions_from: u64,
+    /// The newest cluster version that the creating node knew. Releases up to 0.3.0 neither write nor read it.
+    pub version: u32,
 }
 
 /// The cluster's version. Releases of version 1 read it as a [`KeyspaceRecord`], and show `needs` when they stop.
@@ -81,21 +93,28 @@ pub(crate) fn decode_version(bytes: &[u8]) -> Result<u32, String> {
 }
 
 /// Encodes the record of a contract in which every setting is spelled out.
-pub(crate) fn encode_contract(contract: &Contract, has_fixed_replicas: bool, revisions_from: u64) -> Vec<u8> {
+pub(crate) fn encode_contract(contract: &Contract, has_fixed_replicas: bool, creation: Creation) -> Vec<u8> {
     let record = KeyspaceRecord {
         replication: contract.replication.to_string(),
         on_partition: contract.on_partition.to_string(),
         shards: contract.shards,
         contract: Some(serde_json::to_string(contract).expect("a contract is plain data")),
-        revisions_from,
+        revisions_from: creation.revisions_from,
+        creator_version: creation.version,
         has_fixed_replicas: (contract.replication == Replication::Leaderless).then_some(has_fixed_replicas),
     };
     record.encode_to_vec()
 }
 
-/// The revision in a record above which its keyspace's revisions begin.
-pub(crate) fn revisions_from(bytes: &[u8]) -> u64 {
-    KeyspaceRecord::decode(bytes).map_or(0, |record| record.revisions_from)
+/// The facts of its creation in a keyspace's record.
+pub(crate) fn creation(bytes: &[u8]) -> Creation {
+    let record = KeyspaceRecord::decode(bytes).unwrap_or_default();
+    Creation { revisions_from: record.revisions_from, version: record.creator_version }
+}
+
+/// See [`Creation::version`].
+pub(crate) fn creator_version(rows: &dyn ReadRows, name: &str) -> Result<u32, StoreError> {
+    Ok(rows.get(GroupId::META, &keyspace_key(name))?.map_or(0, |record| creation(&record.value).version))
 }
 
 /// The contract in a group's record, for the cluster's present size, and the number of replicas if it is fixed.
@@ -126,11 +145,11 @@ pub(crate) fn create(
     name: &str,
     contract: &Contract,
     has_fixed_replicas: bool,
-    revisions_from: u64,
+    creation: Creation,
 ) -> Command {
     Command::Put {
         key: keyspace_key(name),
-        value: encode_contract(contract, has_fixed_replicas, revisions_from),
+        value: encode_contract(contract, has_fixed_replicas, creation),
         expect: Expect::Absent,
         lease: None,
     }
@@ -139,8 +158,7 @@ pub(crate) fn create(
 /// The change that gives a keyspace another contract, provided that `record` is still current.
 pub(crate) fn alter(wanted: &KeyspaceInfo, record: &Row) -> Command {
     let expect = Expect::Revision(record.mod_revision);
-    let value =
-        encode_contract(&wanted.contract, wanted.fixed_replicas.is_some(), revisions_from(&record.value));
+    let value = encode_contract(&wanted.contract, wanted.fixed_replicas.is_some(), creation(&record.value));
     Command::Put { key: keyspace_key(&wanted.name), value, expect, lease: None }
 }
 
@@ -220,7 +238,9 @@ mod tests {
         let replicas = |stored, has_fixed_replicas| {
             let contract =
                 Contract { replication: Replication::Leaderless, ..Contract::default() }.resolved(stored);
-            let record = KeyspaceRecord::decode(encode_contract(&contract, false, 0).as_slice()).unwrap();
+            let record =
+                KeyspaceRecord::decode(encode_contract(&contract, false, Creation::default()).as_slice())
+                    .unwrap();
             let record = KeyspaceRecord { has_fixed_replicas, ..record };
             decode(&record.encode_to_vec(), 5).unwrap().0.replicas.unwrap()
         };
@@ -236,6 +256,7 @@ mod tests {
             shards: 1,
             contract: None,
             revisions_from: 0,
+            creator_version: 0,
             has_fixed_replicas: None,
         };
         assert_eq!(decode(&old.encode_to_vec(), 3), Ok((Contract::default().resolved(3), None)));
@@ -251,13 +272,14 @@ mod tests {
         assert!(key.starts_with(KEYSPACES));
         let refused = decode(&value, 3).expect_err("it is no contract");
         assert!(refused.contains("start a release that supports cluster version 2"), "{refused}");
-        assert!(decode_version(&encode_contract(&Contract::default(), false, 0)).is_err());
+        assert!(decode_version(&encode_contract(&Contract::default(), false, Creation::default())).is_err());
     }
 
     #[test]
     fn a_contract_survives_its_record() {
         let contract = Contract { idempotency_ttl_s: 60, ..Contract::default() }.resolved(3);
-        let record = encode_contract(&contract, false, 7);
-        assert_eq!((decode(&record, 3), revisions_from(&record)), (Ok((contract, None)), 7));
+        let created = Creation { revisions_from: 7, version: 9 };
+        let record = encode_contract(&contract, false, created);
+        assert_eq!((decode(&record, 3), creation(&record)), (Ok((contract, None)), created));
     }
 }

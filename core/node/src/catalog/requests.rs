@@ -114,7 +114,10 @@ impl Catalog {
                 &name,
                 contract,
                 fixed_replicas.is_some(),
-                self.revisions_from_now(clock),
+                records::Creation {
+                    revisions_from: self.revisions_from_now(clock),
+                    version: config.newest_version,
+                },
             )),
             CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. } => {
                 Op::Query(Query::Get { key: records::keyspace_key(&name) })

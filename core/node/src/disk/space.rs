@@ -25,6 +25,10 @@ use crate::{
 /// doubles each time.
 const RESEND_MS: (u64, u64) = (200, 30_000);
 
+/// Appends to streams need this multiple of `disk_free_bytes_min` more than puts, so that keys can still be written
+/// and consumers can still commit when streams have filled the disk.
+pub(crate) const APPEND_MARGIN: u64 = 3;
+
 /// Free space of a node's disk, and the writes that it suffices for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct DiskStatus {
@@ -46,6 +50,7 @@ struct PeerSpace {
     room: SpaceLevel,
     /// Counter that changes when the peer gains room for a snapshot that it had refused.
     news: u32,
+    spare_bytes: Option<u64>,
 }
 
 /// Entries or a snapshot that a peer had no room for.
@@ -70,6 +75,8 @@ impl ResendBackoff {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Space {
     free_bytes: Option<u64>,
+    /// Free space beyond the needs of all writes, with one more `disk_free_bytes_min` as a margin.
+    spare_bytes: Option<u64>,
     log_is_full: bool,
     room: SpaceLevel,
     peers: BTreeMap<NodeId, PeerSpace>,
@@ -115,6 +122,12 @@ impl Space {
         self.free_bytes
     }
 
+    /// The least spare space on the disks of this node and of the peers that it can reach, in bytes.
+    pub fn least_spare_bytes(&self, now: Now, links: &Peers) -> u64 {
+        let peers = self.peers.iter().filter(|(node, _)| links.is_in_touch(now, **node));
+        peers.filter_map(|(_, peer)| peer.spare_bytes).chain(self.spare_bytes).min().unwrap_or(u64::MAX)
+    }
+
     /// Whether to wait before a peer without room is sent entries again. `matched` is the end of the peer's log.
     pub fn keeps_entries_back(&mut self, now: Now, group: GroupId, to: NodeId, matched: u64) -> bool {
         let before = self.entries.get(&(group, to)).copied();
@@ -152,9 +165,9 @@ impl Space {
 
     /// A copy for a lane. `None` while a peer lacks room, since a group's turn then records the entries that it sent.
     pub fn for_lane(&self) -> Option<Space> {
-        let Space { free_bytes, room, ref peers, .. } = *self;
+        let Space { free_bytes, spare_bytes, room, ref peers, .. } = *self;
         let has_room = peers.values().all(|peer| peer.room >= SpaceLevel::Following);
-        has_room.then(|| Space { free_bytes, room, peers: peers.clone(), ..Space::default() })
+        has_room.then(|| Space { free_bytes, spare_bytes, room, peers: peers.clone(), ..Space::default() })
     }
 
     fn room_of(&self, free_bytes: u64, store: &Store, limits: &Limits) -> SpaceLevel {
@@ -176,6 +189,11 @@ impl Disk {
         self.space.room
     }
 
+    /// See [`Space::least_spare_bytes`].
+    pub fn least_spare_bytes(&self, now: Now, peers: &Peers) -> u64 {
+        self.space.least_spare_bytes(now, peers)
+    }
+
     /// Records the driver's measurement of free space. [`Disk::follow_space`] acts on it.
     pub fn on_space(&mut self, free_bytes: u64, log_is_full: bool) {
         (self.space.free_bytes, self.space.log_is_full) = (Some(free_bytes), log_is_full);
@@ -186,6 +204,9 @@ impl Disk {
     pub fn follow_space(&mut self, config: &NodeConfig, peers: &mut Peers, out: &mut Outbox) -> bool {
         let Some(free_bytes) = self.space.free_bytes else { return false };
         let (before, store, limits) = (self.space.room, &self.store, &config.limits);
+        let margin_bytes = limits.disk_free_bytes_min.saturating_mul(APPEND_MARGIN + 1);
+        self.space.spare_bytes =
+            Some(free_bytes.saturating_sub(required_bytes(store, limits)).saturating_sub(margin_bytes));
         let mut room = self.space.room_of(free_bytes, store, limits);
         if room > before {
             room = self.space.room_of(free_bytes - free_bytes / 16, store, limits).max(before);
@@ -214,13 +235,15 @@ impl Disk {
             log_sync_us,
             room: self.space.room.to_wire(),
             space_news: self.space.news,
+            spare_bytes: self.space.spare_bytes,
             ..NodeHeartbeat::default()
         }
     }
 
     /// Records a peer's room. If it has more than before, the peer is sent its missing data at once.
-    pub fn on_peer_room(&mut self, from: NodeId, room: u32, news: u32) {
-        let now = PeerSpace { room: SpaceLevel::from_wire(room), news };
+    pub fn on_peer_room(&mut self, from: NodeId, heartbeat: &NodeHeartbeat) {
+        let NodeHeartbeat { room, space_news: news, spare_bytes, .. } = *heartbeat;
+        let now = PeerSpace { room: SpaceLevel::from_wire(room), news, spare_bytes };
         let before = self.space.peers.insert(from, now).unwrap_or_default();
         if now.room > before.room || now.news != before.news {
             self.space.entries.retain(|(_, peer), _| *peer != from);

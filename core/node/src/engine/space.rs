@@ -13,15 +13,12 @@ use super::EngineContext;
 use crate::{
     api::{Op, space_level::SpaceLevel},
     directory::creates_keyspace,
-    disk::space::required_bytes,
+    disk::space::{APPEND_MARGIN, required_bytes},
     problems,
     request::streams::streams_of,
 };
 
-/// Appends to streams need this multiple of `disk_free_bytes_min` more than puts, so that keys can still be written
-/// and consumers can still commit when streams have filled the disk.
-const APPEND_MARGIN: u64 = 3;
-/// The same for transactions that commit an offset. Their consumers may be the ones that free disk space.
+/// [`APPEND_MARGIN`] for transactions that commit an offset. Their consumers may be the ones that free disk space.
 const CONSUMER_MARGIN: u64 = 1;
 /// Assumed size of a page that an entry deletes, since the entry does not state it.
 const DELETED_PAGE_BYTES: usize = 2 * 1024;
@@ -97,6 +94,7 @@ fn only_deletes(txn: &Txn) -> bool {
 fn entry_frees(group: GroupId, data: &[u8]) -> bool {
     data.is_empty()
         || keyspace::clock::is_clock_entry(data)
+        || keyspace::remembered::ExpiryEntry::from_entry(data).is_some()
         || is_members_entry(data)
         || decode_entry(data).is_ok_and(|entry| frees(group, &entry.command))
 }
@@ -110,6 +108,11 @@ impl EngineContext<'_> {
     /// Writes that a peer has room for, as far as this node knows.
     pub(crate) fn peer_room(&self, peer: NodeId) -> SpaceLevel {
         self.space.peer_room(peer)
+    }
+
+    /// The spare space of the fullest disk among the nodes that can be reached, in bytes.
+    pub(crate) fn least_spare_bytes(&self) -> u64 {
+        self.space.least_spare_bytes(self.now, self.peers)
     }
 
     /// Returns the error for a change that has no room on this node, or on so many peers that it could not be

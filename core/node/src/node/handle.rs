@@ -165,7 +165,7 @@ impl Node {
                 self.with_engines(now, |engines, context| {
                     engines.leaderless.on_boot(context, from, heartbeat.boot)
                 });
-                self.disk.on_peer_room(from, heartbeat.room, heartbeat.space_news);
+                self.disk.on_peer_room(from, &heartbeat);
             }
             PeerBody::Provisional(sync) => {
                 self.start_fallback(now, group)?;

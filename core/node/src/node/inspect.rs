@@ -49,6 +49,7 @@ impl Node {
             groups: self.engines.raft.ids().into_iter().map(group_status).collect(),
             leaderless: engines.leaderless_status(now, directory, store),
             paxos: engines.paxos_status(directory, store, peers),
+            idempotency: self.idempotency_status(now),
             pending_requests: self.router.len() as u64,
             disk_has_space: self.disk.room() == SpaceLevel::Everything,
             disk: self.disk.status(config),

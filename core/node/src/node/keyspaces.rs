@@ -58,8 +58,9 @@ impl Node {
         let KeyspaceInfo { name, group, version, contract, fixed_replicas } = info;
         types::planted!(let group = crate::planted::group(&self.config, &self.directory, group));
         let revisions_from = catalog::first_revisions::revisions_from(self.disk.store(), &name)?;
-        self.directory
-            .insert(name.clone(), Keyspace { group, version, contract, fixed_replicas, revisions_from });
+        let creator_version = catalog::records::creator_version(self.disk.store(), &name)?;
+        let keyspace = Keyspace { group, version, contract, fixed_replicas, revisions_from, creator_version };
+        self.directory.insert(name.clone(), keyspace);
         self.start_groups(now, &name)
     }
 

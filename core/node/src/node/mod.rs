@@ -14,6 +14,7 @@
 
 mod arrivals;
 mod handle;
+mod idempotency;
 mod inspect;
 mod keyspaces;
 mod lanes;

@@ -16,7 +16,10 @@ impl PaxosGroups {
     /// Answers a request that a majority decided. There is no leader and no term: the receipt says `follower` and 0.
     pub(super) fn answer(&mut self, context: &mut EngineContext<'_>, group: GroupId, answer: Answer) {
         debug_assert!(self.logs.get(group).is_some(), "only a group that runs decides");
-        let Answer { id, response, acks, turns } = answer;
+        let Answer { id, response, acks, next_evicted, turns } = answer;
+        if let Some((key, used_ms)) = next_evicted {
+            self.keys(group).evictions.note(&key, used_ms);
+        }
         let holders = context.directory.holders(group);
         // During a move, the receipt counts the larger set. Only its majority is known to be among the acceptors.
         let acks = if holders.is_joint() { acks.min(holders.quorum_size()) } else { acks };

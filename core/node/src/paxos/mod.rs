@@ -12,6 +12,7 @@ mod acceptors;
 mod answers;
 mod decide_anew;
 mod deletions;
+mod evictions;
 mod messages;
 mod requests;
 mod topology;
@@ -79,6 +80,7 @@ struct Keys {
     /// No majority answered the last time that one was needed.
     silent: bool,
     deletions: deletions::Deletions,
+    evictions: evictions::Evictions,
 }
 
 /// A message of another node's proposer or acceptor.

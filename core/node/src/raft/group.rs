@@ -8,10 +8,11 @@ use wire::message::{Forward, RaftMessage};
 
 use super::{
     RaftGroups, compare::ComparisonState, early_acks::EarlyWrites, history_retention::HistoryRetention,
-    lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup, members::Membership,
-    pending_acks::PendingAcks, positions::Frontier, programs::Programs, propose::Proposals,
-    roles::LeaderState, shard_clock::ShardClock, snapshots::SnapshotReceiver, staleness::Staleness,
-    streams::Streams, streams::pace::Pace, strong_reads::StrongReads, time_marks::LastMark,
+    idempotency::IdempotencyTimers, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
+    members::Membership, pending_acks::PendingAcks, positions::Frontier, programs::Programs,
+    propose::Proposals, roles::LeaderState, shard_clock::ShardClock, snapshots::SnapshotReceiver,
+    staleness::Staleness, streams::Streams, streams::pace::Pace, strong_reads::StrongReads,
+    time_marks::LastMark,
 };
 use crate::{engine::EngineContext, problems, request::forwards_seen::ForwardsSeen};
 
@@ -50,6 +51,7 @@ pub(crate) struct Group {
     pub(super) staleness: Staleness,
     pub(super) frontier: Frontier,
     pub(super) retention: HistoryRetention,
+    pub(super) idempotency: IdempotencyTimers,
     pub(super) counts: KeyCounts,
     pub(super) comparing: ComparisonState,
     pub(super) streams: Streams,
@@ -93,6 +95,7 @@ impl Group {
             staleness: Staleness::default(),
             frontier: Frontier::default(),
             retention: HistoryRetention::default(),
+            idempotency: IdempotencyTimers::default(),
             counts: KeyCounts::default(),
             comparing: ComparisonState::default(),
             streams: Streams::default(),

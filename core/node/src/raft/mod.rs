@@ -11,6 +11,7 @@ pub mod early_acks;
 pub mod group;
 mod groups;
 mod history_retention;
+pub(crate) mod idempotency;
 mod lag;
 mod leases;
 mod lend;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use keyspace::{
     Command, IdempotencyKey, LeaseCommand, LeaseQuery, LeaseRecord, PutLease, Query, Txn, TxnOp,
     entry::{decode_entry, encode_entry},
+    remembered::Retention,
 };
 use storage::{ReadRows, WriteRows};
 use types::{Acks, Contract, Entry, GroupId, LeaseId, Now, Planted, Role, limits::RESERVED_KEY_PREFIX};
@@ -216,6 +217,14 @@ pub(super) fn staleness(config: &NodeConfig, staleness_ms: Option<u64>) -> Optio
         Some(Planted::StalenessHidden) => Some(0),
         _ => staleness_ms,
     }
+}
+
+/// The limits of a leader with a bug, which lets newer idempotency keys evict keys whose time has not passed.
+pub(super) fn retention(context: &EngineContext<'_>, mut retention: Retention) -> Retention {
+    if context.has_bug(Planted::KeysEvictedByCount) {
+        retention.keys_max = context.config.limits.idempotency_keys_max;
+    }
+    retention
 }
 
 /// The idempotency key as a leader with a bug remembers it: no leader knows the keys of those before it.

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use keyspace::{
-    Command, IdempotencyKey, IdempotencyTerms, LeaseCommand, Terms, entry::encode_entry, restore::Restore,
-};
+use keyspace::{Command, LeaseCommand, Terms, entry::encode_entry, restore::Restore};
 use raft_group::{ProposeError, RaftGroup};
 use stream::RuleSet;
 use types::{ClusterVersion, Feature, GroupId, SessionToken};
@@ -36,8 +34,6 @@ pub(super) struct Proposals {
     /// Writes in the log here, by index and the term in which they entered. If another term's entry is applied at the
     /// index, the write was replaced and never happens. Until then several terms can claim an index.
     in_log: BTreeMap<(u64, u64), u64>,
-    /// Term in which this node leads, and when it last stamped the time on an entry with an idempotency key.
-    once_stamped: Option<(u64, u64)>,
 }
 
 impl Proposals {
@@ -143,7 +139,8 @@ impl RaftGroups {
                 self.refuse(context, id, problem);
                 continue;
             }
-            if let Some(problem) = crate::degrade::refuse_reservation(group.raft.members(), command) {
+            let refusal = crate::degrade::refuse_reservation(group.raft.members(), command);
+            if let Some(problem) = refusal.or_else(|| key.and_then(|_| group.refuse_key_for_space(context))) {
                 group.proposals.queue.pop_front();
                 self.refuse(context, id, problem);
                 continue;
@@ -155,7 +152,7 @@ impl RaftGroups {
             let key = key.or(own_key.as_ref());
             let typed = typed_contract(context.directory, group.name(), command);
             let terms = Terms {
-                once: key.map(|key| once(context, group, key, stamped)),
+                once: key.map(|key| group.idempotency_terms(context, key, !stamped)),
                 seen: seen_elsewhere(group, request),
                 quota_bytes: quota_of(context, group),
                 early: early_acks::early(context, request),
@@ -176,7 +173,8 @@ impl RaftGroups {
                     .filter(|_| !is_marked && !matches!(command, Command::Stream(_))),
             };
             let early = terms.early.is_some();
-            stamped |= key.is_some();
+            // Restored keys must not age by the time before their restore.
+            stamped |= key.is_some() || matches!(command, Command::Restore { restore: Restore::Once(_), .. });
             let command = encode_entry(&terms, command);
             if !is_bulk && bytes > 0 && bytes + command.len() > PROPOSE_BYTES_MAX {
                 break;
@@ -200,7 +198,7 @@ impl RaftGroups {
                     group.pace.proposed((proposed.term, group.raft.last_index()), bulk_bytes);
                 }
                 if stamped {
-                    group.proposals.once_stamped = Some((proposed.term, context.now.mono_ms));
+                    group.idempotency.count_up_to(proposed.term, context.now.mono_ms);
                 }
                 if is_marked {
                     group.last_mark.proposed(proposed.term, context.now);
@@ -267,21 +265,4 @@ fn ids_from_of(context: &EngineContext<'_>, group: &Group, command: &Command) ->
         return None;
     }
     context.directory.get(group.name()).map(|keyspace| keyspace.revisions_from).filter(|from| *from > 0)
-}
-
-/// Idempotency terms of an entry. The first such entry of a proposal carries the time since the last stamped proposal
-/// of this leader's term. Proposals of one term are committed in order, and terms follow each other, so no time is ever
-/// counted twice.
-fn once(context: &EngineContext<'_>, group: &Group, key: &IdempotencyKey, stamped: bool) -> IdempotencyTerms {
-    let elapsed_ms = match group.proposals.once_stamped {
-        Some((term, at_ms)) if term == group.raft.term() && !stamped => {
-            context.now.mono_ms.saturating_sub(at_ms)
-        }
-        _ => 0,
-    };
-    let limits = &context.config.limits;
-    let contract = context.directory.get(group.name()).map(|keyspace| keyspace.contract).unwrap_or_default();
-    let ttl_ms = contract.idempotency_ttl_s.saturating_mul(1_000);
-    types::planted!(let key = &super::planted::remembered_key(context, group, key));
-    IdempotencyTerms { key: key.clone(), elapsed_ms, ttl_ms, keys_max: limits.idempotency_keys_max }
 }

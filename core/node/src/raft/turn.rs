@@ -38,6 +38,7 @@ impl RaftGroups {
         let queued = group.programs.queued();
         self.keep_time(context, group)?;
         self.keep_history(context, group)?;
+        group.expire_idempotency_keys(context)?;
         self.ask_reads(context, group);
         self.run_engine(context, group, commands_wait)?;
         self.answer_early(context, group);

@@ -118,7 +118,10 @@ fn restored_data_is_unchanged_and_its_leases_expire_on_time() {
         to.settle();
         let lease = |id| restore::RestoredLease { id: LeaseId(id), ttl_ms: 60_000, until_ms: None };
         let time = |id, remaining_ms| restore::LeaseTime { id: LeaseId(id), remaining_ms };
-        let mut steps = vec![Restore::Begin { revision: 1_000 }, Restore::Leases(vec![lease(1), lease(2)])];
+        let mut steps = vec![
+            Restore::Begin { revision: 1_000, replaces: false },
+            Restore::Leases(vec![lease(1), lease(2)]),
+        ];
         steps.extend(rows.iter().map(|row| Restore::Rows(vec![row.clone()])));
         steps.push(Restore::Times(vec![time(1, 400), time(2, 30_000)]));
         for restore in steps {

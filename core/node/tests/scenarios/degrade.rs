@@ -22,7 +22,8 @@ const NODES: u64 = 5;
 #[test]
 fn scripts() {
     scripts::check(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/degrade"), |script| {
-        let mut shop = Shop::new(Limits { idempotency_keys_max: 4, ..Limits::default() });
+        let mut shop =
+            Shop::new(Limits { idempotency_keys_max: 4, caps_idempotency_keys: true, ..Limits::default() });
         scripts::beside(script, |line| shop.step(&line.split_whitespace().collect::<Vec<_>>()))
     });
 }

@@ -5,10 +5,10 @@ use keyspace::{
     Command, Expect, IdempotencyKey, KeyRange, Keys, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome,
     TxnRefusal,
 };
-use node::{CatalogOp, Input, Op, ReplyBody};
-use types::{Applied, Contract, ErrorCode, Limits, NodeId};
+use node::{CatalogOp, IdempotencyLimit, IdempotencyStatus, Input, Op, ReplyBody, UpgradeOp};
+use types::{Applied, Contract, ErrorCode, Limits, NodeId, contract::Replication, versions};
 
-use super::keyspaces::call;
+use super::{keyspaces::call, upgrade};
 
 fn once(idempotency_key: &str, key: &str, value: &str) -> Op {
     let command =
@@ -45,6 +45,9 @@ fn every_node_answers_a_repeated_request_alike() {
     for at in [leader, one, two] {
         let problem = cluster.call(at, once("a", "k", "w")).expect_err("another request");
         assert_eq!((problem.code, problem.applied), (ErrorCode::IdempotencyKeyReused, Applied::NotApplied));
+        assert!(
+            problem.message.contains("was carried out") && problem.next_step.starts_with("do not repeat")
+        );
     }
     assert_eq!(put_at(&cluster.call(two, put("k", "next"))), (3, false));
 }
@@ -221,8 +224,8 @@ fn keys_are_forgotten_by_the_time_that_leaders_measure() {
 }
 
 #[test]
-fn only_so_many_keys_are_remembered() {
-    let limits = Limits { idempotency_keys_max: 10, ..Limits::default() };
+fn a_configured_limit_evicts_keys_and_shows_in_the_status() {
+    let limits = Limits { idempotency_keys_max: 10, caps_idempotency_keys: true, ..Limits::default() };
     let mut cluster = Cluster::new(1, limits);
     let leader = cluster.elect();
     for number in 0..30 {
@@ -232,6 +235,91 @@ fn only_so_many_keys_are_remembered() {
         assert_eq!(put_at(&cluster.call(leader, once(&format!("i{number}"), "k", "v"))), (number + 1, true));
     }
     assert_eq!(put_at(&cluster.call(leader, once("i19", "k", "v"))), (31, false));
+    assert_eq!(shortened_by(&cluster, leader, "default"), Some(IdempotencyLimit::Configured));
+}
+
+fn status(cluster: &Cluster, at: NodeId, keyspace: &str) -> IdempotencyStatus {
+    let all = cluster.machines[&at].node.status(cluster.now).idempotency;
+    all.into_iter().find(|status| status.keyspace == keyspace).expect("the keyspace exists")
+}
+
+fn shortened_by(cluster: &Cluster, at: NodeId, keyspace: &str) -> Option<IdempotencyLimit> {
+    let status = status(cluster, at, keyspace);
+    (status.window_s < status.ttl_s).then(|| status.limit.expect("a limit applies"))
+}
+
+/// Writes under `count` new keys. Returns whether the first of them is still remembered.
+fn outlasts(cluster: &mut Cluster, at: NodeId, keyspace: &str, prefix: &str, count: u64) -> bool {
+    let mut is_retry =
+        |number| put_at(&call(cluster, at, keyspace, once(&format!("{prefix}{number}"), "k", "v"))).1;
+    assert!(!(0..count).any(&mut is_retry));
+    is_retry(0)
+}
+
+#[test]
+fn keys_outlast_any_number_of_writes_and_expire_without_writes_under_the_next_leader() {
+    let mut cluster = Cluster::new(3, Limits { idempotency_keys_max: 5, ..Limits::default() });
+    let leader = cluster.elect();
+    let contract = Contract { idempotency_ttl_s: 20, ..Contract::default() };
+    call(&mut cluster, leader, "brief", Op::Catalog(CatalogOp::Create(contract))).expect("it can be kept");
+    for prefix in ["order-", "~auto:"] {
+        assert!(outlasts(&mut cluster, leader, "brief", prefix, 20));
+    }
+    for node in (0..3).map(NodeId) {
+        upgrade::restart(&mut cluster, node, versions::NEWEST);
+    }
+    assert_eq!(status(&cluster, leader, "brief").keys, Some(40));
+    assert_eq!(shortened_by(&cluster, leader, "brief"), None);
+    cluster.run_ms(23_000);
+    assert!((0..3).all(|node| status(&cluster, NodeId(node), "brief").keys == Some(0)));
+}
+
+#[test]
+fn only_a_keyspace_of_an_earlier_release_gives_up_keys_for_disk_space() {
+    let limits = Limits { idempotency_keys_max: 5, ..Limits::default() };
+    let mut cluster = Cluster::knowing(8, 3, limits);
+    cluster.elect();
+    (0..3).for_each(|node| upgrade::restart(&mut cluster, NodeId(node), versions::NEWEST));
+    let leader = cluster.elect();
+    assert!(!outlasts(&mut cluster, leader, "default", "a", 10));
+    assert_eq!(shortened_by(&cluster, leader, "default"), Some(IdempotencyLimit::ClusterVersion));
+    upgrade::change(&mut cluster, leader, UpgradeOp::Finalize).expect("all nodes run this release");
+    call(&mut cluster, leader, "new", Op::Catalog(CatalogOp::Create(Contract::default())))
+        .expect("it is new");
+    assert!(outlasts(&mut cluster, leader, "default", "b", 10));
+
+    cluster.disk_free(NodeId((leader.0 + 1) % 3), 5 * limits.disk_free_bytes_min);
+    cluster.run_ms(3_000);
+    assert_eq!(status(&cluster, leader, "default").keys, Some(5));
+    assert_eq!(shortened_by(&cluster, leader, "default"), Some(IdempotencyLimit::DiskSpace));
+    assert!(outlasts(&mut cluster, leader, "new", "c", 10));
+}
+
+#[test]
+fn a_full_disk_refuses_further_keys_and_forgets_none() {
+    let limits = Limits { idempotency_keys_max: 5, ..Limits::default() };
+    let mut cluster = Cluster::new(1, limits);
+    let leader = cluster.elect();
+    assert!(outlasts(&mut cluster, leader, "default", "a", 10));
+    cluster.disk_free(leader, limits.disk_free_bytes_min / 2 - 1);
+    cluster.run_ms(2_000);
+    let delete = Command::Delete { key: b"k".into(), expect: Expect::Anything };
+    for op in [once("b", "k", "v"), Op::Once(IdempotencyKey::new(b"c".into()).unwrap(), delete.clone())] {
+        assert_eq!(cluster.call(leader, op).expect_err("its key needs space").code, ErrorCode::NoSpace);
+    }
+    cluster.call(leader, Op::Command(delete)).expect("it only frees space");
+    assert_eq!(status(&cluster, leader, "default").keys, Some(10));
+}
+
+#[test]
+fn a_full_paxos_register_shows_in_the_status() {
+    let (mut cluster, node, ..) = cluster();
+    let contract = Contract { replication: Replication::Paxos, ..Contract::default() };
+    call(&mut cluster, node, "seats", Op::Catalog(CatalogOp::Create(contract))).expect("it can be kept");
+    assert!(outlasts(&mut cluster, node, "seats", "a", 99));
+    assert_eq!(shortened_by(&cluster, node, "seats"), None);
+    assert!(!outlasts(&mut cluster, node, "seats", "b", 101));
+    assert_eq!(shortened_by(&cluster, node, "seats"), Some(IdempotencyLimit::Paxos));
 }
 
 #[test]

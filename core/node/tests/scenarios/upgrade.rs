@@ -23,7 +23,7 @@ pub fn change(cluster: &mut Cluster, at: NodeId, op: UpgradeOp) -> Answer {
 }
 
 /// Restarts the node with a release that knows this version.
-fn restart(cluster: &mut Cluster, node: NodeId, version: u32) {
+pub fn restart(cluster: &mut Cluster, node: NodeId, version: u32) {
     let files = cluster.kill(node);
     cluster.knows.insert(node, version);
     cluster.boot(node, files);

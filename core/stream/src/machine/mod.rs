@@ -260,6 +260,11 @@ pub struct TxnEffects {
     pub writes: Writes,
 }
 
+/// The group's revision when a stream was created or restored; `None` if the stream does not exist.
+pub fn create_revision(rows: &dyn ReadRows, group: GroupId, stream: &str) -> Result<Option<u64>, StoreError> {
+    Ok(rows.meta(group, &key::stream(stream).into_bytes())?.map(|row| row.create_revision))
+}
+
 /// Whether a stream's contract has `ack = all`.
 pub fn needs_all_replicas(rows: &dyn ReadRows, group: GroupId, stream: &str) -> Result<bool, StoreError> {
     let stream = Rows::new(rows, group).get(&key::stream(stream))?;

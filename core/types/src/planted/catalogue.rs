@@ -38,6 +38,8 @@ catalogue! {
     TxnAppliedInPart,
     /// A new leader does not know the idempotency keys that were used under earlier leaders.
     KeysForgottenByNextLeader,
+    /// Newer idempotency keys evict keys whose time has not passed, although no limit is configured.
+    KeysEvictedByCount,
     /// Every second leader ignores quotas.
     QuotaForgotten,
     /// Writes that require all replicas are acknowledged by a majority.

@@ -40,6 +40,32 @@ async fn a_restore_brings_everything_back_and_keeps_the_data_that_the_backup_lac
 }
 
 #[tokio::test]
+async fn a_retry_after_a_restore_repeats_only_the_writes_that_the_restore_removed() {
+    let (cluster, _) = Cluster::single(1);
+    let saved = ["put paid/1 30 --idempotency-key a", "stream put orders first --idempotency-key b"];
+    let later = [
+        "put paid/2 40 --idempotency-key c",
+        "stream put orders second --idempotency-key d",
+        "stream put mails only --idempotency-key e",
+    ];
+    let backup = ["put paid/1 refunded", "backup all.qbk", "stream create mails"];
+    let restore = ["restore all.qbk --replace"];
+    for line in
+        [&["stream create orders"][..], &saved, &backup, &later, &restore, &saved, &later, &later].concat()
+    {
+        cluster.run(0, line).await;
+    }
+    assert_eq!(cluster.run(0, "get paid/1").await, "refunded");
+    assert_eq!(cluster.run(0, "get paid/2").await, "40");
+    for (stream, records) in [("orders", "first\nsecond"), ("mails", "only")] {
+        assert_eq!(
+            cluster.run(0, &format!("stream read {stream} --group all --values")).await.trim_end(),
+            records
+        );
+    }
+}
+
+#[tokio::test]
 async fn the_last_node_gives_a_backup_that_says_what_it_may_lack() {
     let mut cluster = Cluster::new();
     cluster.start(&[0, 1, 2]);

@@ -38,7 +38,8 @@ pub struct LimitsConfig {
     pub store_cache_bytes: Option<usize>,
     /// See [`Limits::disk_free_bytes_min`].
     pub disk_free_bytes_min: Option<u64>,
-    /// See [`Limits::idempotency_keys_max`].
+    /// Maximum number of chosen idempotency keys, and of automatic keys, that each shard retains. Beyond it, the oldest
+    /// keys are forgotten before the contract's time, and a late retry is applied again.
     pub idempotency_keys_max: Option<u64>,
     /// See [`Limits::history_revisions_max`].
     pub history_revisions_max: Option<u64>,
@@ -73,6 +74,7 @@ impl LimitsConfig {
             store_cache_bytes: self.store_cache_bytes.unwrap_or(default.store_cache_bytes),
             disk_free_bytes_min: self.disk_free_bytes_min.unwrap_or(default.disk_free_bytes_min),
             idempotency_keys_max: self.idempotency_keys_max.unwrap_or(default.idempotency_keys_max),
+            caps_idempotency_keys: self.idempotency_keys_max.is_some(),
             history_revisions_max: self.history_revisions_max.unwrap_or(default.history_revisions_max),
             watchers_max: self.watchers_max.unwrap_or(default.watchers_max),
             stream_share_percent: self.stream_share_percent.unwrap_or(default.stream_share_percent),

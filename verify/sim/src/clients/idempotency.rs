@@ -7,7 +7,7 @@
 use check::Action;
 use keyspace::IdempotencyKey;
 use node::{Op, Reply, ReplyBody};
-use types::{Applied, ErrorCode, NodeId, Problem};
+use types::{Applied, ErrorCode, NodeId, Problem, limits::AUTOMATIC_KEY_PREFIX};
 
 use crate::{
     clients::{
@@ -62,9 +62,10 @@ impl KeyedWrite {
 }
 
 impl Clients {
-    /// Starts a write under a new key.
+    /// Starts a write under a new key. Every second client marks its keys as automatic.
     pub(crate) fn begin_keyed(&mut self, client: usize, now_us: u64, keyspace: usize, action: Action) {
-        let key = format!("{client}-{}", self.tokens + 1).into_bytes();
+        let mark = if client.is_multiple_of(2) { "" } else { AUTOMATIC_KEY_PREFIX };
+        let key = format!("{mark}{client}-{}", self.tokens + 1).into_bytes();
         let key = IdempotencyKey::new(key).expect("it is short");
         let (maybe_applied, answer) = (false, None);
         self.keyed[client] =

@@ -226,7 +226,8 @@ mod tests {
     fn entries_of_the_first_version_are_distinguished_from_later_ones() {
         let put = Command::Put { key: b"k".into(), value: vec![7; 300], expect: Expect::Absent, lease: None };
         let key = IdempotencyKey::new(b"once".into()).expect("it is short");
-        let once = IdempotencyTerms { key, elapsed_ms: 1, ttl_ms: 2, keys_max: 3 };
+        let retention = keyspace::remembered::Retention { ttl_ms: 2, keys_max: 3, automatic: None };
+        let once = IdempotencyTerms { key, elapsed_ms: 1, retention };
         for terms in [Terms::default(), once.into()] {
             let mut entry = encode_entry(&terms, &put);
             assert!(is_readable(&entry, 1));

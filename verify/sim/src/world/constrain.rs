@@ -163,7 +163,9 @@ impl Constraints {
         pick(dice, &disk.overlay_kib, KIB, &mut plan.limits.overlay_bytes);
         pick(dice, &disk.segment_kib, KIB, &mut plan.limits.segment_bytes);
         pick(dice, &disk.history_revisions, 1, &mut plan.limits.history_revisions_max);
+        pick(dice, &disk.idempotency_keys_min, 1, &mut plan.limits.idempotency_keys_max);
         pick(dice, &disk.idempotency_keys, 1, &mut plan.limits.idempotency_keys_max);
+        plan.limits.caps_idempotency_keys = disk.idempotency_keys.is_some();
         pick(dice, &disk.provisional_writes, 1, &mut plan.limits.provisional_writes_max);
 
         within(dice, duration.chaos_s, SECOND, &mut plan.chaos_us);

@@ -256,6 +256,7 @@ impl Plan {
             store_cache_bytes: 256 * KIB as usize,
             disk_free_bytes_min: DISK_FREE_BYTES_MIN,
             idempotency_keys_max: 100_000,
+            caps_idempotency_keys: false,
             history_revisions_max: dice.pick(&[20, 100, 1_000]),
             watchers_max: dice.pick(&[4, 100]) as usize,
             // The batches are small, so only the smallest share makes them pause.

@@ -4,6 +4,7 @@
 //! `cargo test --profile sim -p sim --features planted --test planted`
 
 mod by_one_invariant;
+mod idempotency;
 mod page;
 mod probes;
 mod redis;
@@ -138,17 +139,6 @@ fn ignoring_the_compares_of_transactions_is_caught() {
 #[test]
 fn carrying_out_a_part_of_a_transaction_is_caught() {
     is_caught(Planted::TxnAppliedInPart, "transfers_keep_the_sum");
-}
-
-/// A new leader does not know the idempotency keys used before its term, so it executes a repeated request again.
-#[test]
-fn forgetting_idempotency_keys_is_caught() {
-    let (seed, invariant) = catch(Planted::KeysForgottenByNextLeader);
-    assert!(
-        ["one_effect_per_request", "one_answer_per_key", "linearizable"].contains(&invariant),
-        "{invariant}"
-    );
-    passes_without(Planted::KeysForgottenByNextLeader, seed);
 }
 
 /// Leaderless replicas have bugs of their own. Their clients notice each bug.

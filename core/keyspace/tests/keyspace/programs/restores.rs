@@ -5,7 +5,7 @@ use storage::Row;
 
 use super::*;
 
-const BEGIN: Restore = Restore::Begin { revision: 1_000_000 };
+const BEGIN: Restore = Restore::Begin { revision: 1_000_000, replaces: false };
 
 impl Shard {
     /// Returns whether the step was accepted.

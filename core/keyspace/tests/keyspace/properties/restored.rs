@@ -4,6 +4,7 @@ use keyspace::{
     Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, LeaseAnswer, LeaseCommand, LeaseQuery,
     LockWait, Outcome, Query, QueryAnswer, Restore, Terms, answer, apply, codec, entry, history,
     lease::{self, LeaseRecord},
+    remembered::Retention,
     restore::{self, LeaseTime, RestoredLease, RestoredOnce, RestoredRow},
 };
 use proptest::collection::vec;
@@ -41,8 +42,7 @@ fn run(rows: &mut MemoryRows, group: GroupId, once: Option<u8>, command: &Comman
     let once = once.map(|key| IdempotencyTerms {
         key: IdempotencyKey::new(vec![key]).unwrap(),
         elapsed_ms: 5,
-        ttl_ms: 1_000_000,
-        keys_max: 100,
+        retention: Retention { ttl_ms: 1_000_000, keys_max: 100, automatic: None },
     });
     let terms = once.map_or_else(Terms::default, Terms::from);
     let data = entry::encode_entry(&terms, command);
@@ -87,7 +87,7 @@ fn backup(rows: &MemoryRows, group: GroupId) -> Vec<Restore> {
         .iter()
         .map(|(id, record)| RestoredLease { id: *id, ttl_ms: record.ttl_ms, until_ms: record.until_ms })
         .collect();
-    let mut steps = vec![Restore::Begin { revision: ABOVE }, Restore::Leases(leases)];
+    let mut steps = vec![Restore::Begin { revision: ABOVE, replaces: false }, Restore::Leases(leases)];
     steps.extend(restored.chunks(2).map(|rows| Restore::Rows(rows.to_vec())));
     steps.extend([Restore::Once(once), Restore::Times(times)]);
     steps
@@ -195,7 +195,7 @@ fn a_rejected_record_is_named_with_its_value_and_limits() {
     let validate = |restore| Command::Restore { shard: 0, restore }.validate();
     assert!(validate(lease(1, 1_000)).is_ok() && validate(row(5, 1)).is_ok());
     for (restore, expected) in [
-        (Restore::Begin { revision: 0 }, "revision is 0, but must be from 1 to"),
+        (Restore::Begin { revision: 0, replaces: false }, "revision is 0, but must be from 1 to"),
         (lease(0, 1_000), "a lease's ID is 0"),
         (lease(1, 0), "in milliseconds is 0"),
         (row(6, 1), r"the create revision of key k\n is 6, but must be from 1 to 5"),

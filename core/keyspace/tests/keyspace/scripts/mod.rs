@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use keyspace::history::{Events, Floor, NotReadable, PageRequest, Version, count_records, events, floor};
 use keyspace::{
     Command, Effect, Expect, Fence, IdempotencyKey, IdempotencyTerms, KeyRange, Outcome, Query, QueryAnswer,
-    Terms, answer, apply, entry,
+    Terms, answer, apply, entry, remembered::Retention,
 };
 use storage::{ReadRows, Row};
 use transactions::{show_txn, txn};
@@ -69,7 +69,14 @@ impl Machine {
                 let number = |text: &str| text.parse::<u64>().unwrap();
                 let (elapsed_ms, ttl_ms, keys_max) = (number(elapsed_ms), number(ttl_ms), number(keys_max));
                 match IdempotencyKey::new(bytes(key)) {
-                    Ok(key) => self.once(&IdempotencyTerms { key, elapsed_ms, ttl_ms, keys_max }, command),
+                    Ok(key) => self.once(
+                        &IdempotencyTerms {
+                            key,
+                            elapsed_ms,
+                            retention: Retention { ttl_ms, keys_max, automatic: None },
+                        },
+                        command,
+                    ),
                     Err(problem) => format!("{problem}\nnext step: {}", problem.next_step),
                 }
             }

@@ -29,7 +29,7 @@ use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},
 };
-use types::{Applied, ErrorCode, NodeId, Problem};
+use types::{Applied, ErrorCode, NodeId, Problem, limits::AUTOMATIC_KEY_PREFIX};
 
 pub use self::event::{Event, Outcome};
 use self::{
@@ -254,7 +254,7 @@ impl Audit {
     fn batch(&self, records: Vec<Bytes>) -> Batch {
         // The hasher has random keys, so its hashes distinguish the starts of this node.
         let (start, number) = (self.hasher.hash_one("start"), self.batches.fetch_add(1, Ordering::Relaxed));
-        let key = format!("{}-{start:x}-{number}", self.node.0);
+        let key = format!("{AUTOMATIC_KEY_PREFIX}{}-{start:x}-{number}", self.node.0);
         Batch { key: IdempotencyKey::new(key.into_bytes()).expect("three numbers fit into a key"), records }
     }
 

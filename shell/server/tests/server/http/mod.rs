@@ -409,6 +409,23 @@ async fn a_node_tells_of_itself() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_limit_that_evicts_idempotency_keys_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = config(directory.path());
+    config.limits.idempotency_keys_max = Some(2);
+    let node = start(config).await.unwrap();
+    for (key, is_short) in [("a", false), ("b", false), ("~auto:c", false), ("d", true)] {
+        assert!(put(&node, "k", "v", &[("Idempotency-Key", key)]).await.status().is_success());
+        let warnings = json(get(&node, "/v1/status", &[]).await).await["warnings"].to_string();
+        assert_eq!(warnings.contains("remove limits.idempotency_keys_max"), is_short, "{warnings}");
+        let metrics = get(&node, "/metrics", &[]).await.text().await.unwrap();
+        let window =
+            |line: &&str| line.starts_with("quorate_idempotency_window_seconds{keyspace=\"default\"}");
+        assert_eq!(metrics.lines().find(window).unwrap().ends_with(" 86400"), !is_short);
+    }
+}
+
 /// The disk counts as short, since the required free space exceeds any disk's. Deletes still succeed, and the state
 /// file can be shortened.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -169,7 +169,8 @@ impl Replay {
             KeyUse { key, index: self.next_index(), command: command.clone(), outcome: outcome.clone() };
         self.used.push(used.clone());
         self.remembered.push_back(used);
-        if self.terms.once.as_ref().is_some_and(|once| self.remembered.len() as u64 > once.keys_max) {
+        if self.terms.once.as_ref().is_some_and(|once| self.remembered.len() as u64 > once.retention.keys_max)
+        {
             self.forgotten = self.forgotten.and(self.remembered.pop_front().map(|oldest| oldest.index));
         }
     }

@@ -1,0 +1,174 @@
+//! The idempotency keys that a group remembers, with the outcome of each.
+//!
+//! Guarantee G-ONCE: of all entries with the same key, only the first runs until the key is forgotten. The others
+//! return its outcome, or are rejected if their command differs. A key is forgotten only when an entry's [`Retention`]
+//! allows it, or when a restore has undone its command.
+//!
+//! Ages are measured on the idempotency clock: the sum of the times that leaders measured while they led (see
+//! [`IdempotencyTerms::elapsed_ms`]). It never runs faster than real time, whatever wall clocks do.
+//!
+//! The records are rows with reserved keys (`docs/internals/state-format.md`), written together with the change, so
+//! checkpoints, snapshots and the state hash include them like all rows.
+
+mod expiry;
+mod outcomes;
+mod restores;
+mod summary;
+
+use storage::{GroupState, StoreError, WriteRows};
+use types::{GroupId, limits::OUTCOME_BYTES_MAX};
+
+use crate::{
+    apply::{Bounds, Effect, run},
+    codec::encode_outcome,
+    command::{Command, Outcome},
+    entry::IdempotencyTerms,
+    lease::LeaseOutcome,
+    records,
+};
+pub use expiry::{AutomaticRetention, ExpiryEntry, Retention};
+use outcomes::{Fingerprint, fingerprint};
+pub(crate) use outcomes::{repetition, withhold_after};
+pub(crate) use restores::read;
+use summary::KeyKind;
+pub use summary::Summary;
+
+/// Most keys that a command forgets. It is more than the one key that the command adds, so expiry keeps up with any rate
+/// of writes. It decides the effect of stored entries, and so never changes.
+const FORGOTTEN_MAX: usize = 4;
+
+/// Access to one group's idempotency keys while an entry is applied.
+pub(crate) struct IdempotencyTable<'a> {
+    rows: &'a mut dyn WriteRows,
+    group: GroupId,
+    index: u64,
+    state: &'a mut GroupState,
+}
+
+impl<'a> IdempotencyTable<'a> {
+    pub(crate) fn of(
+        rows: &'a mut dyn WriteRows,
+        group: GroupId,
+        index: u64,
+        state: &'a mut GroupState,
+    ) -> IdempotencyTable<'a> {
+        IdempotencyTable { rows, group, index, state }
+    }
+
+    /// Runs the command unless it already ran under this key.
+    pub(crate) fn run_once(
+        &mut self,
+        once: &IdempotencyTerms,
+        command: Command,
+        bounds: Bounds<'_>,
+    ) -> Result<Effect, StoreError> {
+        let (key, fingerprint) = (once.key.as_bytes(), fingerprint(&command));
+        let mut summary = self.summary()?;
+        let before_ms = summary.now_ms;
+        summary = summary.after(once.elapsed_ms);
+        let has_advanced = summary.now_ms > before_ms;
+        if let Some(record) = outcomes::find(self.rows, self.group, key)? {
+            if let Some(effect) = record.effect_of(self.rows, self.group, &command, fingerprint)? {
+                if has_advanced {
+                    self.save(&summary)?;
+                }
+                return Ok(effect);
+            }
+            self.remove_outcome(key, u64::MAX)?;
+        }
+        let may_record = matches!(command, Command::Provisional(_));
+        let bounds = Bounds { outcome_bytes_max: Some(OUTCOME_BYTES_MAX), ..bounds };
+        let outcome = run(self.rows, self.group, self.state, command, bounds)?;
+        if may_record {
+            // The command may have remembered the key of a provisional write, even this very key.
+            if outcomes::find(self.rows, self.group, key)?.is_some() {
+                return Ok(Effect::Done { outcome, deduplicated: false });
+            }
+            let now_ms = summary.now_ms;
+            summary = self.summary()?;
+            summary.now_ms = now_ms;
+        }
+        if uses_key(&outcome) {
+            self.add(summary, once, fingerprint, &outcome)?;
+        } else {
+            types::mark!("key_not_used_up");
+            // Entries below cluster version 9 lose their time here.
+            if has_advanced && once.retention.automatic.is_some() {
+                self.save(&summary)?;
+            }
+        }
+        Ok(Effect::Done { outcome, deduplicated: false })
+    }
+
+    /// Remembers the outcome of a command that ran, and was no [`repetition`].
+    pub(crate) fn record(
+        &mut self,
+        once: &IdempotencyTerms,
+        command: &Command,
+        outcome: &Outcome,
+    ) -> Result<(), StoreError> {
+        self.remove_outcome(once.key.as_bytes(), u64::MAX)?;
+        let summary = self.summary()?.after(once.elapsed_ms);
+        self.add(summary, once, fingerprint(command), outcome)
+    }
+
+    /// Remembers a key that has no record, and forgets old keys of the same kind.
+    fn add(
+        &mut self,
+        mut summary: Summary,
+        once: &IdempotencyTerms,
+        fingerprint: Fingerprint,
+        outcome: &Outcome,
+    ) -> Result<(), StoreError> {
+        let retention = once.retention;
+        let is_apart = retention.automatic.is_some() && once.key.is_automatic();
+        let kind = if is_apart { KeyKind::Automatic } else { KeyKind::Chosen };
+        let now_ms = summary.now_ms;
+        summary.adopt(retention);
+        self.insert_outcome(once.key.as_bytes(), fingerprint, &encode_outcome(outcome));
+        self.enqueue(&mut summary, kind, once.key.as_bytes(), now_ms);
+        self.forget(&mut summary, kind, retention, FORGOTTEN_MAX)?;
+        self.save(&summary)
+    }
+
+    /// Puts a key at the end of the order in which keys are forgotten.
+    fn enqueue(&mut self, summary: &mut Summary, kind: KeyKind, key: &[u8], used_ms: u64) {
+        self.insert(&kind.row().key(&[&self.index.to_be_bytes(), key]), used_ms.to_le_bytes().to_vec());
+        if summary.queue(kind).keys == 0 {
+            summary.set_oldest(kind, self.index, used_ms);
+        }
+        summary.queue_mut(kind).keys += 1;
+    }
+
+    fn summary(&self) -> Result<Summary, StoreError> {
+        Summary::of(self.rows, self.group)
+    }
+
+    fn save(&mut self, summary: &Summary) -> Result<(), StoreError> {
+        records::put(self.rows, self.group, self.state, &Summary::key(), summary.encode())
+    }
+
+    /// Writes a row that is known not to exist, which saves a search of the state file.
+    fn insert(&mut self, key: &[u8], value: Vec<u8>) {
+        records::replace(self.rows, self.group, self.state, key, None, Some(value));
+    }
+}
+
+/// Whether an outcome is final. After any other, the client may repeat the request once there is space, or once it has
+/// the lock.
+fn uses_key(outcome: &Outcome) -> bool {
+    !matches!(
+        outcome,
+        Outcome::OverQuota { .. }
+            | Outcome::Fenced { .. }
+            | Outcome::Lease(LeaseOutcome::Forbidden { .. })
+            | Outcome::Stream { result: Err(_), .. }
+    )
+}
+
+fn damaged(group: GroupId, reason: impl std::fmt::Display) -> StoreError {
+    StoreError::Corrupt {
+        file: format!("the state of group {group}"),
+        reason: format!("an idempotency record cannot be decoded: {reason}"),
+    }
+}

@@ -1,0 +1,133 @@
+//! Idempotency keys in backups and restores.
+//!
+//! A restore that replaces a group's data undoes the commands from after the backup, so their retries must run again.
+//! The group may have too many records to delete at once. It stores the revision of the replacement instead, and older
+//! records then count as absent until they expire. A key that is restored or used again gets a new record. Its old
+//! place in the queue stays, and is recognized by a revision below that of the record.
+
+use storage::{ReadRows, StoreError};
+use stream::{Change, TxnStep};
+use types::{GroupId, rows::RaftRow};
+
+use super::{
+    IdempotencyTable, damaged,
+    outcomes::{self, KeyRecord},
+    summary::{KeyKind, QueuedKey, Summary},
+};
+use crate::{Command, Outcome, records, restore::RestoredOnce};
+
+fn replacement_key() -> Vec<u8> {
+    RaftRow::IdempotencyClock.key(&[b"r"])
+}
+
+/// The revision at which the last restore that replaced the group's data began; 0 if there was none.
+fn replaced_at(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreError> {
+    Ok(rows.meta(group, &replacement_key())?.map_or(0, |row| row.mod_revision))
+}
+
+impl IdempotencyTable<'_> {
+    /// Records that a restore replaces the data from before the group's current revision.
+    pub(crate) fn note_replacement(&mut self) -> Result<(), StoreError> {
+        records::put(self.rows, self.group, self.state, &replacement_key(), Vec::new())
+    }
+
+    /// Restores idempotency keys and outcomes from a backup. Each is kept for its remaining time, or longer if the
+    /// group's clock does not reach back so far. A known key stays as it is, unless its data was replaced.
+    pub(crate) fn restore(&mut self, records: Vec<RestoredOnce>) -> Result<(), StoreError> {
+        let (before, replaced_at) = (self.summary()?, replaced_at(self.rows, self.group)?);
+        let mut summary = before;
+        for RestoredOnce { key, fingerprint, outcome, age_ms } in records {
+            if let Some(known) = outcomes::find(self.rows, self.group, &key)? {
+                if known.revision >= replaced_at {
+                    continue;
+                }
+                self.remove_outcome(&key, known.revision)?;
+            }
+            self.insert_outcome(&key, fingerprint.to_le_bytes(), &outcome);
+            self.enqueue(&mut summary, KeyKind::Chosen, &key, before.now_ms.saturating_sub(age_ms));
+        }
+        if summary == before { Ok(()) } else { self.save(&summary) }
+    }
+}
+
+impl KeyRecord {
+    /// Whether a restore has removed all effects of the record's command. Leases, reservations and the streams that the
+    /// backup lacks outlast a restore. Only the command names its streams, so they count as kept if it is unknown.
+    pub(super) fn is_undone(
+        &self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+        command: Option<&Command>,
+    ) -> Result<bool, StoreError> {
+        let replaced_at = replaced_at(rows, group)?;
+        if self.revision >= replaced_at {
+            return Ok(false);
+        }
+        let Some(streams) = command.and_then(streams_written) else {
+            return Ok(matches!(
+                self.decode(group)?,
+                Outcome::Put { .. }
+                    | Outcome::Deleted { .. }
+                    | Outcome::Conflict { .. }
+                    | Outcome::Operated { .. }
+                    | Outcome::OperateRefused { .. }
+                    | Outcome::Txn(_)
+            ));
+        };
+        for name in streams {
+            if stream::create_revision(rows, group, name)?.is_some_and(|created| created < replaced_at) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// The streams whose records or offsets an append or a transaction may change; `None` for other commands.
+fn streams_written(command: &Command) -> Option<Vec<&str>> {
+    match command {
+        Command::Stream(stream::Command { change: Change::Append { stream, .. }, .. }) => Some(vec![stream]),
+        Command::StreamTxn { streams, .. } => {
+            let names = streams.then.iter().chain(&streams.otherwise).map(|step| match step {
+                TxnStep::Append { stream, .. } => stream.as_str(),
+                TxnStep::CommitOffset { at, .. } => at.stream.as_str(),
+            });
+            Some(names.collect())
+        }
+        _ => None,
+    }
+}
+
+/// Visits a group's remembered keys from a position on, until `visit` returns false. Returns the position to continue
+/// at. The automatic keys come first, so that a limit on the restored keys drops them first.
+pub(crate) fn read(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    from: &[u8],
+    visit: &mut dyn FnMut(RestoredOnce) -> bool,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let (now_ms, replaced_at) = (Summary::of(rows, group)?.now_ms, replaced_at(rows, group)?);
+    let mut visit_row = |row_key: &[u8], row: storage::Row| -> Result<bool, StoreError> {
+        let QueuedKey { key, used_ms, .. } = QueuedKey::decode(group, row_key, &row.value)?;
+        let is_replaced = row.create_revision < replaced_at;
+        let Some(record) = outcomes::find(rows, group, key)? else {
+            return if is_replaced { Ok(true) } else { Err(damaged(group, "it has no outcome")) };
+        };
+        if is_replaced && (record.revision > row.create_revision || record.is_undone(rows, group, None)?) {
+            return Ok(true);
+        }
+        let (fingerprint, age_ms) = (u128::from_le_bytes(record.fingerprint), now_ms.saturating_sub(used_ms));
+        Ok(visit(RestoredOnce { key: key.to_vec(), fingerprint, outcome: record.outcome, age_ms }))
+    };
+    let mut next = Ok(None);
+    for queue in KeyKind::ALL.map(KeyKind::row) {
+        let (first, end) = (queue.key(&[]), queue.end());
+        if next == Ok(None) && from < end.as_slice() {
+            rows.scan(group, from.max(&first), Some(&end), &mut |row_key, row| {
+                next = visit_row(row_key, row).map(|proceeds| (!proceeds).then(|| [row_key, &[0]].concat()));
+                next == Ok(None)
+            })?;
+        }
+    }
+    next
+}
