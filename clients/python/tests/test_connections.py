@@ -78,6 +78,7 @@ def test_a_write_interrupted_by_closing_states_its_outcome() -> None:
                 await write
             assert closed.value.applied == "unknown"
             assert closed.value.idempotency_key
+            assert closed.value.idempotency_key.startswith("~auto:")
             with pytest.raises(RuntimeError):
                 await client.keyspace().get("a")
 

@@ -20,6 +20,7 @@ use crate::{
     coalesced::SharedReads,
     endpoints::Endpoints,
     gathered::BatchedWrite,
+    outgoing::AUTOMATIC_KEY_PREFIX,
     outgoing::{Class, Outgoing},
     policy::{Attempt, BreakerState, Call, Counters, Gather, Policies, Repeat, Settings, Step, nodes::Event},
     wire::{AttemptError, Endpoint, Reply, Request, Transport},
@@ -154,7 +155,7 @@ impl Client {
             reads: Mutex::default(),
             searching: AtomicBool::new(false),
             is_following: AtomicBool::new(false),
-            keys: format!("{:032x}", u128::from_be_bytes(random)),
+            keys: format!("{AUTOMATIC_KEY_PREFIX}{:024x}", u128::from_be_bytes(random) >> 32),
             keys_used: AtomicU64::new(0),
         };
         Ok(Client { shared: Arc::new(shared), trace: None, explicit: false, name: None })
@@ -286,9 +287,9 @@ impl Client {
         self.shared.began.elapsed()
     }
 
-    /// A new, unique idempotency key.
+    /// A new, unique idempotency key. A client's keys ascend, so a node stores them side by side.
     pub(crate) fn new_key(&self) -> String {
-        format!("{}-{}", self.shared.keys, self.shared.keys_used.fetch_add(1, Ordering::Relaxed))
+        format!("{}{:07x}", self.shared.keys, self.shared.keys_used.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The settings of the policies.

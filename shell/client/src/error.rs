@@ -59,7 +59,7 @@ codes! {
     Fenced = "FENCED",
     /// The lease has ended, or never existed.
     LeaseNotFound = "LEASE_NOT_FOUND",
-    /// The idempotency key belongs to another request.
+    /// An earlier, different request with this idempotency key was carried out.
     IdempotencyKeyReused = "IDEMPOTENCY_KEY_REUSED",
     /// The write would exceed the keyspace's quota.
     QuotaExceeded = "QUOTA_EXCEEDED",
@@ -244,8 +244,13 @@ impl Error {
         let inner = &mut self.0;
         inner.idempotency_key = idempotency_key.map(str::to_owned);
         if let (Applied::Unknown, Some(key)) = (inner.applied, idempotency_key) {
+            let when = if key.starts_with(crate::outgoing::AUTOMATIC_KEY_PREFIX) {
+                " within ten minutes"
+            } else {
+                ""
+            };
             inner.next_step =
-                format!("repeat the call with the idempotency key {key:?}: it is applied only once");
+                format!("repeat the call{when} with the idempotency key {key:?}: it is applied only once");
         }
         self
     }
@@ -276,6 +281,7 @@ impl Error {
     }
 
     /// Idempotency key of the call. Another call with this key, even from another process, is applied only once.
+    /// A key that the client made itself is good for ten minutes.
     pub fn idempotency_key(&self) -> Option<&str> {
         self.0.idempotency_key.as_deref()
     }

@@ -10,6 +10,8 @@ use serde::Serialize;
 use crate::{Applied, policy::Repeat, wire::Request};
 
 const IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+/// Marks the idempotency keys that the client makes itself. A busy cluster forgets them after ten minutes.
+pub(crate) const AUTOMATIC_KEY_PREFIX: &str = "~auto:";
 
 /// Characters that are encoded: all but the unreserved ones of RFC 3986, so that a key is always one path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');

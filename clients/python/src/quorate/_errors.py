@@ -114,7 +114,7 @@ class FencedError(QuorateError):
 
 
 class IdempotencyKeyReusedError(QuorateError):
-    """The idempotency key was used for another request."""
+    """An earlier, different request with this idempotency key was carried out. A new key would repeat its effect."""
 
 
 class TooStaleError(QuorateError):

@@ -14,6 +14,7 @@ import random
 from dataclasses import dataclass, replace
 
 from ._errors import Applied, Problem, QuorateError, error
+from ._request import AUTOMATIC_KEY_PREFIX
 
 ATTEMPT_S_MIN = 0.05
 """Servers reject requests with a time limit below 40 ms."""
@@ -188,7 +189,8 @@ class Call:
         """Returns the error that ends the call, with the outcome of all its attempts."""
         told = replace(problem, applied=self.outcome, attempts=self.attempts, idempotency_key=self.idempotency_key)
         if self.outcome == "unknown" and self.idempotency_key:
-            again = f"repeat the call with idempotency_key={self.idempotency_key!r}: it is applied only once"
+            when = " within ten minutes" if self.idempotency_key.startswith(AUTOMATIC_KEY_PREFIX) else ""
+            again = f"repeat the call{when} with idempotency_key={self.idempotency_key!r}: it is applied only once"
             told = replace(told, next_step=again, retry_safe=True)
         return error(told)
 

@@ -5,6 +5,8 @@ them.
 from __future__ import annotations
 
 import json
+import os
+import time
 import urllib.parse
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -18,6 +20,8 @@ T = TypeVar("T")
 Ack = Literal["none", "leader", "quorum", "all"]
 Resend = Literal["keyed", "never", "always"]
 """How the client repeats a write that a node may have applied: under its idempotency key, not at all, or unchanged."""
+AUTOMATIC_KEY_PREFIX = "~auto:"
+"""Marks the idempotency keys that the client makes itself. A busy cluster forgets them after ten minutes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +151,11 @@ def as_json(document: object) -> bytes:
 def milliseconds(seconds: float) -> int:
     """Converts a time to the unit of the HTTP API."""
     return round(seconds * 1000)
+
+
+def automatic_key() -> str:
+    """Makes a unique idempotency key. Keys begin with the time, so a node stores them side by side."""
+    return f"{AUTOMATIC_KEY_PREFIX}{time.time_ns() // 1_000_000:011x}{os.urandom(10).hex()}"
 
 
 def quoted_key(idempotency_key: str) -> str:

@@ -6,7 +6,6 @@ import contextlib
 import random
 import threading
 import time
-import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import TracebackType
@@ -18,7 +17,7 @@ from .._credentials import Credentials
 from .._errors import Problem, QuorateError, invalid
 from .._nodes import Endpoints
 from .._policy import Attempt, Call, Nodes, RetryBudget, RetryPolicy
-from .._request import Answer, Request, Resend, as_json, quoted_key, segment, understood
+from .._request import Answer, Request, Resend, as_json, automatic_key, quoted_key, segment, understood
 from .._results import KeyspaceInfo
 from .._runtime import Repeater, pause
 from .._session import Session
@@ -141,7 +140,7 @@ class Client:
         """Sends a request until it gets a response, its deadline passes, or repeating it would not be safe."""
         key = request.idempotency_key
         if key is None and request.keyed:
-            key = str(uuid.uuid4())
+            key = automatic_key()
         headers = {name: value for name, value in request.headers.items() if value is not None}
         if key is not None:
             headers["idempotency-key"] = quoted_key(key)

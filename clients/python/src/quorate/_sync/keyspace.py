@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -13,7 +12,7 @@ from .._errors import Applied, QuorateError, error
 from .._policy import outcome_after
 from .._provisional import Reconcile, final_json, provisional_error
 from .._receipt import Receipt
-from .._request import Ack, Answer, Request, Resend, as_json, quoted_key, segment
+from .._request import Ack, Answer, Request, Resend, as_json, automatic_key, quoted_key, segment
 from .._results import Deleted, Done, Entry, Item, Page, Transacted, Written, item
 from .._streams import GroupInfo, StreamInfo, group_info, stream_info
 from .._together import Follow, Followed, entry, part
@@ -120,7 +119,7 @@ class Keyspace:
         keys or none, and can be repeated with its idempotency key.
         """
         fence = {name: value for name, value in self.write_headers().items() if value is not None}
-        once_keys = [str(uuid.uuid4()) if self.resend == "keyed" else None for _ in values]
+        once_keys = [automatic_key() if self.resend == "keyed" else None for _ in values]
         puts = [
             {
                 "method": "PUT",
