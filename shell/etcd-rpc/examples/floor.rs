@@ -3,62 +3,35 @@
 //! `cargo run --release -p etcd-rpc --example floor -- 127.0.0.1:2379`, and in a second terminal `quorate bench
 //! --target etcd --endpoints 127.0.0.1:2379 --server-pid PID`. See docs/internals/figures.md.
 
-use std::net::SocketAddr;
+use std::{convert::Infallible, future::ready, net::SocketAddr};
 
 use etcd::pb::etcdserverpb as pb;
-use etcd_rpc::etcdserverpb::kv_server::{Kv, KvServer};
-use tonic::{Request, Response, Status, transport::Server};
+use prost::Message;
+use tonic::{Request, Response, Status, body::Body, codegen::http, server::Grpc, transport::Server};
+use tonic_prost::ProstCodec;
+use tower::service_fn;
 
-#[derive(Debug)]
-struct Floor;
-
-fn absent<T>() -> Result<Response<T>, Status> {
-    Err(Status::unimplemented("this server answers puts and ranges alone"))
+/// Decodes a request of type `Q`, and responds with only a header, which all responses have as their first field.
+async fn unary<Q: Message + Default + 'static>(request: http::Request<Body>) -> http::Response<Body> {
+    let respond = |_: Request<Q>| {
+        let header = Some(pb::ResponseHeader { revision: 1, ..pb::ResponseHeader::default() });
+        ready(Ok::<_, Status>(Response::new(pb::PutResponse { header, prev_kv: None })))
+    };
+    Grpc::new(ProstCodec::<pb::PutResponse, Q>::default()).unary(service_fn(respond), request).await
 }
 
-#[tonic::async_trait]
-impl Kv for Floor {
-    async fn put(&self, _: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        let header = Some(pb::ResponseHeader { revision: 1, ..pb::ResponseHeader::default() });
-        Ok(Response::new(pb::PutResponse { header, prev_kv: None }))
-    }
-
-    async fn range(&self, _: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        let header = Some(pb::ResponseHeader { revision: 1, ..pb::ResponseHeader::default() });
-        Ok(Response::new(pb::RangeResponse { header, ..pb::RangeResponse::default() }))
-    }
-
-    type RangeStreamStream = tokio_stream::Empty<Result<pb::RangeStreamResponse, Status>>;
-
-    async fn range_stream(
-        &self,
-        _: Request<pb::RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        absent()
-    }
-
-    async fn delete_range(
-        &self,
-        _: Request<pb::DeleteRangeRequest>,
-    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        Ok(Response::new(pb::DeleteRangeResponse::default()))
-    }
-
-    async fn txn(&self, _: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        absent()
-    }
-
-    async fn compact(
-        &self,
-        _: Request<pb::CompactionRequest>,
-    ) -> Result<Response<pb::CompactionResponse>, Status> {
-        absent()
-    }
+async fn answer(request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
+    Ok(match request.uri().path() {
+        "/etcdserverpb.KV/Put" => unary::<pb::PutRequest>(request).await,
+        "/etcdserverpb.KV/Range" => unary::<pb::RangeRequest>(request).await,
+        "/etcdserverpb.KV/DeleteRange" => unary::<pb::DeleteRangeRequest>(request).await,
+        _ => Status::unimplemented("this server answers puts and ranges alone").into_http(),
+    })
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let address: SocketAddr = std::env::args().nth(1).ok_or("name an address to serve on")?.parse()?;
-    Server::builder().add_service(KvServer::new(Floor)).serve(address).await?;
+    Server::builder().serve(address, service_fn(answer)).await?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Services and clients of etcd's gRPC API, version 3, over the messages of [`etcd::pb`].
+//! Methods and clients of etcd's gRPC API, version 3, over the messages of [`etcd::pb`].
 
 /// Keys, watches, leases, members, maintenance, users: etcd's package `etcdserverpb`.
 #[allow(missing_docs, clippy::all, rust_2018_idioms)]

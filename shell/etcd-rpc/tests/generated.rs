@@ -33,7 +33,7 @@ fn generate_messages(definitions: FileDescriptorSet, into: &Path) {
     config.bytes(["."]).out_dir(into).compile_fds(definitions).unwrap();
 }
 
-/// The services and clients over these messages, and a list of the methods.
+/// The clients of the services over these messages, and a list of the methods.
 fn generate_services(definitions: FileDescriptorSet, into: &Path) {
     let mut methods = "&[\n".to_owned();
     for file in &definitions.file {
@@ -51,7 +51,7 @@ fn generate_services(definitions: FileDescriptorSet, into: &Path) {
         }
     }
     fs::write(into.join("methods.rs"), methods + "]\n").unwrap();
-    let mut builder = tonic_prost_build::configure().out_dir(into);
+    let mut builder = tonic_prost_build::configure().build_server(false).out_dir(into);
     for package in PACKAGES {
         builder = builder.extern_path(format!(".{package}"), format!("::etcd::pb::{package}"));
     }
