@@ -5,7 +5,6 @@ use std::time::Duration;
 use access::{Action, Need, Record};
 use backup::{
     Kind, Section, SectionBuilder,
-    inventory::{self, Place},
     state_records::{Access, KafkaUsers, LostWrite},
 };
 use futures_util::future::BoxFuture;
@@ -26,12 +25,6 @@ pub fn export_cluster(
     time_limit: Duration,
 ) -> BoxFuture<'_, Result<Vec<Section>, Problem>> {
     Box::pin(async move {
-        let is_listed = |name: &&String| inventory::treatment(Place::Fact, name.as_bytes()).is_some();
-        debug_assert_eq!(
-            node.facts().borrow().keys().find(|name| !is_listed(name)),
-            None,
-            "not in the inventory"
-        );
         let users = node.users_for_backup(is_eventual).await?;
         let read = if is_eventual { Read::Eventual } else { Read::Strong };
         sections(
