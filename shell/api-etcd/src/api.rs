@@ -263,6 +263,7 @@ pub(super) fn is_denial(status: &Status) -> bool {
 
 /// The status of [`unexpected`]. Its code is `INTERNAL`, which etcd's clients do not retry.
 pub(super) fn mismatch() -> Status {
+    tracing::error!("the node's response does not match the request");
     Status::internal(format!("quorate: {}", unexpected().message))
 }
 

@@ -63,7 +63,9 @@ impl RedisApi {
         commands: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
-        self.await_version(keyspace, needed_version(commands)).await;
+        if self.leaderless_contract(keyspace).is_none() {
+            self.await_version(keyspace, needed_version(commands)).await;
+        }
         let mut done = CommandResults::default();
         while let rest @ [_, ..] = &commands[done.replies.len()..] {
             let (session, setup) =

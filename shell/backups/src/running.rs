@@ -108,7 +108,8 @@ async fn stream(
         });
         drop((view, place));
         if let Err(ExportError::Failed(Problem { message, .. })) = exported {
-            tracing::warn!(keyspace, shard, problem = message, "a backup was not sent completely");
+            // Log filters of earlier releases name this target.
+            tracing::warn!(target: "api_http::backup", keyspace, shard, problem = message, "a backup was not sent completely");
             // Format 1 has no section for the reason, so the connection breaks instead.
             let last = match format {
                 1 => Err(io::Error::other(message)),
