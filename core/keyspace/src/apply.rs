@@ -43,6 +43,8 @@ pub enum Effect {
     },
     /// No effect: the idempotency key belongs to another command.
     KeyReused,
+    /// No effect: a running restore has removed the key's command, and may yet bring it back.
+    AwaitsRestore,
 }
 
 /// Reasons why an entry was not applied. Rows and state are unchanged, and the replica must stop.

@@ -37,7 +37,8 @@ pub(crate) struct Keyspace {
     pub fixed_replicas: Option<u32>,
     /// Revisions are above this one.
     pub revisions_from: u64,
-    /// The newest cluster version that the node which created the keyspace knew; 0 up to release 0.3.0.
+    /// The newest cluster version that the node which created the keyspace knew; 0 if a release up to 0.3.0
+    /// created or altered the keyspace.
     pub creator_version: u32,
 }
 

@@ -263,8 +263,18 @@ pub(crate) fn no_space_left(node: NodeId) -> Problem {
 pub(crate) fn no_space_for_key(node: NodeId) -> Problem {
     Problem::not_applied(
         ErrorCode::NoSpace,
-        format!("node {node} has no disk space to remember another idempotency key"),
-        "delete without an idempotency key, as `quorate delete` does, or lower the keyspace's idempotency_ttl_s",
+        format!(
+            "node {node} has no disk space to remember the idempotency key of a request that removes nothing"
+        ),
+        "delete data that exists, send the request without an idempotency key, or lower the keyspace's idempotency_ttl_s",
+    )
+}
+
+pub(crate) fn key_awaits_restore() -> Problem {
+    Problem::unknown(
+        ErrorCode::Unavailable,
+        "a restore is running, and may bring back the earlier request with this idempotency key",
+        "send the request again with the same idempotency key once the restore has ended",
     )
 }
 

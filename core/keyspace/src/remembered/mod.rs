@@ -15,14 +15,15 @@ mod outcomes;
 mod restores;
 mod summary;
 
-use storage::{GroupState, StoreError, WriteRows};
-use types::{GroupId, limits::OUTCOME_BYTES_MAX};
+use storage::{GroupState, ReadRows, StoreError, WriteRows};
+use types::{GroupId, LogPosition, limits::OUTCOME_BYTES_MAX};
 
 use crate::{
-    apply::{Bounds, Effect, run},
-    codec::encode_outcome,
+    Pending,
+    apply::{ApplyError, Bounds, Effect, apply, run},
+    codec::{encode_command, encode_outcome},
     command::{Command, Outcome},
-    entry::IdempotencyTerms,
+    entry::{IdempotencyKey, IdempotencyTerms},
     lease::LeaseOutcome,
     records,
 };
@@ -72,7 +73,9 @@ impl<'a> IdempotencyTable<'a> {
                 if has_advanced {
                     self.save(&summary)?;
                 }
-                return Ok(effect);
+                let same = (record.fingerprint == fingerprint).then_some(&command);
+                let is_undone = record.is_undone(self.rows, self.group, same)?;
+                return Ok(if is_undone { Effect::AwaitsRestore } else { effect });
             }
             self.remove_outcome(key, u64::MAX)?;
         }
@@ -152,6 +155,28 @@ impl<'a> IdempotencyTable<'a> {
     fn insert(&mut self, key: &[u8], value: Vec<u8>) {
         records::replace(self.rows, self.group, self.state, key, None, Some(value));
     }
+}
+
+/// Whether a delete, a transaction or a command on leases has a new key, and would change nothing else in these rows.
+///
+/// # Errors
+/// If the rows cannot be read.
+pub fn only_adds_key(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &IdempotencyKey,
+    command: &Command,
+) -> Result<bool, ApplyError> {
+    if !matches!(command, Command::Delete { .. } | Command::Txn(_) | Command::Lease(_))
+        || repetition(rows, group, key, command)?.is_some()
+    {
+        return Ok(false);
+    }
+    let (before, mut pending) = (rows.state(group), Pending::default());
+    let mut trial = pending.over(rows);
+    let position = LogPosition { index: before.applied_index + 1, term: before.applied_term };
+    apply(&mut trial, group, position, &encode_command(command))?;
+    Ok(trial.state(group).state_hash == before.state_hash)
 }
 
 /// Whether an outcome is final. After any other, the client may repeat the request once there is space, or once it has

@@ -8,7 +8,7 @@ use super::{IdempotencyTable, damaged, summary::KeyKind};
 use crate::{
     Command, Effect, IdempotencyKey, LeaseCommand, Outcome,
     codec::{decode_outcome, encode_command},
-    records,
+    records, restore,
 };
 
 const FINGERPRINT_BYTES: usize = 16;
@@ -45,7 +45,7 @@ impl KeyRecord {
         fingerprint: Fingerprint,
     ) -> Result<Option<Effect>, StoreError> {
         let is_same = self.fingerprint == fingerprint;
-        if self.is_undone(rows, group, is_same.then_some(command))? {
+        if self.is_undone(rows, group, is_same.then_some(command))? && !restore::is_running(rows, group)? {
             return Ok(None);
         }
         if !is_same {

@@ -4,6 +4,8 @@
 //! The group may have too many records to delete at once. It stores the revision of the replacement instead, and older
 //! records then count as absent until they expire. A key that is restored or used again gets a new record. Its old
 //! place in the queue stays, and is recognized by a revision below that of the record.
+//!
+//! A backup's records arrive after its data. So no command runs under an older record's key until the restore has ended.
 
 use storage::{ReadRows, StoreError};
 use stream::{Change, TxnStep};

@@ -157,6 +157,19 @@ impl EngineContext<'_> {
             .then(|| problems::no_space(&short))
     }
 
+    /// A node whose reserve a group needs to commit an entry: this node, or a voter if the others form no quorum.
+    pub(crate) fn node_on_reserve(&self, members: &Members) -> Option<NodeId> {
+        let is_short = |node| self.room_of(node) < SpaceLevel::Following;
+        if is_short(self.config.node) {
+            return Some(self.config.node);
+        }
+        let short = members
+            .all_voters()
+            .map(|voter| voter.node)
+            .find(|node| is_short(*node) && self.is_reached(*node));
+        short.filter(|_| !members.is_quorum(|node| !is_short(node) && self.is_reached(node)))
+    }
+
     /// Those of these nodes that can be reached, and have no room for puts.
     fn short_of_room(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
         nodes.filter(|node| self.room_of(*node) < SpaceLevel::Everything && self.is_reached(*node)).collect()

@@ -31,7 +31,11 @@ impl Node {
         }
         for info in recorded {
             match self.directory.get_mut(&info.name) {
-                Some(own) => (own.version, own.contract) = (info.version, info.contract),
+                Some(own) => {
+                    (own.version, own.contract) = (info.version, info.contract);
+                    // A node of release 0.3.0 drops this field when it alters the contract.
+                    own.creator_version = catalog::records::creator_version(self.disk.store(), &info.name)?;
+                }
                 None => self.start_keyspace(now, info)?,
             }
         }

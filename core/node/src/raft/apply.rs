@@ -101,6 +101,10 @@ impl RaftGroups {
                 }
             }
             let (Some(id), Some(effect)) = (own, effect) else { continue };
+            if matches!(effect, Effect::AwaitsRestore) {
+                self.refuse(context, id, problems::key_awaits_restore());
+                continue;
+            }
             let Effect::Done { outcome, deduplicated } = effect else {
                 types::mark!("key_reused");
                 self.refuse(context, id, problems::idempotency_key_reused());

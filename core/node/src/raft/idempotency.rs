@@ -2,8 +2,8 @@
 //! expiry where no writes carry it out.
 
 use keyspace::{
-    IdempotencyKey, IdempotencyTerms,
-    remembered::{AutomaticRetention, ExpiryEntry, Retention, Summary},
+    Command, IdempotencyKey, IdempotencyTerms,
+    remembered::{AutomaticRetention, ExpiryEntry, Retention, Summary, only_adds_key},
 };
 use storage::StoreError;
 use types::{ClusterVersion, Contract, Feature, Limits, Problem, limits::AUTOMATIC_KEY_TTL_MS};
@@ -88,13 +88,22 @@ impl Group {
         IdempotencyTerms { key: key.clone(), elapsed_ms, retention: self.key_retention(context) }
     }
 
-    /// Refuses a further key while the disk is down to its reserve. Deletes are still accepted then, and their keys
-    /// would use up the space that expiry and compaction need.
-    pub(super) fn refuse_key_for_space(&self, context: &EngineContext<'_>) -> Option<Problem> {
-        let is_refused = context.room() < SpaceLevel::Following
-            && self.idempotency.keys > context.config.limits.idempotency_keys_max
-            && self.key_retention(context).keys_max == u64::MAX;
-        is_refused.then(|| problems::no_space_for_key(context.config.node))
+    /// Refuses a delete that removes nothing under a new key, while commits need a disk's reserve. The number of such
+    /// deletes has no bound, so their keys would use up the space that expiry and compaction need.
+    pub(super) fn refuse_key_for_space(
+        &self,
+        context: &EngineContext<'_>,
+        key: &IdempotencyKey,
+        command: &Command,
+    ) -> Option<Problem> {
+        if self.idempotency.keys <= context.config.limits.idempotency_keys_max {
+            return None;
+        }
+        let node = context.node_on_reserve(self.raft.members())?;
+        // A read error stops the node when it applies the entry.
+        let is_refused = self.key_retention(context).keys_max == u64::MAX
+            && only_adds_key(context.store, self.id(), key, command) == Ok(true);
+        is_refused.then(|| problems::no_space_for_key(node))
     }
 
     /// Proposes an [`ExpiryEntry`] if keys are overdue, or if their clock has stood for long. One such entry is in the

@@ -140,7 +140,7 @@ impl RaftGroups {
                 continue;
             }
             let refusal = crate::degrade::refuse_reservation(group.raft.members(), command);
-            if let Some(problem) = refusal.or_else(|| key.and_then(|_| group.refuse_key_for_space(context))) {
+            if let Some(problem) = refusal.or_else(|| group.refuse_key_for_space(context, key?, command)) {
                 group.proposals.queue.pop_front();
                 self.refuse(context, id, problem);
                 continue;

@@ -2,8 +2,8 @@
 
 use crate::cluster::{Answer, Cluster, put};
 use keyspace::{
-    Command, Expect, IdempotencyKey, KeyRange, Keys, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome,
-    TxnRefusal,
+    Command, Expect, IdempotencyKey, KeyRange, Keys, Outcome, Query, QueryAnswer, Restore, Txn, TxnOp,
+    TxnOutcome, TxnRefusal,
 };
 use node::{CatalogOp, IdempotencyLimit, IdempotencyStatus, Input, Op, ReplyBody, UpgradeOp};
 use types::{Applied, Contract, ErrorCode, Limits, NodeId, contract::Replication, versions};
@@ -295,20 +295,47 @@ fn only_a_keyspace_of_an_earlier_release_gives_up_keys_for_disk_space() {
     assert!(outlasts(&mut cluster, leader, "new", "c", 10));
 }
 
+fn under(idempotency_key: &str, command: &Command) -> Op {
+    Op::Once(IdempotencyKey::new(idempotency_key.into()).expect("it is within the limits"), command.clone())
+}
+
 #[test]
-fn a_full_disk_refuses_further_keys_and_forgets_none() {
-    let limits = Limits { idempotency_keys_max: 5, ..Limits::default() };
-    let mut cluster = Cluster::new(1, limits);
-    let leader = cluster.elect();
-    assert!(outlasts(&mut cluster, leader, "default", "a", 10));
-    cluster.disk_free(leader, limits.disk_free_bytes_min / 2 - 1);
-    cluster.run_ms(2_000);
-    let delete = Command::Delete { key: b"k".into(), expect: Expect::Anything };
-    for op in [once("b", "k", "v"), Op::Once(IdempotencyKey::new(b"c".into()).unwrap(), delete.clone())] {
-        assert_eq!(cluster.call(leader, op).expect_err("its key needs space").code, ErrorCode::NoSpace);
+fn full_disks_take_keys_only_for_removals_and_forget_none() {
+    for nodes in [1, 3] {
+        let limits = Limits { idempotency_keys_max: 5, ..Limits::default() };
+        let mut cluster = Cluster::new(nodes, limits);
+        let leader = cluster.elect();
+        assert!(outlasts(&mut cluster, leader, "default", "a", 10));
+        for node in (0..nodes).map(NodeId).filter(|node| nodes == 1 || *node != leader) {
+            cluster.disk_free(node, limits.disk_free_bytes_min / 2 - 1);
+        }
+        cluster.run_ms(2_000);
+        let delete = Command::Delete { key: b"k".into(), expect: Expect::Anything };
+        for is_retry in [false, true] {
+            let reply = cluster.call(leader, under("d", &delete)).expect("it frees space");
+            assert_eq!(reply.receipt.deduplicated, is_retry);
+        }
+        for op in [once("b", "k", "v"), under("c", &delete)] {
+            assert_eq!(cluster.call(leader, op).expect_err("its key needs space").code, ErrorCode::NoSpace);
+        }
+        cluster.call(leader, Op::Command(delete)).expect("it has no key");
+        assert_eq!(status(&cluster, leader, "default").keys, Some(11));
     }
-    cluster.call(leader, Op::Command(delete)).expect("it only frees space");
-    assert_eq!(status(&cluster, leader, "default").keys, Some(10));
+}
+
+#[test]
+fn a_retry_waits_for_the_end_of_a_restore_that_replaces_the_data() {
+    let (mut cluster, leader, ..) = cluster();
+    let delete = || under("a", &Command::Delete { key: b"k".into(), expect: Expect::Anything });
+    let step = |restore| Op::Command(Command::Restore { shard: 0, restore });
+    cluster.call(leader, delete()).expect("it is new");
+    cluster
+        .call(leader, step(Restore::Begin { revision: 1_000, replaces: true }))
+        .expect("the shard is empty");
+    let problem = cluster.call(leader, delete()).expect_err("the backup may have it");
+    assert_eq!((problem.code, problem.applied), (ErrorCode::Unavailable, Applied::Unknown));
+    cluster.call(leader, step(Restore::End)).expect("it has begun");
+    assert!(!cluster.call(leader, delete()).expect("the backup lacked it").receipt.deduplicated);
 }
 
 #[test]

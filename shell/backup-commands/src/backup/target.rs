@@ -8,7 +8,7 @@ use cli_support::{
 };
 use quorate::{Client, Condition, api::backup::SectionRestored};
 use tokio::task::JoinSet;
-use types::Contract;
+use types::{Contract, contract::Replication};
 
 /// Keys that are removed concurrently.
 const AT_ONCE: usize = 64;
@@ -50,8 +50,12 @@ impl Target {
     /// If the keyspace has keys that are not from the backup.
     pub async fn begin(&self, content: &KeyspaceContent, name: &str) -> Result<(), Failure> {
         let revision = content.shards.first().map_or(0, |shard| shard.revision);
-        let head = Section::of(Kind::Shard, &Shard { revision, ..Shard::default() });
-        self.section(name, 0, head.encode().into()).await.map(drop)
+        self.begin_shard(name, 0, revision).await
+    }
+
+    async fn begin_shard(&self, name: &str, shard: u32, revision: u64) -> Result<(), Failure> {
+        let head = Section::of(Kind::Shard, &Shard { shard, revision, ..Shard::default() });
+        self.section(name, shard, head.encode().into()).await.map(drop)
     }
 
     /// Deletes a keyspace's keys, and ends any unfinished restore into it. Continuing that restore would skip the keys
@@ -64,7 +68,14 @@ impl Target {
         // An end under the backup's own ID would publish the streams of the unfinished restore.
         let other = Target::new(self.client.clone(), &fastrand::u128(..).to_le_bytes(), self.replace);
         other.begin(content, name).await?;
-        other.finish(name).await
+        other.finish(name).await?;
+        if self.replace && content.contract.replication == Replication::Raft {
+            // Each shard learns of the replacement now, since a run without --replace may continue the restore.
+            for shard in &content.shards {
+                self.begin_shard(name, shard.shard, shard.revision).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Creates a keyspace, and waits for its leaders. An existing keyspace is altered instead.

@@ -191,6 +191,7 @@ impl Machine {
             Ok(Some(Effect::Done { outcome, deduplicated: true })) => {
                 format!("deduplicated: {}", show_outcome(outcome))
             }
+            Ok(Some(Effect::AwaitsRestore)) => "refused: a restore is running".to_owned(),
             Ok(Some(Effect::KeyReused)) => "refused: the idempotency key is of another command".to_owned(),
             Err(error) => format!("error: {error}"),
         }
