@@ -1,13 +1,10 @@
 """Reads a price in bounded time, and marks a fallback. Argument: the key."""
 
-import os
 import sys
 
-from quorate import Client, QuorateError
+from quorate import BulkheadPolicy, Client, QuorateError
 
-NODES = os.environ.get("QUORATE_ENDPOINTS", "http://127.0.0.1:7400").split(",")
-
-with Client(NODES, deadline_s=2) as client:
+with Client(deadline_s=2, bulkhead=BulkheadPolicy(running_max=8, waiting_max=8)) as client:
     prices = client.keyspace()
     try:
         print(prices.get(sys.argv[1]).text)

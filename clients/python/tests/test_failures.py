@@ -49,7 +49,8 @@ class Relay:
         with contextlib.suppress(OSError):
             while (answer := node.recv(65536)) and self.lose == 0:
                 client.sendall(answer)
-            self.lose -= 1
+            if answer:
+                self.lose -= 1
             client.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:

@@ -168,7 +168,7 @@ def test_a_leaderless_keyspace_remembers_no_idempotency_keys(client: Client, end
     }
     create_everywhere(endpoints, "crowd", contract)
     with pytest.raises(InvalidArgumentError) as refused:
-        client.keyspace("crowd").set("all").add("0")
+        client.keyspace("crowd").set("all").add("0", idempotency_key="once")
     assert refused.value.applied == "not_applied"
     with pytest.raises(InvalidArgumentError):
         client.keyspace("crowd", resend="never").set("all").add("0", idempotency_key="once")

@@ -130,7 +130,7 @@ def test_a_node_that_is_gone_costs_no_pause_and_no_retry_while_there_are_others(
     asked.append(one.attempt(0.0).node)
     assert sorted(asked) == [0, 1, 2]
     assert budget.tokens == before
-    one.on_answer()
+    one.on_answer(0.0)
     assert call(nodes=nodes).attempt(0.5).node == asked[-1], "the node that answered is asked again"
 
 

@@ -1,5 +1,6 @@
 """Runs every program of the README as written, against a cluster on other ports than the defaults."""
 
+import os
 import pathlib
 import re
 import subprocess
@@ -13,6 +14,8 @@ PROGRAMS = re.findall(r"```python\n(.*?)```", README.read_text(encoding="utf-8")
 PRINTS = [
     r"True \d+ [23]\n",
     r"1\.0842 \d+ 0\nsomebody was faster: revision \d+\nprice/EURUSD 1\.0842\n",
+    r"True\nFalse 70\n",
+    r"3 current\n",
     r"\['post/7', 'post/8'\] Bob 1\n",
     r"",
     r"\d+ \[\('put', 'user/ann'\)\]\n",
@@ -26,7 +29,9 @@ PRINTS = [
 @pytest.mark.parametrize(("program", "prints"), list(zip(PROGRAMS, PRINTS, strict=True)))
 def test_a_program_of_the_readme(program: str, prints: str, cluster: Cluster) -> None:
     moved = re.sub(r"127\.0\.0\.1:740(\d)", lambda port: f"127.0.0.1:{cluster.base + int(port[1])}", program)
-    moved = moved.replace("Client()", f'Client("http://127.0.0.1:{cluster.base}")')
-    ran = subprocess.run([sys.executable, "-c", moved], capture_output=True, text=True, timeout=30, check=False)
+    environment = os.environ | {"QUORATE_ENDPOINTS": f"127.0.0.1:{cluster.base}"}
+    ran = subprocess.run(
+        [sys.executable, "-c", moved], env=environment, capture_output=True, text=True, timeout=30, check=False
+    )
     assert ran.returncode == 0, ran.stderr
     assert re.fullmatch(prints, ran.stdout), ran.stdout

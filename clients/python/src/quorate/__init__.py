@@ -22,6 +22,7 @@ from ._access import (
     UserLimits,
 )
 from ._async.access import AsyncAccess
+from ._async.cached import AsyncCached
 from ._async.client import AsyncClient
 from ._async.groups import AsyncConsumer, AsyncGroup
 from ._async.keyspace import AsyncKeyspace
@@ -30,6 +31,7 @@ from ._async.nodes import AsyncClusterNodes
 from ._async.provisional import AsyncDifferences, AsyncProvisionalWrites, AsyncReservation
 from ._async.streams import AsyncStream
 from ._async.watch import AsyncOutcomeWatch, AsyncWatch
+from ._breaker import BreakerPolicy
 from ._credentials import Credentials
 from ._errors import (
     Applied,
@@ -54,7 +56,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._nodes import LostReservation, NodeChange, NodeInfo, NodeList
-from ._policy import RetryPolicy
+from ._policy import BulkheadPolicy, RetryPolicy
 from ._provisional import (
     Absent,
     Difference,
@@ -69,7 +71,9 @@ from ._provisional import (
 )
 from ._receipt import Acks, Receipt, StreamPosition
 from ._results import (
+    Aged,
     Change,
+    Concurrent,
     Deleted,
     Done,
     Entry,
@@ -96,6 +100,7 @@ from ._streams import (
     Trimmed,
 )
 from ._sync.access import Access
+from ._sync.cached import Cached
 from ._sync.client import Client
 from ._sync.groups import Consumer, Group
 from ._sync.keyspace import Keyspace
@@ -114,9 +119,11 @@ __all__ = [
     "AccessEnabled",
     "AccessStatus",
     "Acks",
+    "Aged",
     "Appended",
     "Applied",
     "AsyncAccess",
+    "AsyncCached",
     "AsyncClient",
     "AsyncClusterNodes",
     "AsyncConsumer",
@@ -131,10 +138,14 @@ __all__ = [
     "AsyncStream",
     "AsyncWatch",
     "AuditPage",
+    "BreakerPolicy",
+    "BulkheadPolicy",
+    "Cached",
     "Change",
     "Client",
     "ClusterNodes",
     "CompactedError",
+    "Concurrent",
     "ConflictError",
     "Consumer",
     "CorruptError",

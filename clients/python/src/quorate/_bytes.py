@@ -7,12 +7,21 @@ from __future__ import annotations
 import base64
 from typing import Any
 
+from ._errors import invalid, wrong_type
+
 Bytes = str | bytes
 
 
 def to_bytes(value: Bytes) -> bytes:
     """Converts a key or value to the bytes that are sent."""
-    return value.encode("utf-8", "surrogateescape") if isinstance(value, str) else value
+    if isinstance(value, bytes):
+        return value
+    try:
+        return value.encode("utf-8", "surrogateescape") if isinstance(value, str) else bytes(memoryview(value))
+    except TypeError:
+        raise wrong_type(value, "str or bytes", "convert it, for example with str() or json.dumps()") from None
+    except UnicodeEncodeError as wrong:
+        raise invalid(f"a text cannot be encoded as UTF-8: {wrong.reason}", "pass bytes") from None
 
 
 def to_text(value: bytes) -> str:

@@ -197,3 +197,18 @@ def error(problem: Problem) -> QuorateError:
 def invalid(detail: str, next_step: str) -> InvalidArgumentError:
     """Returns the error for a mistake that the client finds before it sends a request."""
     return InvalidArgumentError(Problem("INVALID_ARGUMENT", "not_applied", detail, next_step, True, attempts=0))
+
+
+def wrong_type(value: object, expected: str, next_step: str) -> InvalidArgumentError:
+    """Returns the error for an argument of the wrong type. It omits the value, which may be secret."""
+    return invalid(f"expected {expected}, but got {type(value).__name__}", next_step)
+
+
+def at_least(least: float, name: str, value: float) -> float:
+    """Returns an argument if it is a number that is large enough."""
+    try:
+        if value >= least:
+            return value
+    except TypeError:
+        raise wrong_type(value, f"a number as {name}", "pass a number") from None
+    raise invalid(f"{name} must be at least {least}, but is {value}", "pass such a number")

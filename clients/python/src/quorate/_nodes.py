@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Mapping, Sequence
+import contextlib
+import os
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
+
+import httpx
+
+from ._errors import invalid, wrong_type
 
 LEARNED_MAX = 256
 """Most addresses that a client learns. Beyond it, a new node takes the number of a node that has left."""
@@ -117,6 +123,30 @@ class NodeChange:
             reservation_count=said.get("reservation_count", 0),
             cluster=NodeList.parse(said.get("cluster", {"nodes": []})),
         )
+
+
+def named_endpoints(named: str | Sequence[str] | None) -> list[str]:
+    """Returns the URLs of the endpoints that the program names, or else the environment."""
+    if named is None:
+        named = os.environ.get("QUORATE_ENDPOINTS", "").strip() or "http://127.0.0.1:7400"
+    urls = []
+    for text in named if isinstance(named, Iterable) and not isinstance(named, str | bytes) else [named]:
+        if not isinstance(text, str):
+            raise wrong_type(text, "str as an endpoint", 'write "HOST:PORT"')
+        urls += [endpoint_url(part) for part in text.split(",") if part.strip()]
+    if not urls:
+        raise invalid("a client needs an endpoint", "name at least one node, or better all nodes")
+    return urls
+
+
+def endpoint_url(endpoint: str) -> str:
+    """Returns the URL of an endpoint, whose scheme is `http` by default."""
+    text = endpoint.strip() if "://" in endpoint else f"http://{endpoint.strip()}"
+    with contextlib.suppress(httpx.InvalidURL, ValueError):
+        url = httpx.URL(text)
+        if url.scheme in ("http", "https") and url.host and 0 <= (url.port or 0) < 2**16:
+            return text.rstrip("/")
+    raise invalid(f"{endpoint!r} is not an endpoint", "write HOST:PORT, http://HOST:PORT or https://HOST:PORT")
 
 
 class Endpoints:

@@ -11,9 +11,13 @@ arguments, and no function waits or sends.
 from __future__ import annotations
 
 import random
+from collections import defaultdict
 from dataclasses import dataclass, replace
+from functools import partial
 
-from ._errors import Applied, Problem, QuorateError, error
+from ._breaker import Breaker, BreakerPolicy
+from ._errors import Applied, Problem, QuorateError, at_least, error
+from ._transport import unsent
 
 ATTEMPT_S_MIN = 0.05
 """Servers reject requests with a time limit below 40 ms."""
@@ -40,6 +44,19 @@ class RetryPolicy:
     def pause_s(self, failures: int, dice: random.Random) -> float:
         """Returns the pause after this number of failures."""
         return dice.uniform(0, min(self.backoff_s_max, self.backoff_s * 2.0 ** min(failures - 1, 30)))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BulkheadPolicy:
+    """Limits on concurrent calls. The reads and the writes of each keyspace count separately."""
+
+    running_max: int = 64
+    waiting_max: int = 1024
+    """Number of calls that may wait for a place. Further calls fail immediately."""
+
+    def __post_init__(self) -> None:
+        at_least(1, "running_max", self.running_max)
+        at_least(0, "waiting_max", self.waiting_max)
 
 
 class RetryBudget:
@@ -77,7 +94,8 @@ class Nodes:
     nodes.
     """
 
-    def __init__(self, count: int, first: int = 0) -> None:
+    def __init__(self, count: int, first: int = 0, breaker: BreakerPolicy | None = None) -> None:
+        self._breakers: dict[int, Breaker] | None = defaultdict(partial(Breaker, breaker)) if breaker else None
         self.current = first % count
         self.in_use = list(range(count))
         """The numbers of the nodes that get requests, sorted."""
@@ -88,11 +106,19 @@ class Nodes:
         self.rested_until += [float("-inf")] * (nodes[-1] + 1 - len(self.rested_until))
         self.in_use = nodes
 
+    def breaker(self, node: int) -> Breaker | None:
+        """Returns a node's circuit breaker, if the client has breakers."""
+        return None if self._breakers is None else self._breakers[node]
+
+    def admitted(self, now: float) -> list[int]:
+        """Returns the nodes in use whose circuit breakers let a request through."""
+        return [node for node in self.in_use if not (breaker := self.breaker(node)) or breaker.open_until <= now]
+
     def pick(self, now: float) -> int:
         """Returns the present node, or the next one that is not avoided. If all are avoided, it returns the one whose
         time ends first.
         """
-        order = sorted(self.in_use, key=lambda node: node < self.current)
+        order = sorted(self.admitted(now) or self.in_use, key=lambda node: node < self.current)
         awake = [node for node in order if self.rested_until[node] <= now]
         self.current = awake[0] if awake else min(order, key=lambda node: self.rested_until[node])
         return self.current
@@ -126,6 +152,8 @@ class Call:
         repeatable: bool,
         idempotency_key: str | None = None,
         attempt_s_max: float | None = None,
+        guarded: bool = True,
+        wait_s: float = 0.0,
         nodes: Nodes,
         budget: RetryBudget,
         policy: RetryPolicy,
@@ -138,24 +166,32 @@ class Call:
         self.attempts = 0
         self.outcome: Applied = "not_applied"
         self.tried: set[int] = set()
-        self.node = 0
+        self.node, self.began = 0, now
+        self.guarded, self.wait_s = guarded, wait_s
         budget.on_call()
 
     def attempt(self, now: float) -> Attempt:
-        """Returns the next attempt."""
-        self.node = self.nodes.pick(now)
+        """Returns the next attempt. Raises the error of the call if all circuit breakers are open."""
+        if self.guarded and not self.nodes.admitted(now):
+            detail = "the circuit breakers of all nodes are open, after failed or slow attempts"
+            raise self.final(unsent("UNAVAILABLE", detail, "try again later; check the nodes with quorate status"))
+        self.node, self.began = self.nodes.pick(now), now
+        if self.guarded and (breaker := self.nodes.breaker(self.node)):
+            breaker.on_attempt(now)
         self.attempts += 1
         self.tried.add(self.node)
         left = max(ATTEMPT_S_MIN, self.deadline - now)
         return Attempt(self.node, min(left, self.attempt_s_max) if self.repeatable else left)
 
-    def on_answer(self) -> None:
+    def on_answer(self, now: float) -> None:
         """Records a successful response."""
+        self._record(now, failed=False)
         self.nodes.on_answer(self.node)
 
     def on_failure(self, problem: Problem, now: float) -> float:
         """Returns the pause before the next attempt. Raises the error of the call if there is no further attempt."""
         self._learn(problem)
+        self._record(now, failed=problem.status is None or problem.code in ("UNAVAILABLE", "NO_QUORUM"))
         if problem.code not in TEMPORARY:
             self.nodes.on_answer(self.node)
             raise self.final(problem)
@@ -166,8 +202,10 @@ class Call:
             self.nodes.rest(self.node, now + max(REST_S, pushback_s))
         if not (self.repeatable or problem.applied == "not_applied"):
             raise self.final(problem)
+        if self.guarded and not self.nodes.admitted(now):
+            raise self.final(problem)
         # A request that found a node gone was not applied, so sending it to another node is no repetition.
-        has_tried_all = self.tried.issuperset(self.nodes.in_use)
+        has_tried_all = self.tried.issuperset(self.nodes.admitted(now) or self.nodes.in_use)
         turns = not problem.reached and not has_tried_all
         pause = 0.0 if turns else self.policy.pause_s(self.attempts, self.dice)
         # With these errors, the whole cluster may be overloaded. Other errors concern one node, which the client then
@@ -179,6 +217,10 @@ class Call:
         if not turns and not self.budget.take(failover=problem.code in FAILOVER):
             raise self.final(problem)
         return pause
+
+    def _record(self, now: float, *, failed: bool) -> None:
+        if self.guarded and (breaker := self.nodes.breaker(self.node)):
+            breaker.on_result(self.began, now, failed=failed, wait_s=self.wait_s)
 
     def _learn(self, problem: Problem) -> None:
         if self.changes:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Generic, Literal, TypeVar
 
 from ._bytes import Bytes, to_bytes
-from ._errors import Applied, Problem, error, invalid
+from ._errors import Applied, Problem, error, invalid, wrong_type
 from ._receipt import Receipt
 
 T = TypeVar("T")
@@ -84,6 +84,17 @@ class Request(Generic[T]):
     """The only node that may receive the request."""
     wait_s: float = 0.0
     """Time for which the node may wait for records. It extends the deadline, and the longest wait for one node."""
+    guarded: bool = True
+    """Whether bulkheads and circuit breakers apply. They must not cost a lock holder its lease or its turn."""
+    keyspace_path: str | None = None
+    """Path of the request's keyspace, if `path` does not begin with it."""
+
+    def bulkhead(self) -> str:
+        """Returns the name of the request's bulkhead."""
+        if self.wait_s:
+            return "blocking reads"
+        scope = (self.keyspace_path or self.path).partition("/v1/keyspaces/")[2].partition("/")[0]
+        return f"{'writes' if self.changes else 'reads'} of {f'keyspace {scope}' if scope else 'the cluster'}"
 
     def url(self) -> str:
         """Returns path and query."""
@@ -141,16 +152,24 @@ def segment(name: Bytes) -> str:
 
 def as_json(document: object) -> bytes:
     """Encodes a document as a request's body."""
-    return json.dumps(document, separators=(",", ":")).encode()
+    try:
+        return json.dumps(document, separators=(",", ":")).encode()
+    except (TypeError, ValueError) as wrong:
+        raise invalid(f"an argument cannot be sent: {wrong}", "convert it to int, float or str") from None
 
 
 def milliseconds(seconds: float) -> int:
     """Converts a time to the unit of the HTTP API."""
-    return round(seconds * 1000)
+    try:
+        return round(seconds * 1000)
+    except (TypeError, ValueError, OverflowError):
+        raise invalid(f"{seconds!r} is not a time in seconds", "pass a finite int or float") from None
 
 
 def quoted_key(idempotency_key: str) -> str:
     """Encodes an idempotency key for its header."""
+    if not isinstance(idempotency_key, str):
+        raise wrong_type(idempotency_key, "str as an idempotency key", "convert it with str()")
     if not (idempotency_key.isascii() and idempotency_key.isprintable() and 0 < len(idempotency_key) <= 255):
         raise invalid("an idempotency key is 1 to 255 printable ASCII characters", "use such a key, for example a UUID")
     return '"' + idempotency_key.replace("\\", "\\\\").replace('"', '\\"') + '"'

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Generic, Literal, TypeVar
 
 from ._bytes import to_text
+from ._errors import QuorateError
 from ._receipt import Receipt
 
 T = TypeVar("T")
@@ -63,6 +64,26 @@ class Entry(Item):
     def exists(self) -> bool:
         """Whether the key exists."""
         return self.value is not None
+
+
+@dataclass(frozen=True, slots=True)
+class Aged:
+    """Result of a read through a cache."""
+
+    entry: Entry
+    """The entry, with the receipt of the read that fetched it."""
+    age_s: float | None
+    """Upper bound of the entry's age; None if it is unknown. Such entries are not cached."""
+    degraded: QuorateError | None
+    """The reason why this is a fallback; None for a regular result."""
+
+
+@dataclass(frozen=True, slots=True)
+class Concurrent:
+    """The concurrent values of a key, oldest first, and the context with which a write replaces them."""
+
+    values: tuple[str, ...]
+    context: str | None
 
 
 def version(said: Mapping[str, Any]) -> Version:

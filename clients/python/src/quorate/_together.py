@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._bytes import Bytes, member, to_text
+from ._errors import wrong_type
 from ._receipt import Receipt
 from ._request import Answer
 from ._results import Entry
@@ -41,6 +42,8 @@ class Followed:
 
 def document(keys: Sequence[Bytes], steps: Sequence[Follow]) -> dict[str, Any]:
     """Returns the document that the server accepts for a pipeline."""
+    if isinstance(keys, str | bytes):
+        raise wrong_type(keys, "a list of keys", "put the key into a list")
     follow = [
         {"pointer": step.pointer, "prefix": step.prefix, "suffix": step.suffix, "times": step.times} for step in steps
     ]

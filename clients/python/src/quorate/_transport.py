@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import ssl
 import time
 
 import httpx
 
-from ._errors import Problem
+from ._errors import Problem, at_least, error
 
 CONNECTION_ERRORS = (httpx.TransportError, ssl.SSLError)
 """Errors of a connection. Under asyncio, httpx does not wrap a TLS alert that arrives after the handshake."""
@@ -20,24 +21,38 @@ TLS_ADVICE = {
 """The next step for each of OpenSSL's reasons. httpx reports a reason only as text."""
 
 
+class TimeLeft(float):
+    """A timeout that knows its deadline, so that a later read or write can take only the rest."""
+
+    deadline: Deadline
+
+
 class Deadline(dict[str, float]):
-    """The deadline of an attempt, as httpx's `timeout` extension. httpx gives each phase (connecting, writing,
-    reading) its own time limit. This class returns the rest of the whole time for each.
+    """The deadline of a call or an attempt. It serves as httpx's `timeout` extension, which has a time limit for each
+    phase (connecting, writing, reading). This class returns the rest of the whole time for each.
     """
 
     def __init__(self, timeout_s: float) -> None:
         super().__init__(dict.fromkeys(("connect", "read", "write", "pool"), timeout_s))
-        self.at = time.monotonic() + timeout_s
-        self.header_ms = max(1, min(60_000, int(timeout_s * 1000)))
+        self.at = time.monotonic() + at_least(-math.inf, "deadline_s", timeout_s)
+        self.header_ms = int(max(1, min(60_000, timeout_s * 1000)))
+
+    @property
+    def left_s(self) -> float:
+        """The remaining time, which is negative after the deadline."""
+        return self.at - time.monotonic()
 
     def get(self, name: str, default: object = None) -> float:
         """Returns the remaining time for any phase."""
-        return max(0.001, self.at - time.monotonic())
+        left = TimeLeft(max(0.001, self.left_s))
+        left.deadline = self
+        return left
 
-    def check(self, request: httpx.Request) -> None:
-        """Ends a response that continues beyond the deadline."""
-        if time.monotonic() > self.at:
-            raise httpx.ReadTimeout("the answer did not end in time", request=request)
+    def for_next_request(self) -> float:
+        """Returns the remaining time of a call that needs several requests, or raises its error."""
+        if (left_s := self.left_s) <= 0:
+            raise error(unsent("DEADLINE_EXCEEDED", "no time is left for the call's next request", "raise deadline_s"))
+        return left_s
 
 
 def lost(failure: httpx.TransportError | ssl.SSLError, endpoint: str, changes: bool) -> Problem:

@@ -56,6 +56,16 @@ def increment_score(name: Bytes, by: float) -> ValueOperation:
     return ValueOperation({"increment_score": {"member": member(name), "by": _finite(by)}})
 
 
+def set_sibling(value: Bytes, context: str | None = None) -> ValueOperation:
+    """Writes a value in place of the siblings that `context` names."""
+    return ValueOperation({"set": {"value": member(value), **({"context": context} if context else {})}})
+
+
+def unset_siblings(context: str) -> ValueOperation:
+    """Removes the siblings that `context` names."""
+    return ValueOperation({"unset": {"context": context}})
+
+
 def _finite(number: float) -> float:
     """Rejects the numbers that JSON cannot represent."""
     if isinstance(number, float) and not math.isfinite(number):

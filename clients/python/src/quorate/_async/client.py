@@ -14,19 +14,23 @@ from typing import Any, TypeVar
 
 import httpx
 
+from .._breaker import BreakerPolicy
 from .._credentials import Credentials
-from .._errors import Problem, QuorateError, invalid
-from .._nodes import Endpoints
-from .._policy import Attempt, Call, Nodes, RetryBudget, RetryPolicy
+from .._errors import Problem, QuorateError
+from .._leaderless import LeaderlessKeyspaces
+from .._nodes import Endpoints, named_endpoints
+from .._policy import Attempt, BulkheadPolicy, Call, Nodes, RetryBudget, RetryPolicy
 from .._request import Answer, Request, Resend, as_json, quoted_key, segment, understood
 from .._results import KeyspaceInfo
 from .._runtime import AsyncRepeater, async_pause
 from .._session import Session
 from .._transport import CONNECTION_ERRORS, Deadline, lost, unsent
 from .access import AsyncAccess
+from .bulkheads import AsyncBulkheads
 from .connections import AsyncConnections, AsyncLoan, AsyncOpenResponse
 from .keyspace import AsyncKeyspace
 from .nodes import AsyncClusterNodes
+from .sockets import enforce_deadlines
 
 T = TypeVar("T")
 FOLLOW_S_MIN = 0.1
@@ -38,28 +42,30 @@ class AsyncClient:
 
     `deadline_s` is the time limit of one call with all its attempts. All tasks of the event loop may share a client.
     Without `credentials`, the client uses those that the environment names: see `Credentials.from_env`.
+    Without `endpoints`, it uses `QUORATE_ENDPOINTS`, or else `127.0.0.1:7400`. `breaker` turns circuit breakers on, and
+    `bulkhead` limits the concurrent calls.
     """
 
     def __init__(
         self,
-        endpoints: str | Sequence[str] = "http://127.0.0.1:7400",
+        endpoints: str | Sequence[str] | None = None,
         *,
         deadline_s: float = 10.0,
         retry: RetryPolicy | None = None,
         session: Session | None = None,
         credentials: Credentials | None = None,
+        breaker: BreakerPolicy | None = None,
+        bulkhead: BulkheadPolicy | None = None,
     ) -> None:
-        self.endpoints = [
-            endpoint.rstrip("/") for endpoint in ([endpoints] if isinstance(endpoints, str) else endpoints)
-        ]
-        if not self.endpoints:
-            raise invalid("a client needs an endpoint", "name at least one node, or better all nodes")
+        self.endpoints = named_endpoints(endpoints)
+        self.leaderless = LeaderlessKeyspaces()
         self.deadline_s = deadline_s
         self.session = session if session is not None else Session()
         self._retry = retry or RetryPolicy()
         self._dice = random.Random()
         self._budget = RetryBudget()
-        self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)))
+        self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)), breaker)
+        self._bulkheads = AsyncBulkheads(bulkhead) if bulkhead else None
         self._endpoints = Endpoints(self.endpoints)
         self._follower: AsyncRepeater | None = None
         self._lock = threading.Lock()
@@ -137,8 +143,22 @@ class AsyncClient:
             )
         )
 
+    def deadline(self, deadline_s: float | None) -> Deadline:
+        """Returns the deadline of a call that begins now."""
+        return Deadline(self.deadline_s if deadline_s is None else deadline_s)
+
     async def call(self, request: Request[T], *, deadline_s: float | None = None) -> T:
         """Sends a request until it gets a response, its deadline passes, or repeating it would not be safe."""
+        deadline = self.deadline(deadline_s)
+        if self._bulkheads is None or not request.guarded:
+            return await self._attempts(request, deadline)
+        await self._bulkheads.enter(request.bulkhead(), deadline.left_s)
+        try:
+            return await self._attempts(request, deadline)
+        finally:
+            self._bulkheads.leave(request.bulkhead())
+
+    async def _attempts(self, request: Request[T], deadline: Deadline) -> T:
         key = request.idempotency_key
         if key is None and request.keyed:
             key = str(uuid.uuid4())
@@ -148,11 +168,13 @@ class AsyncClient:
         with self._lock:
             call = Call(
                 time.monotonic(),
-                (self.deadline_s if deadline_s is None else deadline_s) + request.wait_s,
+                deadline.left_s + request.wait_s,
                 changes=request.changes,
                 repeatable=not request.changes or request.repeatable or key is not None,
                 idempotency_key=key,
                 attempt_s_max=(request.attempt_s_max or self._retry.attempt_s_max) + request.wait_s,
+                guarded=request.guarded,
+                wait_s=request.wait_s,
                 nodes=self._nodes if request.endpoint is None else Nodes(1),
                 budget=self._budget,
                 policy=self._retry,
@@ -176,7 +198,7 @@ class AsyncClient:
                 raise call.final(unsent("UNAVAILABLE", "the client was closed", "create a new client")) from None
             if isinstance(answer, Answer):
                 with self._lock:
-                    call.on_answer()
+                    call.on_answer(time.monotonic())
                 return understood(request, replace(answer, idempotency_key=key, earlier=call.outcome))
             with self._lock:
                 pause_s = call.on_failure(answer, time.monotonic())
@@ -194,20 +216,13 @@ class AsyncClient:
             endpoint + request.url(),
             content=request.body,
             headers={**headers, **self.session.header(), "quorate-timeout-ms": str(deadline.header_ms)},
-            extensions={"timeout": deadline},
+            extensions={"timeout": deadline, "trace": enforce_deadlines},
         )
         try:
-            answered = await http.send(sent, stream=True)
-            try:
-                body = bytearray()
-                async for piece in answered.aiter_bytes():
-                    body += piece
-                    deadline.check(sent)
-            finally:
-                await answered.aclose()
+            answered = await http.send(sent)
         except CONNECTION_ERRORS as failure:
             return lost(failure, endpoint, request.changes)
-        answer = Answer(answered.status_code, answered.headers, bytes(body))
+        answer = Answer(answered.status_code, answered.headers, answered.content)
         self.session.follow(sent.headers.get("quorate-session", ""), answer.headers.get("quorate-session", ""))
         if answer.status < 300:
             return answer

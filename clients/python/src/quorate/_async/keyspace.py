@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._bytes import Bytes, member, to_bytes, to_text
-from .._errors import Applied, QuorateError, error
+from .._errors import Applied, QuorateError, at_least, error, wrong_type
 from .._policy import outcome_after
 from .._provisional import Reconcile, final_json, provisional_error
 from .._receipt import Receipt
@@ -19,11 +19,13 @@ from .._streams import GroupInfo, StreamInfo, group_info, stream_info
 from .._together import Follow, Followed, entry, part
 from .._together import document as pipeline
 from ..txn import Compare, Operation, document
+from .cached import AsyncCached
+from .expiry import put_expiring
 from .groups import AsyncGroup
 from .leases import AsyncLease, AsyncLock
 from .provisional import AsyncDifferences, AsyncProvisionalWrites
 from .streams import AsyncStream
-from .values import AsyncCounter, AsyncMap, AsyncSet, AsyncSortedSet
+from .values import AsyncCounter, AsyncMap, AsyncSet, AsyncSiblings, AsyncSortedSet
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
@@ -40,9 +42,9 @@ class AsyncKeyspace:
     `idempotency_key` yourself if the caller may repeat the write after this process has ended. With `ack="none"` or
     `"leader"` a write has no key, and the client does not repeat it if a node may have received it.
 
-    Leaderless keyspaces do not store idempotency keys. For them `resend` is `"never"`, so the client does not repeat
-    a write that may have been applied, or `"always"`, so the client repeats it unchanged. Use `"always"` only where a
-    repeated or late write does no harm, for instance in sets that only grow.
+    Leaderless keyspaces do not store idempotency keys. The client detects this, and then does not repeat a write that
+    may have been applied, as with `resend="never"`. With `resend="always"`, it repeats such a write unchanged. Use that
+    only where a repeated or late write does no harm, for instance in sets that only grow.
 
     With `on_partition = degrade`, a write that names neither `ack` nor a condition may raise `ProvisionalError`.
     `reconcile` requests a more cautious rule for such a write than the contract has.
@@ -65,6 +67,12 @@ class AsyncKeyspace:
     def fenced(self, fence: str) -> AsyncKeyspace:
         """Returns the keyspace for a lock holder: every write is rejected once the lock has another holder."""
         return AsyncKeyspace(self.client, self.name, fence, self.resend)
+
+    def cached(self, *, fresh_s: float = 0.0, if_error_s: float = 60.0, entries_max: int = 10_000) -> AsyncCached:
+        """Returns a new cache. It serves entries up to the age `fresh_s` without a request, and up to the age
+        `if_error_s` as marked fallbacks.
+        """
+        return AsyncCached(self, fresh_s, if_error_s, entries_max)
 
     async def get(
         self, key: Bytes, *, read: str | None = None, revision: int | None = None, deadline_s: float | None = None
@@ -98,6 +106,7 @@ class AsyncKeyspace:
         """
         found: list[tuple[Entry, ...]] = []
         saved, trips, rest = 0, 0, pipeline(keys, steps)
+        deadline = self.client.deadline(deadline_s)
         while rest is not None:
             request = Request(
                 "POST",
@@ -106,7 +115,7 @@ class AsyncKeyspace:
                 params={"read": read},
                 body=as_json(rest),
             )
-            said = await self.client.call(request, deadline_s=deadline_s)
+            said = await self.client.call(request, deadline_s=deadline.for_next_request() if trips else deadline_s)
             found += [tuple(map(entry, step)) for step in said["steps"]]
             saved, trips, rest = saved + said["calls_saved"], trips + 1, said["next"]
         return Followed(tuple(found), trips, saved)
@@ -119,6 +128,21 @@ class AsyncKeyspace:
         If the call raises an error with an unknown outcome, repeating it may write a key twice. `transact` sets all
         keys or none, and can be repeated with its idempotency key.
         """
+        if not hasattr(values, "items"):
+            raise wrong_type(values, "a mapping of keys to values", "convert it with dict()")
+        if self.resend != "keyed":
+            return await self._put_batch(values, deadline_s)
+        if self.name not in self.client.leaderless:
+            deadline = self.client.deadline(deadline_s)
+            results = await self._put_batch(values, deadline_s)
+            if not any(self.client.leaderless.learn(self.name, result) for result in results):
+                return results
+            deadline_s = deadline.for_next_request()
+        return await AsyncKeyspace(self.client, self.name, self.fence, "never").put_many(values, deadline_s=deadline_s)
+
+    async def _put_batch(
+        self, values: Mapping[str, Bytes], deadline_s: float | None
+    ) -> tuple[Written | QuorateError, ...]:
         fence = {name: value for name, value in self.write_headers().items() if value is not None}
         once_keys = [str(uuid.uuid4()) if self.resend == "keyed" else None for _ in values]
         puts = [
@@ -137,6 +161,7 @@ class AsyncKeyspace:
             body=as_json({"requests": puts}),
             changes=True,
             repeatable=self.resend != "never",
+            keyspace_path=self.path,
         )
         return await self.client.call(request, deadline_s=deadline_s)
 
@@ -147,13 +172,14 @@ class AsyncKeyspace:
         *,
         if_revision: int | None = None,
         lease: AsyncLease | str | None = None,
+        ttl_s: float | None = None,
         ack: Ack | None = None,
         reconcile: Reconcile | None = None,
         idempotency_key: str | None = None,
         deadline_s: float | None = None,
     ) -> Written:
         """Sets a key. With `if_revision`, it does so only if the key has that revision (0: only if the key does not
-        exist).
+        exist). With `ttl_s`, the key is deleted after that time.
         """
         request = Request(
             "PUT",
@@ -167,7 +193,9 @@ class AsyncKeyspace:
             repeatable=self.resend == "always",
             idempotency_key=idempotency_key,
         )
-        return await self.client.call(request, deadline_s=deadline_s)
+        if ttl_s is not None:
+            return await put_expiring(self, key, request, ttl_s, self.client.deadline(deadline_s))
+        return await self.write(request, deadline_s)
 
     async def delete(
         self,
@@ -191,7 +219,7 @@ class AsyncKeyspace:
             repeatable=self.resend == "always",
             idempotency_key=idempotency_key,
         )
-        return await self.client.call(request, deadline_s=deadline_s)
+        return await self.write(request, deadline_s)
 
     async def list(
         self,
@@ -212,7 +240,7 @@ class AsyncKeyspace:
             f"{self.path}/keys",
             lambda answer: Page(tuple(map(item, answer.json["items"])), answer.json["next"], answer.receipt),
             params={
-                "prefix": to_bytes(prefix) or None,
+                "prefix": None if prefix is None else to_bytes(prefix) or None,
                 "start": start,
                 "end": end,
                 "limit": limit,
@@ -306,6 +334,10 @@ class AsyncKeyspace:
         """Returns a set of members with scores, in a keyspace with `values = sorted_set`."""
         return AsyncSortedSet(self, key)
 
+    def siblings(self, key: Bytes) -> AsyncSiblings:
+        """Returns the concurrent values of a key, in a keyspace with `values = siblings`."""
+        return AsyncSiblings(self, key)
+
     def stream(self, name: str) -> AsyncStream:
         """Returns a handle for a stream. This sends no request."""
         return AsyncStream(self, name)
@@ -321,6 +353,18 @@ class AsyncKeyspace:
     def groups(self) -> AsyncIterator[GroupInfo]:
         """Iterates over the consumer groups, by name."""
         return self._listed("groups", group_info)
+
+    async def write(self, request: Request[T], deadline_s: float | None) -> T:
+        """Sends a write of one key. A leaderless keyspace gets it without an automatic idempotency key."""
+        if request.keyed and request.idempotency_key is None and self.name not in self.client.leaderless:
+            deadline = self.client.deadline(deadline_s)
+            try:
+                return await self.client.call(request, deadline_s=deadline_s)
+            except QuorateError as failure:
+                if not self.client.leaderless.learn(self.name, failure):
+                    raise
+            deadline_s = deadline.for_next_request()
+        return await self.client.call(replace(request, keyed=False), deadline_s=deadline_s)
 
     def write_headers(self) -> dict[str, str | None]:
         """Returns the headers of a write: the fencing token, if there is one."""
@@ -347,6 +391,7 @@ class AsyncKeyspace:
 def _condition(revision: int | None) -> dict[str, str | None]:
     if revision is None:
         return {}
+    at_least(float("-inf"), "if_revision", revision)
     return {"if-match": f'"{revision}"'} if revision > 0 else {"if-none-match": "*"}
 
 

@@ -7,10 +7,10 @@ import time
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from .._errors import LeaseLostError, Problem, QuorateError, error
+from .._errors import LeaseLostError, Problem, QuorateError, at_least, error
 from .._policy import TEMPORARY, LeaseClock
 from .._receipt import Receipt
-from .._request import Request, as_json, segment
+from .._request import Request, as_json, milliseconds, segment
 from .._runtime import AsyncRepeater, AsyncSlots, async_pause
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class AsyncLease:
     def __init__(
         self, keyspace: AsyncKeyspace, ttl_s: float, beside: str | None = None, *, keep_alive: bool = True
     ) -> None:
-        self.keyspace, self.ttl_s = keyspace, ttl_s
+        self.keyspace, self.ttl_s = keyspace, at_least(0, "ttl_s", ttl_s)
         self.id = ""
         self.receipt: Receipt | None = None
         """Receipt of the request that granted the lease."""
@@ -58,7 +58,7 @@ class AsyncLease:
     ) -> None:
         await self.revoke(quietly=raised is not None or self._given_up)
 
-    async def grant(self, *, idempotency_key: str | None = None) -> None:
+    async def grant(self, *, idempotency_key: str | None = None, deadline_s: float | None = None) -> None:
         """Grants the lease. A `with` block does this itself."""
         beside = {} if self._beside is None else {"beside": self._beside}
         request = Request(
@@ -66,13 +66,13 @@ class AsyncLease:
             f"{self.keyspace.path}/leases",
             lambda answer: (str(answer.json["id"]), answer.receipt),
             headers=self.keyspace.write_headers(),
-            body=as_json({"ttl_ms": round(self.ttl_s * 1000), **beside}),
+            body=as_json({"ttl_ms": milliseconds(self.ttl_s), **beside}),
             changes=True,
             keyed=True,
             idempotency_key=idempotency_key,
         )
         sent_at = time.monotonic()
-        granted = await self.keyspace.client.call(request)
+        granted = await self.keyspace.client.call(request, deadline_s=deadline_s)
         self.id, self.receipt = granted
         self._given_up = False
         self._clock = LeaseClock(sent_at, self.ttl_s)
@@ -80,17 +80,24 @@ class AsyncLease:
         if self._keep:
             self._keeper.start(self.ttl_s / 3)
 
-    async def revoke(self, *, quietly: bool = False) -> bool:
+    async def revoke(self, *, quietly: bool = False, deadline_s: float | None = None) -> bool:
         """Revokes the lease and removes its keys. A `with` block does this itself. Returns whether the lease has
         certainly ended; otherwise it expires by itself.
         """
         self._given_up = True
         await self._keeper.stop()
         request = Request(
-            "DELETE", f"{self.keyspace.path}/leases/{self.id}", lambda answer: None, changes=True, keyed=True
+            "DELETE",
+            f"{self.keyspace.path}/leases/{self.id}",
+            lambda answer: None,
+            changes=True,
+            keyed=True,
+            guarded=False,
         )
+        if deadline_s is None:
+            deadline_s = min(self.ttl_s, self.keyspace.client.deadline_s)
         try:
-            await self.keyspace.client.call(request, deadline_s=min(self.ttl_s, self.keyspace.client.deadline_s))
+            await self.keyspace.client.call(request, deadline_s=deadline_s)
             return True
         except LeaseLostError:
             if not quietly:
@@ -116,6 +123,7 @@ class AsyncLease:
             changes=True,
             repeatable=True,
             attempt_s_max=patience_s / 2,
+            guarded=False,
         )
         try:
             remaining_s = await self.keyspace.client.call(request, deadline_s=patience_s)
@@ -212,6 +220,7 @@ class AsyncLock:
             changes=True,
             repeatable=True,
             attempt_s_max=WAIT_S_MAX,
+            guarded=False,
         )
         rounds = 0
         while True:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from .._bytes import Bytes
 from .._errors import invalid
+from .._nodes import endpoint_url
 from .._provisional import Difference, DifferencePage, Drawn, LoggedWrite, Outcome, Reserved
 from .._request import Answer, Request, as_json, segment
 from .._results import Result, Written
@@ -140,7 +141,7 @@ class Reservation:
     """One node's part of a counter. All calls go to that node, and never to another."""
 
     def __init__(self, keyspace: Keyspace, key: Bytes, endpoint: str) -> None:
-        self.keyspace, self.endpoint = keyspace, endpoint.rstrip("/")
+        self.keyspace, self.endpoint = keyspace, endpoint_url(endpoint)
         if self.endpoint not in keyspace.client.endpoints + keyspace.client.current_endpoints:
             raise invalid(f"{endpoint!r} is not an endpoint of this client", "name one of client.endpoints")
         self._path = f"{keyspace.path}/reservations/{segment(key)}"

@@ -10,7 +10,7 @@ from .._bytes import Bytes, member_text
 from .._errors import invalid
 from .._provisional import Reconcile, final_json
 from .._request import Answer, Request, as_json, segment
-from .._results import Result
+from .._results import Concurrent, Result
 from .provisional import Reservation
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ class Value:
             repeatable=self.keyspace.resend == "always",
             idempotency_key=idempotency_key,
         )
-        return self.keyspace.client.call(request, deadline_s=deadline_s)
+        return self.keyspace.write(request, deadline_s)
 
     def _one(
         self, operation: ops.ValueOperation, field: str, idempotency_key: str | None, deadline_s: float | None
@@ -204,6 +204,28 @@ class SortedSet(Value):
         """Returns members with their scores, in ascending or descending order."""
         order = "true" if descending else None
         return self._read(read, deadline_s, _scores, (), part="scores", skip=skip, limit=limit, descending=order)
+
+
+class Siblings(Value):
+    """A value of a leaderless keyspace that keeps all concurrent writes, until a client merges them."""
+
+    _kind = "siblings"
+
+    def set(self, value: Bytes, *, context: str | None = None, deadline_s: float | None = None) -> Result[str]:
+        """Writes a value in place of those that `context` names. Returns the context of the new value."""
+        return self._one(ops.set_sibling(value, context), "context", None, deadline_s)
+
+    def unset(self, context: str, *, deadline_s: float | None = None) -> Result[int]:
+        """Removes the values that `context` names, and returns the number of remaining values."""
+        return self._one(ops.unset_siblings(context), "siblings", None, deadline_s)
+
+    def get(self, *, read: str | None = None, deadline_s: float | None = None) -> Result[Concurrent]:
+        """Returns all values with their context."""
+        return self._read(read, deadline_s, _concurrent, Concurrent((), None))
+
+
+def _concurrent(said: Any) -> Concurrent:
+    return Concurrent(tuple(member_text(each["value"]) for each in said["value"]), said["context"])
 
 
 def _operated(answer: Answer) -> Result[tuple[dict[str, Any], ...]]:

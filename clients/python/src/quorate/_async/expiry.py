@@ -1,0 +1,58 @@
+"""Puts with a time to live. In a Raft keyspace, the key gets its own lease. A leaderless keyspace expires keys."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import uuid
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from .._bytes import Bytes, member, to_bytes
+from .._errors import ConflictError, QuorateError, error, invalid
+from .._request import Request, as_json, milliseconds, quoted_key, segment
+from .._results import Written
+from .._transport import Deadline
+
+if TYPE_CHECKING:
+    from .keyspace import AsyncKeyspace
+
+
+async def put_expiring(
+    keyspace: AsyncKeyspace, key: Bytes, put: Request[Written], ttl_s: float, deadline: Deadline
+) -> Written:
+    """Sends a put so that its key expires. The value never exists without its expiry."""
+    if put.params["lease"] is not None:
+        raise invalid("a put has both `lease` and `ttl_s`", "pass only one of them")
+    if keyspace.name not in keyspace.client.leaderless:
+        try:
+            return await _put_leased(keyspace, key, put, ttl_s, deadline)
+        except QuorateError as failure:
+            if not keyspace.client.leaderless.learn(keyspace.name, failure):
+                raise
+    operations = [{"set": {"value": member(put.body or b"")}}, {"expire": {"ttl_ms": milliseconds(ttl_s)}}]
+    path, body = f"{keyspace.path}/values/{segment(key)}", as_json({"operations": operations})
+    return await keyspace.write(replace(put, method="POST", path=path, body=body), deadline.for_next_request())
+
+
+async def _put_leased(
+    keyspace: AsyncKeyspace, key: Bytes, put: Request[Written], ttl_s: float, deadline: Deadline
+) -> Written:
+    once = str(uuid.uuid4()) if put.idempotency_key is None else put.idempotency_key
+    # A repeated put must name the same lease, so the grant's idempotency key follows from that of the put.
+    digest = hashlib.sha256(quoted_key(once).encode()).hexdigest()[:32]
+    lease = keyspace.lease(ttl_s, keep_alive=False, beside=to_bytes(key).decode(errors="replace"))
+    try:
+        await lease.grant(idempotency_key=f"{once[:200]}:{digest}", deadline_s=deadline.left_s)
+    except QuorateError as failure:
+        advice = failure.next_step if failure.applied == "not_applied" else "repeat the call"
+        raise error(replace(failure.problem, applied="not_applied", next_step=advice, idempotency_key=once)) from None
+    leased = replace(put, params={**put.params, "lease": lease.id}, idempotency_key=once)
+    try:
+        return await keyspace.client.call(leased, deadline_s=deadline.for_next_request())
+    except ConflictError as conflict:
+        # With the caller's idempotency key, another call may use the same lease.
+        if put.idempotency_key is None and conflict.applied == "not_applied":
+            with contextlib.suppress(QuorateError):
+                await lease.revoke(deadline_s=deadline.for_next_request())
+        raise

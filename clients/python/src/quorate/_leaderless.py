@@ -1,0 +1,33 @@
+"""Recognizes leaderless keyspaces, which have neither idempotency keys nor leases.
+
+The client learns this from a rejected write. Reading the contract instead would cost every keyspace a round trip.
+"""
+
+from __future__ import annotations
+
+import time
+
+from ._errors import InvalidArgumentError
+
+REJECTION = "replication = leaderless cannot"
+"""Text by which nodes of every release reject a feature that such a keyspace lacks."""
+REMEMBER_S = 10.0
+"""Time after which the client checks again, since a keyspace may be deleted and created with another contract."""
+
+
+class LeaderlessKeyspaces:
+    """The names of the keyspaces that were leaderless a moment ago. Threads may share it."""
+
+    def __init__(self) -> None:
+        self._until: dict[str, float] = {}
+
+    def __contains__(self, name: str) -> bool:
+        return time.monotonic() < self._until.get(name, float("-inf"))
+
+    def learn(self, name: str, result: object) -> bool:
+        """Returns whether a write's result shows that the keyspace is leaderless, and so rejected every attempt."""
+        if not (isinstance(result, InvalidArgumentError) and REJECTION in result.problem.detail):
+            return False
+        now = time.monotonic()
+        self._until = {known: until for known, until in self._until.items() if until > now} | {name: now + REMEMBER_S}
+        return True

@@ -1,0 +1,63 @@
+"""Endpoints in each form, and arguments of the wrong type. No test here sends a request."""
+
+import datetime
+import decimal
+import uuid
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from quorate import BreakerPolicy, BulkheadPolicy, Client, InvalidArgumentError, txn
+
+
+def test_the_environment_names_the_default_endpoints(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("QUORATE_ENDPOINTS", "http://a:1,b:2")
+    assert Client().endpoints == ["http://a:1", "http://b:2"]
+    assert Client("c:3").endpoints == ["http://c:3"]
+    monkeypatch.setenv("QUORATE_ENDPOINTS", "")
+    assert Client().endpoints == ["http://127.0.0.1:7400"]
+
+
+@pytest.mark.parametrize("named", ["a:1, https://b/,[::1]:3,", ["a:1,https://b", "[::1]:3"]])
+def test_endpoints_may_have_commas_and_no_scheme(named: str | list[str]) -> None:
+    client = Client(named)
+    assert client.endpoints == ["http://a:1", "https://b", "http://[::1]:3"]
+    assert client.keyspace().counter("n").reservation("a:1").endpoint == "http://a:1"
+
+
+@pytest.mark.parametrize("named", ["", [], ",", "redis://a:1", "a:port", "a:70000", "http://", 7400, [("a", 1)], b"a"])
+def test_a_malformed_endpoint_is_rejected(named: Any) -> None:
+    with pytest.raises(InvalidArgumentError, match="endpoint"):
+        Client(named)
+
+
+@pytest.mark.parametrize(
+    ("call", "says"),
+    [
+        (lambda keys: keys.put("k", 5), "str or bytes, but got int"),
+        (lambda keys: keys.put("k", None), "got NoneType"),
+        (lambda keys: keys.put("k", {"a": 1}), "got dict"),
+        (lambda keys: keys.put("k", "\ud800"), "UTF-8"),
+        (lambda keys: keys.put("k", "v", idempotency_key=uuid.UUID(int=1)), "got UUID"),
+        (lambda keys: keys.put("k", "v", if_revision="1"), "if_revision"),
+        (lambda keys: keys.put("k", "v", ttl_s=datetime.timedelta(1)), "ttl_s"),
+        (lambda keys: keys.put("k", "v", ttl_s=float("inf")), "finite"),
+        (lambda keys: keys.put("k", "v", ttl_s=1, lease="1f"), "both"),
+        (lambda keys: keys.put_many([("k", "v")]), "mapping"),
+        (lambda keys: keys.get(17), "got int"),
+        (lambda keys: keys.get("k", deadline_s="1"), "deadline_s"),
+        (lambda keys: keys.get_many("key"), "list of keys"),
+        (lambda keys: keys.set("k").add(["a"]), "got list"),
+        (lambda keys: keys.counter("k").increment(decimal.Decimal(1)), "Decimal"),
+        (lambda keys: keys.stream("s").append(1.5), "got float"),
+        (lambda keys: keys.transact(then=[txn.put]), "function"),
+        (lambda keys: keys.cached(entries_max=0), "entries_max"),
+        (lambda _: BulkheadPolicy(running_max=0), "running_max"),
+        (lambda _: BreakerPolicy(probes=0), "probes"),
+    ],
+)
+def test_a_wrong_argument_gets_the_clients_error(call: Callable[[Any], object], says: str, client: Client) -> None:
+    with pytest.raises(InvalidArgumentError, match=says) as wrong:
+        call(client.keyspace())
+    assert (wrong.value.applied, wrong.value.problem.attempts) == ("not_applied", 0)

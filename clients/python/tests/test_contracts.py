@@ -1,0 +1,108 @@
+"""The client's defaults with each kind of contract, and puts with a time to live."""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+from cluster import Cluster
+from conftest import create_everywhere
+from test_failures import Relay
+
+from quorate import Client, ConflictError, Keyspace, RetryPolicy, UnavailableError, Written, _leaderless
+from quorate._request import Request
+
+LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
+Create = Callable[..., Keyspace]
+
+
+@pytest.fixture
+def relay(cluster: Cluster) -> Iterator[Relay]:
+    with contextlib.closing(Relay(cluster.base)) as opened:
+        yield opened
+
+
+@pytest.fixture
+def create(relay: Relay, endpoints: list[str]) -> Iterator[Create]:
+    """Creates keyspaces, whose calls go through the relay."""
+    with Client(relay.endpoint, deadline_s=60, retry=RetryPolicy(attempt_s_max=60)) as client:
+
+        def created(name: str, **contract: object) -> Keyspace:
+            create_everywhere(endpoints, name, contract)
+            return client.keyspace(name)
+
+        yield created
+
+
+def fetch(keys: Keyspace, path: str) -> Any:
+    return keys.client.call(Request("GET", keys.path + path, lambda answer: answer.json))
+
+
+@pytest.mark.parametrize(
+    ("name", "contract"),
+    [("accept", LEADERLESS), ("early", {"ack": "leader"}), ("degrade", {"on_partition": "degrade"})],
+)
+def test_the_defaults_write_keys(
+    create: Create, name: str, contract: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Each kind of write must find out by itself.
+    monkeypatch.setattr(_leaderless, "REMEMBER_S", 0)
+    keys = create(f"defaults_{name}", **contract)
+    keys.put("a", "1")
+    assert [type(result) for result in keys.put_many({"b": "2", "c": "3"})] == [Written, Written]
+    keys.delete("b")
+    assert [keys.get(key).value for key in "abc"] == [b"1", None, b"3"]
+
+
+def test_a_leaderless_increment_is_never_repeated(
+    create: Create, relay: Relay, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_leaderless, "REMEMBER_S", 3600)
+    keys = create("defaults_likes", **LEADERLESS, values="counter")
+    likes = keys.counter("post")
+    relay.lose = 1
+    assert likes.increment().value == 1, "the lost response was the rejection of the idempotency key"
+    for write in (likes.increment, lambda: keys.put_many({"a": "1"})):
+        relay.lose = 1
+        with pytest.raises(UnavailableError) as lost:
+            write()
+        assert (lost.value.applied, lost.value.retry_safe, lost.value.idempotency_key) == ("unknown", False, None)
+    assert likes.get().value == 2
+
+
+def test_siblings_are_kept_until_they_are_merged(create: Create) -> None:
+    cart = create("defaults_carts", **LEADERLESS, values="siblings").siblings("cart")
+    seen = cart.set("milk", context=cart.get().value.context).value
+    cart.set("milk, tea", context=seen)
+    cart.set("milk, rice", context=seen)
+    both = cart.get().value
+    assert both.values == ("milk, tea", "milk, rice")
+    merged = cart.set("milk, tea, rice", context=both.context).value
+    assert cart.get().value.values == ("milk, tea, rice",)
+    assert cart.unset(merged).value == 0
+
+
+def test_a_put_with_a_time_to_live_has_one_lease(create: Create, relay: Relay) -> None:
+    keys = create("expiring")
+    relay.lose = 1
+    first, again = (keys.put("code", "1234", ttl_s=3600, idempotency_key="k" * 255) for _ in range(2))
+    assert (again.revision, again.receipt.deduplicated) == (first.revision, True)
+    with pytest.raises(ConflictError):
+        keys.put("code", "5678", ttl_s=7200, if_revision=0)
+    assert [(lease["ttl_ms"], lease["keys"]) for lease in fetch(keys, "/leases")["leases"]] == [(3_600_000, 1)]
+    assert keys.get("code").text == "1234"
+
+
+def test_the_lease_of_a_put_is_in_the_keys_shard(create: Create) -> None:
+    keys = create("expiring_shards", shards=2)
+    for number in range(8):
+        keys.put(f"k{number}", "v", ttl_s=3600)
+    assert all(fetch(keys, f"/leases?shard={shard}")["leases"] for shard in (0, 1))
+
+
+def test_a_leaderless_put_sets_the_keys_expiry(create: Create) -> None:
+    keys = create("expiring_leaderless", **LEADERLESS)
+    for key in "ab":
+        written_ms = float(keys.put(key, b"\xff", ttl_s=3600).receipt.hlc)
+        assert fetch(keys, f"/values/{key}?part=expiry")["expires_ms"] - written_ms == pytest.approx(3.6e6, abs=60_000)
+        assert keys.get(key).value == b"\xff"
