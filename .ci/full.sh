@@ -222,6 +222,12 @@ step_api() {
     process api_contract "$venv/schemathesis" --seed 1
 }
 
+step generated "clients that are generated from the OpenAPI document make a payment" \
+    quorate npm go java openapi-generator /usr/share/gocode/src/gopkg.in/validator.v2
+step_generated() {
+    process_in_venv generated_clients/clients
+}
+
 step bad_node "the Rust client while a follower is down or paused" quorate steady_load
 step_bad_node() {
     process bad_node --load target/ci/steady_load

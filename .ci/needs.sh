@@ -12,6 +12,7 @@ declare -A debian=(
     [git]="git"
     [go]="golang-go"
     [ip]="iproute2"
+    [java]="default-jre-headless"
     [jq]="jq"
     [kcat]="kcat"
     [mount]="mount"
@@ -25,6 +26,7 @@ declare -A debian=(
     [zstd]="zstd"
     [/usr/share/gocode/src/github.com/Shopify/sarama]="golang-github-shopify-sarama-dev"
     [/usr/share/gocode/src/go.etcd.io/etcd]="golang-etcd-server-dev"
+    [/usr/share/gocode/src/gopkg.in/validator.v2]="golang-gopkg-validator.v2-dev"
 )
 
 # pip's arguments for each need. The packages go into one virtual environment.
@@ -32,6 +34,7 @@ venv=$PWD/target/ci-venv/bin
 declare -A pypi=(
     [kafka-libraries]="-r verify/process/kafka_clients/requirements.txt"
     [mypy]="mypy==2.4.1"
+    [openapi-generator]="openapi-generator-cli==7.26.0"
     [playwright]="playwright==1.66.1"
     [pytest]="pytest==9.2.0"
     [python-client]="-e clients/python"

@@ -1,0 +1,48 @@
+// Charges an order with a generated client. Arguments: endpoint, the balance's revision, fencing token.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"strconv"
+
+	"./quorate"
+)
+
+func main() {
+	config := quorate.NewConfiguration()
+	config.Servers = quorate.ServerConfigurations{{URL: os.Args[1]}}
+	config.AddDefaultHeader("Quorate-Fence", os.Args[3])
+	api := quorate.NewAPIClient(config).DefaultAPI
+	revision, err := strconv.ParseInt(os.Args[2], 10, 64)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	balance, paid, amount := "balance", "paid", "30"
+	unchanged := quorate.TxnCompareAnyOf{Key: &balance, Target: "mod_revision", Result: "equal", Value: revision}
+	payment := quorate.Txn{
+		Compares: []quorate.TxnCompare{{TxnCompareAnyOf: &unchanged}},
+		Then: []quorate.TxnOp{
+			{TxnOpOneOf1: quorate.NewTxnOpOneOf1(quorate.TxnOpOneOf1Increment{Key: &balance, By: -30})},
+			{TxnOpOneOf: quorate.NewTxnOpOneOf(quorate.TxnOpOneOfPut{Key: &paid, Value: &amount})},
+		},
+	}
+	request := api.RunTransaction(context.Background(), "default").Txn(payment)
+	done, _, err := request.IdempotencyKey("order-17").Execute()
+
+	var rejected *quorate.GenericOpenAPIError
+	if errors.As(err, &rejected) {
+		if problem, ok := rejected.Model().(quorate.Problem); ok {
+			fmt.Println(problem.Code, problem.Applied)
+			return
+		}
+	}
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(done.Responses[0].TxnResponseOneOf1.Increment.Value, done.Receipt.Deduplicated)
+}
