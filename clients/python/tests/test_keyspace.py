@@ -1,6 +1,7 @@
 """Keys, transactions and typed values against a real cluster."""
 
 import asyncio
+import io
 from typing import Literal
 
 import pytest
@@ -211,3 +212,10 @@ def test_many_keys_are_written_and_followed_in_one_round_trip(keyspace: Keyspace
     found = keyspace.get_many(["none", "list/7"])
     assert [entry.exists for entry in found] == [False, True]
     assert found[0].receipt.delivered == "linearizable"
+
+
+def test_a_binary_file_is_a_value(keyspace: Keyspace) -> None:
+    keyspace.put("file", io.BytesIO(b"a\nb"))  # type: ignore[arg-type]
+    entry = keyspace.get("file")
+    assert entry is not None
+    assert entry.value == b"a\nb"

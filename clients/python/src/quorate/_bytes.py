@@ -5,6 +5,7 @@ and escapes bytes that are not UTF-8 like Python does in file names (PEP 383), s
 from __future__ import annotations
 
 import base64
+from collections.abc import Iterator
 from typing import Any
 
 from ._errors import invalid, wrong_type
@@ -12,11 +13,13 @@ from ._errors import invalid, wrong_type
 Bytes = str | bytes
 
 
-def to_bytes(value: Bytes) -> bytes:
-    """Converts a key or value to the bytes that are sent."""
+def to_bytes(value: Bytes | Iterator[bytes]) -> bytes:
+    """Converts a key or value to the bytes that are sent. A file is read at once, so that a retry has all of it."""
     if isinstance(value, bytes):
         return value
     try:
+        if isinstance(value, Iterator):
+            return b"".join(value)
         return value.encode("utf-8", "surrogateescape") if isinstance(value, str) else bytes(memoryview(value))
     except TypeError:
         raise wrong_type(value, "str or bytes", "convert it, for example with str() or json.dumps()") from None
