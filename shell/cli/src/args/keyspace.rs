@@ -2,10 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{
-    Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand, builder::TypedValueParser, value_parser,
-};
-use serde_json::{Map, Value};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand, value_parser};
+use serde_json::{Map, Value, json};
 use types::contract::{FIELDS, Field, FieldKind};
 
 use super::{Connection, units};
@@ -194,21 +192,20 @@ fn flag(field: &Field) -> Arg {
     let help = field.help.trim_end_matches('.').to_owned() + &choices.unwrap_or_default();
     let long: &'static str = field.name.replace('_', "-").leak();
     let named = |value_name| Arg::new(field.name).long(long).help(help).value_name(value_name);
-    let text = clap::builder::StringValueParser::new();
-    let level = |text: String| Value::from(units::read_level(&text).map_or(text, |level| level.to_string()));
     match (field.kind, field.unit()) {
-        (FieldKind::Word(_), _) => named("WORD").value_parser(text.map(Value::from)),
-        (FieldKind::ReadLevel, _) => named("WORD").value_parser(text.map(level)),
-        (FieldKind::Truth, _) => {
-            named("BOOL").value_parser(clap::builder::BoolValueParser::new().map(Value::from))
-        }
-        (_, Some("bytes")) => named("BYTES").value_parser(units::bytes(units::ANY).map(Value::from)),
-        (_, Some("s")) => named("S").value_parser(units::seconds(units::ANY).map(Value::from)),
-        (_, Some("ms")) => named("MS").value_parser(units::milliseconds(units::ANY).map(Value::from)),
-        (FieldKind::Number(max), _) => {
-            named("N").value_parser(value_parser!(u64).range(0..=max).map(Value::from))
-        }
+        (FieldKind::Word(_), _) => named("WORD"),
+        (FieldKind::ReadLevel, _) => named("WORD").value_parser(read_word),
+        (FieldKind::Truth, _) => named("BOOL").value_parser(value_parser!(bool)),
+        (_, Some("bytes")) => named("BYTES").value_parser(units::bytes(units::ANY)),
+        (_, Some("s")) => named("S").value_parser(units::seconds(units::ANY)),
+        (_, Some("ms")) => named("MS").value_parser(units::milliseconds(units::ANY)),
+        (FieldKind::Number(max), _) => named("N").value_parser(value_parser!(u64).range(0..=max)),
     }
+}
+
+/// Spells a consistency level as contracts do.
+fn read_word(text: &str) -> Result<String, std::convert::Infallible> {
+    Ok(units::read_level(text).map_or_else(|_| text.to_owned(), |level| level.to_string()))
 }
 
 impl Args for Fields {
@@ -223,8 +220,14 @@ impl Args for Fields {
 
 impl FromArgMatches for Fields {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Fields, clap::Error> {
-        let given =
-            |field: &Field| Some((field.name.to_owned(), matches.get_one::<Value>(field.name)?.clone()));
+        let given = |field: &Field| {
+            let value = match field.kind {
+                FieldKind::Word(_) | FieldKind::ReadLevel => json!(matches.get_one::<String>(field.name)?),
+                FieldKind::Truth => json!(matches.get_one::<bool>(field.name)?),
+                FieldKind::Number(_) => json!(matches.get_one::<u64>(field.name)?),
+            };
+            Some((field.name.to_owned(), value))
+        };
         Ok(Fields(FIELDS.iter().filter_map(given).collect()))
     }
 
