@@ -424,6 +424,7 @@ async fn a_limit_that_evicts_idempotency_keys_is_reported() {
             |line: &&str| line.starts_with("quorate_idempotency_window_seconds{keyspace=\"default\"}");
         assert_eq!(metrics.lines().find(window).unwrap().ends_with(" 86400"), !is_short);
     }
+    node.stop().await;
 }
 
 /// The disk counts as short, since the required free space exceeds any disk's. Deletes still succeed, and the state
