@@ -106,6 +106,26 @@ fn a_replica_that_differs_is_not_read_until_it_is_rebuilt() {
 }
 
 #[test]
+fn a_comparison_that_is_lost_after_a_restart_is_repeated() {
+    let (mut cluster, leader) = cluster(3);
+    let bad = (0..3).map(NodeId).find(|node| *node != leader).expect("there are three");
+    cluster.run_ms(6_000);
+    let before = compared(&cluster, leader);
+    assert_eq!((before.nodes.len(), before.differing.len()), (3, 0));
+
+    cluster.catch_comparisons = true;
+    restart_damaged(&mut cluster, bad);
+    cluster.run_ms(2_000);
+    assert_eq!(value_of(&eventual(&mut cluster, bad)), None, "nobody knows yet");
+    cluster.catch_comparisons = false;
+    cluster.run_ms(8_000);
+    assert_eq!(status(&cluster, leader).applied_index, before.index, "no entry makes a comparison due");
+    let answer = eventual(&mut cluster, bad);
+    assert_eq!(value_of(&answer), Some("v".into()));
+    assert_eq!(answer.expect("it succeeds").receipt.served_by, bad);
+}
+
+#[test]
 fn a_leader_that_differs_lets_another_lead() {
     let (mut cluster, leader) = cluster(3);
     let bad = (0..3).map(NodeId).find(|node| *node != leader).expect("there are three");

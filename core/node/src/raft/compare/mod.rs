@@ -138,8 +138,11 @@ impl ComparisonState {
         let same = |hashes: &Hashes| hashes.len() == members && !disagree(hashes);
         let known =
             self.result.as_ref().is_some_and(|(index, _, hashes)| *index == last_index && same(hashes));
+        // A replica that has not answered may have another state than in the last result, even at the same index.
+        let unanswered = self.collected.as_ref().is_some_and(|(_, hashes)| hashes.len() < members);
         let pause_ms = if self.anew { ANEW_MS } else { EVERY_MS };
-        (self.anew || !known) && self.begun_ms.is_none_or(|begun_ms| now.mono_ms >= begun_ms + pause_ms)
+        (self.anew || unanswered || !known)
+            && self.begun_ms.is_none_or(|begun_ms| now.mono_ms >= begun_ms + pause_ms)
     }
 }
 
