@@ -18,7 +18,7 @@ from pathlib import Path
 
 import harness
 from docs_commands import DEFAULT_PORT, ROOT, blocks, difference, move_ports, pattern
-from tutorial import started_lab
+from lab_process import Lab
 
 SOURCES = {"python": "examples/recipes/{}.py", "rust": "shell/client/examples/recipes/{}.rs"}
 CARGO_RUN = "cargo run -q -p quorate --example recipes"
@@ -41,14 +41,14 @@ def recipe(page: Path, options: argparse.Namespace, scratch: str, _dice: random.
     steps = blocks(page)
     for program in ("curl", "python3 examples/recipes/", CARGO_RUN):
         assert any(program in command for _, command, _ in steps), f"{page} does not run {program}"
-    with started_lab(options.binary, Path(scratch, "reader")) as lab:
-        (lab.folder / "examples").symlink_to(Path(ROOT, "examples"))
-        lab.environment["PYTHONPATH"] = str(Path(ROOT, "clients/python/src"))
-        endpoints = lab.environment["QUORATE_ENDPOINTS"].split(",")
+    with Lab(options.binary, scratch) as lab:
+        Path(scratch, "examples").symlink_to(Path(ROOT, "examples"))
+        exports = f"export PYTHONPATH={shlex.quote(str(Path(ROOT, 'clients/python/src')))}\n"
+        endpoints = [lab.endpoint(node) for node in range(lab.nodes)]
         base = urllib.parse.urlsplit(endpoints[0]).port
         for line, command, expected in steps:
             moved = move_ports(command, len(endpoints), DEFAULT_PORT, base)
-            said = lab.run(moved.replace(CARGO_RUN, shlex.quote(options.rust)))
+            said = lab.shell(exports + moved.replace(CARGO_RUN, shlex.quote(options.rust)))
             assert pattern(expected).fullmatch(said), difference(f"{page}:{line}", command, expected, said)
     return f"{len(steps)} commands print what the page says"
 
