@@ -12,7 +12,7 @@ pub const SESSION_EXPIRED: Refused = Refused::known(Code::Unknown, "mutex: sessi
 
 /// Command that takes a place in the queue. A candidate's place has a value.
 pub fn enter(name: &[u8], lease: LeaseId, value: Option<Vec<u8>>) -> Command {
-    Command::Lease(LeaseCommand::Enter { name: name.to_vec(), lease, value })
+    Command::Lease(LeaseCommand::Enter { name: name.to_vec(), lease, value, leaves_gap: false })
 }
 
 /// Query that waits for the turn of a place.

@@ -4,7 +4,8 @@
 //!
 //! Guarantee G-APPLY: the effect of an entry depends only on the rows, the state and the entry. A change takes the
 //! next revision of its keyspace. A conflict, and the deletion of a key that does not exist, take none. As in etcd,
-//! `create_revision` and `version` start again when a deleted key is put again.
+//! `create_revision` and `version` start again when a deleted key is put again. Only a place in a lock's queue can skip a
+//! revision.
 
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows, rows::row_hash};
 use types::{
@@ -121,6 +122,10 @@ pub fn apply(
         }
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
+        let revision = match &command {
+            Command::Lease(command) => lease::next_revision(rows, group, &state, command)?,
+            _ => state.revision + 1,
+        };
         let sets_records = matches!(command, Command::Program(_));
         // A provisional write uses its idempotency key only if reconciliation lets it run.
         let own_key = if let Command::Provisional(own) = &command { own.idempotency_key() } else { None };
@@ -135,7 +140,7 @@ pub fn apply(
         let effect = if !recorded {
             carry_out(rows, &mut state)?
         } else {
-            let mut recorder = Recorder::new(rows, group);
+            let mut recorder = Recorder::new(rows, group, revision);
             let effect = carry_out(&mut recorder, &mut state)?;
             let records = recorder.finish(&mut state)?;
             if !sets_records {

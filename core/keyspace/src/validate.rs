@@ -90,6 +90,7 @@ impl Command {
             }
             Command::Operate { operations, .. } if Operation::are_new(operations) => Feature::LargeCommands,
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => Feature::LargeCommands,
+            Command::Lease(LeaseCommand::Enter { leaves_gap: true, .. }) => Feature::TokenGaps,
             Command::Lease(LeaseCommand::RevokeWithin { .. }) => Feature::RevokeWithin,
             Command::Program(_) => Feature::RedisPrograms,
             Command::Restore { restore: crate::Restore::Pages(_) | crate::Restore::Keys(_), .. }

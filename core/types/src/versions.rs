@@ -101,6 +101,8 @@ features! {
     8 Pages: "contracts with `collections = paged`, and the restore of pages and deadlines", else "rejected";
     8 RevokeWithin: "the revocation of a lease checks the caller's grants when it is applied",
         else "the lease's keys are checked just before the request";
+    9 TokenGaps: "fencing tokens that also grow from the etcd API to the HTTP API",
+        else "a holder through HTTP can get the token that the etcd API showed its predecessor";
     9 IdempotencyTime: "idempotency keys that last their time at any rate of writes",
         else "a shard remembers 100,000 keys, and a restore keeps the keys of the writes that it removes";
 }

@@ -158,7 +158,8 @@ impl Acquisition {
         };
         self.lease = Some(lease);
         let LockClaim { name, value, .. } = &self.wanted;
-        let enter = LeaseCommand::Enter { name: name.clone(), lease, value: value.clone() };
+        let enter =
+            LeaseCommand::Enter { name: name.clone(), lease, value: value.clone(), leaves_gap: false };
         match lease::change(&self.api, &self.call, enter).await? {
             (Outcome::Lease(LeaseOutcome::Entered { token, held, .. }), receipt) => {
                 (self.token, self.call.options.session) = (Some(token), receipt.session.clone());

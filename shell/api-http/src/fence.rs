@@ -1,5 +1,7 @@
 //! The `Quorate-Fence` header: the lock and the fencing token of a write, `NAME:TOKEN`, with the name
 //! percent-encoded as in paths. An invalid header is rejected: ignoring it could let a late write through.
+//!
+//! A holder through the etcd API sends `NAME:etcd-TOKEN`, because that API shows every revision plus one.
 
 use axum::http::{HeaderMap, HeaderName};
 use keyspace::Fence;
@@ -23,7 +25,7 @@ pub(super) fn of(headers: &HeaderMap) -> Result<Option<Fence>, HttpProblem> {
                 "the header {FENCE} must be sent once: a lock's name of 1 to {LOCK_NAME_BYTES_MAX} bytes, \
                  percent-encoded, a colon and a token"
             ),
-            "send the `fence` that acquiring the lock answered, unchanged",
+            "send the `fence` that acquiring the lock answered, or NAME:etcd-TOKEN for a lock of the etcd API",
         )
     })
 }
@@ -31,7 +33,9 @@ pub(super) fn of(headers: &HeaderMap) -> Result<Option<Fence>, HttpProblem> {
 fn parse(text: &str) -> Option<Fence> {
     let (name, token) = text.rsplit_once(':')?;
     let name = path::decode(name).ok()?;
-    Fence::parse(&[&name[..], b":", token.as_bytes()].concat()).ok()
+    let (token, shift) = token.strip_prefix("etcd-").map_or((token, 0), |token| (token, 1));
+    let fence = Fence::parse(&[&name[..], b":", token.as_bytes()].concat()).ok()?;
+    (fence.token > shift).then(|| Fence { token: fence.token - shift, ..fence })
 }
 
 /// The header's text for a lock and its holder's token.
@@ -61,12 +65,15 @@ mod tests {
             assert_eq!(parsed(&[&text(name, 17)]).unwrap(), Some(fence), "{}", name.escape_ascii());
         }
         let plain = Fence { name: b"{a}:b".to_vec(), token: 1 };
+        assert_eq!(parsed(&["{a}:b:etcd-2"]).unwrap().as_ref(), Some(&plain));
         assert_eq!(parsed(&[" {a}:b:1 "]).unwrap(), Some(plain));
     }
 
     #[test]
     fn a_malformed_header_is_refused() {
-        for text in ["", ":", "a", "a:", ":1", "a:0", "a:01", "a:-1", "a:1 2", "a%:1", "ü:x"] {
+        for text in
+            ["", ":", "a", "a:", ":1", "a:0", "a:01", "a:-1", "a:1 2", "a%:1", "ü:x", "a:etcd-", "a:etcd-1"]
+        {
             assert!(parsed(&[text]).is_err(), "{text}");
         }
         assert!(parsed(&["a:1", "a:1"]).is_err(), "sent twice");

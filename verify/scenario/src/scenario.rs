@@ -70,6 +70,8 @@ pub struct Workload {
     pub kinds: Option<Vec<Kind>>,
     /// Number of ordinary clients.
     pub clients: Option<Span>,
+    /// Number of further lock holders, which queue as clients of the etcd API do. Only the simulator has them.
+    pub etcd_holders: Option<Span>,
     /// Number of keys in a keyspace.
     pub keys: Option<Span>,
     /// Possible longest lengths of an ordinary value, of which one is drawn.

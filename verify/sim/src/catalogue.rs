@@ -75,6 +75,7 @@ pub fn search(bug: Planted) -> Search {
         | Planted::RevokedByOldLeader
         | Planted::KeptLeaseLost
         | Planted::StaleFenceAccepted => Outcomes("locks"),
+        Planted::TokenWithoutGap => Outcomes("locks_across_apis"),
         Planted::LeasesRestarted | Planted::RenewalNotLogged => Outcomes("lease_failovers"),
         Planted::LeasesByWallClock => Outcomes("jumping_clocks"),
         Planted::KeysForgottenByNextLeader | Planted::OperationsNotDeduplicated => Outcomes("retries"),

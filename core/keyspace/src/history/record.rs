@@ -11,8 +11,7 @@ use types::{GroupId, limits::is_reserved_key};
 use super::{RecordTrace, event_key, version_key};
 use crate::program::{self, KeyRecord};
 
-/// Rows that record the history of clients' keys. All changes of one entry have the same revision, the one after
-/// the previous state's.
+/// Rows that record the history of clients' keys. All changes of one entry have the same revision.
 pub(crate) struct Recorder<'a> {
     rows: &'a mut dyn WriteRows,
     group: GroupId,
@@ -36,8 +35,7 @@ struct Change {
 }
 
 impl<'a> Recorder<'a> {
-    pub(crate) fn new(rows: &'a mut dyn WriteRows, group: GroupId) -> Recorder<'a> {
-        let revision = rows.state(group).revision + 1;
+    pub(crate) fn new(rows: &'a mut dyn WriteRows, group: GroupId, revision: u64) -> Recorder<'a> {
         Recorder { rows, group, revision, changes: BTreeMap::new(), hash: 0, failed: None }
     }
 

@@ -32,9 +32,9 @@ pub(crate) fn encode_command(command: &LeaseCommand) -> Vec<u8> {
         LeaseCommand::Expire { id, granted, term } => {
             encode(kind::LEASE_EXPIRE, &LeaseBody { id: id.0, granted: *granted, term: *term })
         }
-        LeaseCommand::Enter { name, lease, value } => {
+        LeaseCommand::Enter { name, lease, value, leaves_gap } => {
             let (name, value) = (name.clone(), value.clone());
-            encode(kind::LOCK_ENTER, &EnterBody { name, lease: lease.0, value })
+            encode(kind::LOCK_ENTER, &EnterBody { name, lease: lease.0, value, leaves_gap: *leaves_gap })
         }
         LeaseCommand::StopWaiting { name, lease, token } => {
             let (name, lease) = (name.clone(), lease.0);
@@ -63,8 +63,8 @@ pub(crate) fn decode_command(kind: u8, body: &[u8]) -> Option<Result<LeaseComman
         }),
         kind::LEASE_EXPIRE => strict(COMMAND, body)
             .map(|LeaseBody { id, granted, term }| LeaseCommand::Expire { id: LeaseId(id), granted, term }),
-        kind::LOCK_ENTER => strict(COMMAND, body).map(|EnterBody { name, lease, value }| {
-            LeaseCommand::Enter { name, lease: LeaseId(lease), value }
+        kind::LOCK_ENTER => strict(COMMAND, body).map(|EnterBody { name, lease, value, leaves_gap }| {
+            LeaseCommand::Enter { name, lease: LeaseId(lease), value, leaves_gap }
         }),
         kind::LOCK_STOP_WAITING => strict(COMMAND, body).map(|StopWaitingBody { name, lease, token }| {
             LeaseCommand::StopWaiting { name, lease: LeaseId(lease), token }

@@ -66,6 +66,8 @@ pub struct EnterBody {
     pub lease: u64,
     #[prost(bytes = "vec", optional, tag = "3")]
     pub value: Option<Vec<u8>>,
+    #[prost(bool, tag = "4")]
+    pub leaves_gap: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

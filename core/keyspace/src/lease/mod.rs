@@ -42,7 +42,7 @@ pub(crate) use messages::FenceBody;
 pub(crate) use queue::place_again;
 pub(crate) use records::{Records, bind, changed, end_unused, keys, refuse as refuse_leased};
 pub(crate) use refusal::{KEY_TTL_MS_MAX, same_shard, validate_leased};
-pub(crate) use run::{answer, run};
+pub(crate) use run::{answer, next_revision, run};
 
 use types::LeaseId;
 
@@ -101,6 +101,9 @@ pub enum LeaseCommand {
         lease: LeaseId,
         /// The new value of the key; `None` keeps the current one, or an empty one.
         value: Option<Vec<u8>>,
+        /// Whether a new place skips the revision right after its predecessor's. The etcd API shows that number as the
+        /// predecessor's token. Available from cluster version 9 on.
+        leaves_gap: bool,
     },
     /// Releases a place in the queue of a lock, unless it already holds the lock: a client that was notified in the
     /// meantime keeps the lock. The outcome is that of deleting the place's key.

@@ -20,6 +20,7 @@ pub(crate) fn run(
         let ends_ms = bounds.clock_ms.map(|now_ms| now_ms.saturating_add(ttl_ms));
         LeaseRecord { ttl_ms, keys: 0, granted: bounds.position.index, until_ms, ends_ms }
     };
+    let revision = next_revision(rows, group, state, &command)?;
     let outcome = match command {
         LeaseCommand::Grant { id, ttl_ms, beside } => {
             let shard = shard_of(&beside, bounds.shards);
@@ -42,14 +43,33 @@ pub(crate) fn run(
             let means_it = |record: LeaseRecord| record.granted == granted && term == bounds.position.term;
             end(rows, group, state, id, means_it)?
         }
-        LeaseCommand::Enter { name, lease, value } => {
-            return enter(rows, group, state, &name, lease, value, bounds);
+        LeaseCommand::Enter { name, lease, value, .. } => {
+            return enter(rows, group, state, (&name, lease), value, revision, bounds);
         }
         LeaseCommand::StopWaiting { name, lease, token } => {
             return stop_waiting(rows, group, state, &name, lease, token);
         }
     };
     Ok(Outcome::Lease(outcome))
+}
+
+/// The revision that a command takes if it changes a key.
+pub(crate) fn next_revision(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    state: &GroupState,
+    command: &LeaseCommand,
+) -> Result<u64, StoreError> {
+    // A predecessor that has left the queue needs no gap, since its removal took a revision.
+    if let LeaseCommand::Enter { name, lease, leaves_gap: true, .. } = command
+        && queue::is_queued(rows, group, name, state.revision)?
+    {
+        let own = rows.meta(group, &lock_key(name, *lease))?;
+        if own.map(|row| queue::token(rows, group, name, row)).transpose()?.flatten().is_none() {
+            return Ok(state.revision + 2);
+        }
+    }
+    Ok(state.revision + 1)
 }
 
 /// Whether each key is in one of the ranges. Both lists are in order.
@@ -97,9 +117,9 @@ fn enter(
     rows: &mut dyn WriteRows,
     group: GroupId,
     state: &mut GroupState,
-    name: &[u8],
-    lease: LeaseId,
+    (name, lease): (&[u8], LeaseId),
     value: Option<Vec<u8>>,
+    revision: u64,
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
     let key = lock_key(name, lease);
@@ -121,7 +141,7 @@ fn enter(
         if let Some(refused) = bounds.refuse(state, bytes_after) {
             return Ok(refused);
         }
-        state.revision += 1;
+        state.revision = revision;
         let bound = old.as_ref().and_then(|row| row.lease);
         if place.is_none()
             && let Some(row) = old.take()

@@ -57,11 +57,9 @@ fn commands() -> impl Strategy<Value = LeaseCommand> {
             granted,
             term
         }),
-        (bytes(), leases(), option::of(bytes())).prop_map(|(name, lease, value)| LeaseCommand::Enter {
-            name,
-            lease,
-            value
-        }),
+        (bytes(), leases(), option::of(bytes()), any::<bool>()).prop_map(
+            |(name, lease, value, leaves_gap)| LeaseCommand::Enter { name, lease, value, leaves_gap }
+        ),
         (bytes(), leases(), option::of(any::<u64>()))
             .prop_map(|(name, lease, token)| { LeaseCommand::StopWaiting { name, lease, token } }),
     ]
@@ -232,7 +230,8 @@ proptest! {
                 }),
                 Step::Revoke(lease) => Command::Lease(LeaseCommand::Revoke { id: id(lease) }),
                 Step::Enter(lock, lease) => {
-                    Command::Lease(LeaseCommand::Enter { name: name(lock), lease: id(lease), value: None })
+                    let (name, lease) = (name(lock), id(lease));
+                    Command::Lease(LeaseCommand::Enter { name, lease, value: None, leaves_gap: false })
                 }
                 Step::Put(lock, of, lease) => Command::Put {
                     key: key(lock, of),

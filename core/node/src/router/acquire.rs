@@ -50,6 +50,8 @@ struct Task {
     place: Option<u64>,
     /// Time of the next keep-alive of a lease that was granted here.
     keep_alive_ms: u64,
+    /// See [`LeaseCommand::Enter`]. It is given up if the cluster's version does not allow it.
+    leaves_gap: bool,
 }
 
 impl Task {
@@ -75,15 +77,17 @@ impl Router {
         if self.acquires.tasks.len() >= limit {
             return Err(problems::overloaded("requests waiting on this node", limit));
         }
+        let leaves_gap = !types::has_bug!(config.planted == Some(types::Planted::TokenWithoutGap));
         let (lease, op) = match acquire.under {
-            LockLease::Lease(lease) => (Some(lease), enter(&acquire, lease)),
+            LockLease::Lease(lease) => (Some(lease), enter(&acquire, lease, leaves_gap)),
             LockLease::Ttl(ttl_ms) => {
                 let grant = LeaseCommand::Grant { id: None, ttl_ms, beside: acquire.name.clone() };
                 (None, Op::Command(Command::Lease(grant)))
             }
         };
         let (place, keep_alive_ms) = (None, 0);
-        let task = Task { token, keyspace, acquire, options, deadline_ms, lease, place, keep_alive_ms };
+        let task =
+            Task { token, keyspace, acquire, options, deadline_ms, lease, place, keep_alive_ms, leaves_gap };
         Ok(self.acquire_step(task, op))
     }
 
@@ -105,14 +109,22 @@ impl Router {
         out: &mut Outbox,
     ) -> Option<Submission> {
         let mut task = self.acquires.tasks.remove(&id)?;
-        let reply = match result {
-            Ok(reply) => reply,
-            Err(problem) => return self.fail_acquire(task, problem, out),
+        let reply = match (result, task.lease) {
+            (Ok(reply), _) => reply,
+            // Both this node and the leader check the version, and they learn of a new version at different times.
+            (Err(problem), Some(lease))
+                if task.leaves_gap && problem.code == ErrorCode::UnsupportedVersion =>
+            {
+                task.leaves_gap = false;
+                let op = enter(&task.acquire, lease, false);
+                return Some(self.acquire_step(task, op));
+            }
+            (Err(problem), _) => return self.fail_acquire(task, problem, out),
         };
         match (&reply.body, task.lease) {
             (ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })), None) => {
                 task.lease = Some(*id);
-                let op = enter(&task.acquire, *id);
+                let op = enter(&task.acquire, *id, task.leaves_gap);
                 task.options.session = reply.receipt.session;
                 Some(self.acquire_step(task, op))
             }
@@ -200,9 +212,9 @@ fn acquired(lease: LeaseId, token: u64, reply: Reply) -> Reply {
     Reply { body: ReplyBody::Acquired(HeldLock { lease, token }), ..reply }
 }
 
-fn enter(acquire: &Acquire, lease: LeaseId) -> Op {
+fn enter(acquire: &Acquire, lease: LeaseId, leaves_gap: bool) -> Op {
     let Acquire { name, value, .. } = acquire.clone();
-    Op::Command(Command::Lease(LeaseCommand::Enter { name, lease, value }))
+    Op::Command(Command::Lease(LeaseCommand::Enter { name, lease, value, leaves_gap }))
 }
 
 /// Gives up a lease's place in the queue of a lock. With a token, the place must have that token.

@@ -261,8 +261,14 @@ fn the_entries_of_a_deposed_leader_get_numbers_above_the_jump() {
             Outcome::Lease(LeaseOutcome::Granted { id, .. }) => id,
             other => panic!("{other:?}"),
         });
-    let enter =
-        |lease| Op::Command(Command::Lease(LeaseCommand::Enter { name: "lock".into(), lease, value: None }));
+    let enter = |lease| {
+        Op::Command(Command::Lease(LeaseCommand::Enter {
+            name: "lock".into(),
+            lease,
+            value: None,
+            leaves_gap: false,
+        }))
+    };
     let token = |answer| match outcome(answer) {
         Outcome::Lease(LeaseOutcome::Entered { token, held: true, .. }) => token,
         other => panic!("{other:?}"),

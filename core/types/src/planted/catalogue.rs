@@ -96,6 +96,8 @@ catalogue! {
     EventualNeedsLeader,
     /// Fences are not checked when entries are applied.
     StaleFenceAccepted,
+    /// A place in a lock's queue gets the token that the etcd API shows for its predecessor.
+    TokenWithoutGap,
     /// The first of several operations on a value is lost: the second is applied to the original value.
     FirstOperationOverwritten,
     /// Operations on values run without a check of their idempotency keys.

@@ -101,6 +101,7 @@ fn short_name() -> Value {
 
 /// Pattern of a consistency level. A bound is between 1 ms and 1 hour.
 const READ_PATTERN: &str = "^(strong|causal|eventual|bounded\\(([1-9][0-9]{0,2}s|[1-9][0-9]{0,5}ms)\\))$";
+const FENCE_PATTERN: &str = "^[A-Za-z0-9._~/-]{1,100}:([1-9][0-9]{0,17}|etcd-([2-9]|[1-9][0-9]{1,17}))$";
 const SESSION_PATTERN: &str = "^([1-9][0-9]{0,9}:[1-9][0-9]{0,9})?(@[1-9][0-9]{0,12}\\.[0-5][0-9]{4})?$";
 
 pub(crate) const KEYSPACE: Parameter = Parameter::path(
@@ -241,12 +242,10 @@ pub(crate) const IDEMPOTENCY_KEY: Parameter = Parameter::header(
 
 pub(crate) const FENCE: Parameter = Parameter::header(
     "Quorate-Fence",
-    || {
-        let pattern = "^([A-Za-z0-9._~/-]{1,100}:[1-9][0-9]{0,17})$";
-        json!({"anyOf": [{"type": "string", "pattern": pattern}, {"enum": ["job:17"]}]})
-    },
+    || json!({"type": "string", "pattern": FENCE_PATTERN, "example": "job:17"}),
     "Fencing token that makes the write conditional on a lock. Copy the token from the `fence` field of the response \
-     that granted the lock. The write is applied only if the lock is still held with that token.",
+     that granted the lock. The write is applied only if the lock is still held with that token. A holder \
+     through the etcd API sends `NAME:etcd-TOKEN`, with the creation revision that this API shows for its key.",
 );
 
 pub(crate) const DEADLINE: Parameter = Parameter::header(

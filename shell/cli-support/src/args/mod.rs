@@ -62,7 +62,9 @@ pub fn idempotency_key(text: &str) -> Result<String, String> {
 
 /// Parses a fence, which must be valid in a header.
 pub fn fence(text: &str) -> Result<String, String> {
-    let token = text.rsplit_once(':').map(|(name, token)| (!name.is_empty(), token.parse::<u64>()));
+    let token = text
+        .rsplit_once(':')
+        .map(|(name, token)| (!name.is_empty(), token.strip_prefix("etcd-").unwrap_or(token).parse::<u64>()));
     match token {
         Some((true, Ok(1..))) if text.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(text.to_owned()),
         _ => Err("a lock's name, percent-encoded, a colon and a token".to_owned()),

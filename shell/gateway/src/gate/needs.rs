@@ -285,7 +285,7 @@ impl<'a> Walk<'a, '_> {
                 self.lease(Some(*id));
             }
             LeaseCommand::Expire { .. } => self.whole(Need::Admin),
-            LeaseCommand::Enter { name, lease, value: _ } => {
+            LeaseCommand::Enter { name, lease, value: _, leaves_gap: _ } => {
                 self.lock(Action::Write, name);
                 self.lease(Some(*lease));
             }

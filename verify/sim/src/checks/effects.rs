@@ -42,6 +42,8 @@ struct Model {
     from: u64,
     /// Revision after each entry.
     revisions: Vec<u64>,
+    /// Number of revisions that the current entry skips.
+    skipped: u64,
     /// Modification revision of each key, and the total length of key and value.
     rows: BTreeMap<Vec<u8>, (u64, u64)>,
     /// Idempotency keys used.
@@ -91,7 +93,7 @@ impl Effects {
         let mut expired = None;
         let takes_effect = model.takes_effect(group, index, term, data, &mut expired)?;
         model.tenure.entry_done();
-        let revision = model.revision() + u64::from(takes_effect);
+        let revision = model.revision() + std::mem::take(&mut model.skipped) + u64::from(takes_effect);
         model.revisions.push(revision);
         self.expired.extend(expired.map(|lease| (group, lease)));
         Ok(())
@@ -307,10 +309,15 @@ impl Model {
         match self.tenure.run(at, command) {
             Step::Nothing => false,
             Step::Created(key) => {
-                let keyspace::LeaseCommand::Enter { lease, value, .. } = command else { return false };
+                let keyspace::LeaseCommand::Enter { name, lease, value, leaves_gap } = command else {
+                    return false;
+                };
                 let bytes = key.len() + value.as_ref().map_or(0, Vec::len);
-                self.tenure.put(&key, self.revision() + 1, Some(*lease));
-                self.rows.insert(key, (self.revision() + 1, bytes as u64));
+                self.skipped =
+                    u64::from(*leaves_gap && self.tenure.tokens(name).max() == Some(self.revision()));
+                let revision = self.revision() + self.skipped + 1;
+                self.tenure.put(&key, revision, Some(*lease));
+                self.rows.insert(key, (revision, bytes as u64));
                 true
             }
             Step::GivenUp(key) => self.remove(&key),

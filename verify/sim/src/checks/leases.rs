@@ -151,8 +151,13 @@ impl Tenure {
 
     /// Returns the token of a lock's holder.
     fn holder(&self, name: &[u8]) -> Option<u64> {
-        let places = self.keys.iter().filter(|(key, (_, place))| *place && lock_of(key) == Some(name));
-        places.map(|(_, (created, _))| *created).min()
+        self.tokens(name).min()
+    }
+
+    /// Returns the tokens of all places in a lock's queue.
+    pub fn tokens(&self, name: &[u8]) -> impl Iterator<Item = u64> {
+        let places = self.keys.iter().filter(move |(key, (_, place))| *place && lock_of(key) == Some(name));
+        places.map(|(_, (created, _))| *created)
     }
 
     /// Ends an entry: a lease that was granted to its keys ends if it has had keys and has none left.

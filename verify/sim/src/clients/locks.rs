@@ -17,7 +17,7 @@ use crate::{
         World,
         dice::Dice,
         failure::Violation,
-        plan::{CONFIGURED, KEYSPACES, MS},
+        plan::{CONFIGURED, KEYSPACES, MS, Plan},
     },
 };
 
@@ -48,6 +48,8 @@ pub enum LockRequest {
 #[derive(Debug, Default)]
 struct Holder {
     keyspace: usize,
+    /// Whether the client queues as through the etcd API, which shows each token plus one.
+    uses_etcd: bool,
     lease: Option<(LeaseId, u64)>,
     token: Option<u64>,
     sent_us: u64,
@@ -63,14 +65,19 @@ pub struct Holders {
     holders: Vec<Holder>,
     /// Token of each accepted write, by keyspace and revision.
     accepted: BTreeMap<(usize, u64), u64>,
+    /// Token of each holder, by keyspace and the number that the holder's API showed.
+    shown: BTreeMap<(usize, u64), u64>,
 }
 
 impl Holders {
-    /// Creates `count` clients, whose numbers begin at `first`.
-    pub fn new(first: usize, count: u64) -> Holders {
-        let holders =
-            (0..count).map(|number| Holder { keyspace: number as usize % CONFIGURED, ..Holder::default() });
-        Holders { first, holders: holders.collect(), accepted: BTreeMap::new() }
+    /// Creates the plan's clients, whose numbers begin at `first`.
+    pub fn new(first: usize, plan: &Plan) -> Holders {
+        let holders = (0..plan.holders).map(|number| Holder {
+            keyspace: number as usize % CONFIGURED,
+            uses_etcd: number < plan.etcd_holders,
+            ..Holder::default()
+        });
+        Holders { first, holders: holders.collect(), ..Holders::default() }
     }
 
     /// Whether a client is one of these clients.
@@ -108,7 +115,9 @@ impl Holders {
         let acquire =
             |under| Op::Acquire(Acquire { name: LOCK.to_vec(), under, value: None, keep_place: false });
         let (hold, op) = match (holder.lease, holder.token) {
-            (None, _) if dice.chance(200) => (LockRequest::Acquire, acquire(LockLease::Ttl(ttl_ms))),
+            (None, _) if !holder.uses_etcd && dice.chance(200) => {
+                (LockRequest::Acquire, acquire(LockLease::Ttl(ttl_ms)))
+            }
             // Some leases end with their last key.
             (None, _) if ttl_ms == 3_000 => {
                 let id = LeaseId(now_us * 64 + client as u64 % 64 + 1);
@@ -119,6 +128,11 @@ impl Holders {
             }
             (Some((id, _)), _) if dice.chance(400) => {
                 (LockRequest::KeepAlive, Op::Query(Query::Lease(LeaseQuery::KeepAlive { id })))
+            }
+            (Some((lease, _)), None) if holder.uses_etcd => {
+                let enter =
+                    LeaseCommand::Enter { name: LOCK.to_vec(), lease, value: None, leaves_gap: false };
+                (LockRequest::Acquire, command(enter))
             }
             (Some((lease, _)), None) => (LockRequest::Acquire, acquire(LockLease::Lease(lease))),
             (Some((lease, _)), Some(token)) if dice.chance(150) => {
@@ -197,7 +211,15 @@ impl Holders {
                 // The client does not know the time to live of a lease that the lock created until it keeps the
                 // lease alive.
                 holder.lease.get_or_insert((*lease, 1_000));
-                holder.token = Some(*token);
+                self.on_held(client, *token)?;
+            }
+            (
+                LockRequest::Acquire,
+                ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Entered { token, held, .. })),
+            ) if holder.uses_etcd => {
+                if *held {
+                    self.on_held(client, *token)?;
+                }
             }
             (LockRequest::Write(token), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
                 let (keyspace, token, revision) = (holder.keyspace, *token, *revision);
@@ -240,6 +262,21 @@ impl Holders {
             _ => return Ok(None),
         }
         Ok(Some(None))
+    }
+
+    /// Records that a client holds the lock. The APIs' numbers differ by one, so they grow unless two are equal.
+    fn on_held(&mut self, client: usize, token: u64) -> Result<(), Violation> {
+        let holder = &mut self.holders[client - self.first];
+        holder.token = Some(token);
+        let shown = token + u64::from(holder.uses_etcd);
+        match self.shown.insert((holder.keyspace, shown), token) {
+            Some(other) if other != token => {
+                let message =
+                    format!("the holders of the revisions {other} and {token} both see token {shown}");
+                Err(Violation::safety("no_two_holders_write", message))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Records that a request got no response or an error.

@@ -223,7 +223,7 @@ impl Clients {
             waiting: BTreeMap::new(),
             sessions: Sessions::new(all),
             tokens: 0,
-            holders: Holders::new(ordinary, plan.holders),
+            holders: Holders::new(ordinary, plan),
             tallies: Tallies::new(holding, plan.talliers),
             saw: HistoryRecorder::new(plan),
             histories: KEYSPACES.map(|_| History::new()).to_vec(),

@@ -328,6 +328,7 @@ fn quiet(nodes: u64) -> Plan {
         job_us: 2_000,
         clients: 0,
         holders: 0,
+        etcd_holders: 0,
         talliers: 0,
         paxos_clients: 0,
         leaderless_clients: 0,

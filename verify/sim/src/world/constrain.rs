@@ -188,7 +188,8 @@ impl Constraints {
         if wanted(Kind::Locks) && self.scenario.cluster.clock_drift_ppm.is_none() {
             plan.clock_drift_ppm = CLOCK_DRIFT_PPM;
         }
-        plan.holders = if wanted(Kind::Locks) { holders } else { 0 };
+        within(dice, self.scenario.workload.etcd_holders, 1, &mut plan.etcd_holders);
+        plan.holders = if wanted(Kind::Locks) { holders + plan.etcd_holders } else { 0 };
         plan.talliers = if wanted(Kind::Counters) { talliers } else { 0 };
         plan.paxos_clients = if wanted(Kind::Paxos) { dice.between(2, 4) } else { 0 };
         plan.leaderless_clients = if wanted(Kind::Leaderless) { dice.between(2, 4) } else { 0 };

@@ -137,6 +137,8 @@ pub struct Plan {
     pub clients: u64,
     /// Number of further clients, which hold locks.
     pub holders: u64,
+    /// Number of the holders that queue as clients of the etcd API do.
+    pub etcd_holders: u64,
     /// Number of further clients, which count.
     pub talliers: u64,
     /// Number of further clients, which use a keyspace where majorities decide each key. 0 if nodes may lose
@@ -289,6 +291,7 @@ impl Plan {
             job_us: dice.pick(&[2_000, 20_000, 100_000]),
             clients: dice.between(2, 8),
             holders: if wide { 0 } else { dice.pick(&[0, 2, 3]) },
+            etcd_holders: 0,
             talliers: dice.pick(&[0, 2, 3]),
             paxos_clients: 0,
             leaderless_clients: 0,

@@ -4,6 +4,7 @@
 //! `cargo test --profile sim -p sim --features planted --test planted`
 
 mod by_one_invariant;
+mod fencing;
 mod idempotency;
 mod page;
 mod probes;
@@ -267,12 +268,6 @@ fn a_receipt_that_claims_quorum_before_it_is_caught() {
 #[test]
 fn forgetting_what_an_append_overwrites_is_caught() {
     is_caught(Planted::LostForgottenAtAppend, "lost_writes_are_listed");
-}
-
-/// A write with the token of a former lock holder takes effect.
-#[test]
-fn accepting_a_stale_fencing_token_is_caught() {
-    is_caught(Planted::StaleFenceAccepted, "no_two_holders_write");
 }
 
 /// A new leader ends leases that were promised to live longer.

@@ -33,7 +33,9 @@ fn steps() -> impl Strategy<Value = (Option<u8>, Command)> {
             Command::Lease(LeaseCommand::Grant { id: Some(id), ttl_ms: 1_000 * id.0, beside: Vec::new() })
         }),
         1 => lease().prop_map(|id| Command::Lease(LeaseCommand::Revoke { id })),
-        2 => lease().prop_map(|lease| Command::Lease(LeaseCommand::Enter { name: b"l".to_vec(), lease, value: None })),
+        2 => lease().prop_map(|lease| {
+            Command::Lease(LeaseCommand::Enter { name: b"l".to_vec(), lease, value: None, leaves_gap: true })
+        }),
     ];
     (proptest::option::of(0..6_u8), command)
 }

@@ -44,11 +44,14 @@ pub fn asked(words: &[&str]) -> ScriptRequest {
             let after = (after != "-").then(|| after.parse().unwrap());
             query(LeaseQuery::List { shard: 0, after, limit: limit.parse().unwrap() })
         }
-        ["lock", "enter", name, lease, ref value @ ..] => command(LeaseCommand::Enter {
-            name: bytes(name),
-            lease: lease.parse().unwrap(),
-            value: value.first().map(|value| bytes(value)),
-        }),
+        ["lock", how @ ("enter" | "enter-with-gap"), name, lease, ref value @ ..] => {
+            command(LeaseCommand::Enter {
+                name: bytes(name),
+                lease: lease.parse().unwrap(),
+                value: value.first().map(|value| bytes(value)),
+                leaves_gap: how != "enter",
+            })
+        }
         ["lock", "stop-waiting", name, lease, ref token @ ..] => command(LeaseCommand::StopWaiting {
             name: bytes(name),
             lease: lease.parse().unwrap(),

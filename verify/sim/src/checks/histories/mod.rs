@@ -10,7 +10,10 @@ pub(crate) mod sessions;
 use std::collections::BTreeMap;
 
 use check::{Action, EffectForm, EffectHistory, Kind, LockForm, LockHistory, locks::FencingRule};
-use keyspace::{LeaseAnswer, LeaseQuery, Outcome, Query, QueryAnswer, TxnOutcome, history::Revision};
+use keyspace::{
+    Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer, TxnOutcome,
+    history::Revision,
+};
 use node::{HeldLock, Op, Reply, ReplyBody};
 use types::{Applied, ErrorCode, LeaseId, Problem};
 
@@ -121,6 +124,15 @@ impl HistoryRecorder {
         let (kind, form) = match (hold, &reply.body) {
             (LockRequest::Acquire, ReplyBody::Acquired(HeldLock { lease, token })) => {
                 self.held.insert(waiting.client, (*lease, *token, false));
+                (Kind::Ok, acquire(Some(*token)))
+            }
+            (
+                LockRequest::Acquire,
+                ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Entered { token, held: true, .. })),
+            ) => {
+                if let Op::Command(Command::Lease(LeaseCommand::Enter { lease, .. })) = waiting.request.op {
+                    self.held.insert(waiting.client, (lease, *token, false));
+                }
                 (Kind::Ok, acquire(Some(*token)))
             }
             (
@@ -251,7 +263,7 @@ fn release(token: u64) -> LockForm {
 
 /// Returns the history's entry for a write of a lock holder.
 fn guarded(waiting: &PendingOp, token: u64, revision: Option<u64>) -> Option<LockForm> {
-    let Op::Command(keyspace::Command::Put { value, .. }) = &waiting.request.op else { return None };
+    let Op::Command(Command::Put { value, .. }) = &waiting.request.op else { return None };
     let value = short(&String::from_utf8_lossy(value));
     let resource = String::from_utf8_lossy(GUARDED).into_owned();
     Some(LockForm::GuardedWrite { lock: lock(), resource, token, value, revision })
