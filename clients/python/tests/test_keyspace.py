@@ -219,3 +219,13 @@ def test_a_binary_file_is_a_value(keyspace: Keyspace) -> None:
     entry = keyspace.get("file")
     assert entry is not None
     assert entry.value == b"a\nb"
+
+
+def test_a_number_compare_guards_a_balance(keyspace: Keyspace) -> None:
+    for before, after in [("9", "9"), ("-40", "-40"), ("30", "0"), ("100", "70")]:
+        keyspace.put("ann", before)
+        keyspace.transact(when=[txn.at_least("ann", 30)], then=[txn.increment("ann", -30)])
+        assert keyspace.get("ann").text == after
+    keyspace.put("ann", "plenty")
+    with pytest.raises(InvalidArgumentError, match="ann does not hold a decimal"):
+        keyspace.transact(when=[txn.number("ann", "less", -1)])

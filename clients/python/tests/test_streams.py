@@ -204,3 +204,14 @@ def test_a_former_lock_holder_cannot_append(keyspace: Keyspace) -> None:
         fenced.append("in time")
     with pytest.raises(FencedError):
         fenced.append("late")
+
+
+def test_a_recreated_stream_rejects_an_old_delivery(keyspace: Keyspace) -> None:
+    stream, consumer = jobs(keyspace, "old", delivery="exactly_once"), worker(keyspace)
+    old = delivered(consumer, "old")
+    stream.delete()
+    jobs(keyspace, "a", "b", delivery="exactly_once")
+    with pytest.raises(FencedError, match="replaced"):
+        consumer.transact(old, then=[txn.increment("done")])
+    assert not keyspace.get("done").exists
+    assert consumer.transact(delivered(consumer, "a", "b")).succeeded

@@ -104,7 +104,9 @@ impl Command {
             | Command::Restore { restore: crate::Restore::Superseded(_), .. } => Feature::CompleteRestores,
             Command::Provisional(_) => Feature::Degrade,
             Command::Stream(command) => return command.cluster_version(),
-            Command::StreamTxn { txn, .. } => return txn.cluster_version().max(Feature::Streams.since()),
+            Command::StreamTxn { txn, streams } => {
+                return txn.cluster_version().max(streams.cluster_version());
+            }
             _ => return versions::FIRST,
         };
         feature.since()
@@ -115,6 +117,7 @@ impl Query {
     /// The first cluster version whose releases all accept the query when another node forwards it.
     pub fn cluster_version(&self) -> u32 {
         match self {
+            Query::Txn(txn) if txn.compares_numbers() => Feature::NumberCompares.since(),
             Query::Txn(txn) if txn.is_deep() => Feature::DeepTransactions.since(),
             Query::Count { limit: COUNT_UNLIMITED, .. } => Feature::UnlimitedCounts.since(),
             Query::Rewind(_) => Feature::Rewind.since(),

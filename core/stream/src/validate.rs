@@ -163,7 +163,7 @@ impl TxnPart {
         range("the number of compares or operations on streams", most, 0..=types::limits::TXN_OPS_MAX)?;
         self.then.iter().chain(&self.otherwise).try_for_each(|step| match step {
             TxnStep::Append { .. } => Ok(()),
-            TxnStep::CommitOffset { group, .. } => group_name(group),
+            TxnStep::CommitOffset { group, .. } | TxnStep::CommitPolled { group, .. } => group_name(group),
         })
     }
 }

@@ -3,7 +3,7 @@
 use types::{ClusterVersion, Feature};
 
 use crate::{
-    Change, Command, Contract, MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, Query,
+    Change, Command, Contract, MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, Query, TxnPart, TxnStep,
     limits::{PARTITIONS_MAX, TRANSACTION_PARTS_MAX, YEAR_S},
 };
 
@@ -59,6 +59,15 @@ impl Command {
             Change::Restore { .. } => Feature::CompleteRestores.since(),
             _ => Feature::Streams.since(),
         }
+    }
+}
+
+impl TxnPart {
+    /// The first cluster version whose releases can all carry out this part.
+    pub fn cluster_version(&self) -> u32 {
+        let has_id =
+            self.then.iter().chain(&self.otherwise).any(|step| matches!(step, TxnStep::CommitPolled { .. }));
+        if has_id { Feature::CommitStreamIds.since() } else { Feature::Streams.since() }
     }
 }
 

@@ -103,6 +103,9 @@ features! {
         else "the lease's keys are checked just before the request";
     9 TokenGaps: "fencing tokens that also grow from the etcd API to the HTTP API",
         else "a holder through HTTP can get the token that the etcd API showed its predecessor";
+    9 NumberCompares: "compares with the target `number`", else "rejected";
+    9 CommitStreamIds: "commits that carry the ID of the polled stream",
+        else "a transaction cannot tell a recreated stream from the original";
     9 IdempotencyTime: "idempotency keys that last their time at any rate of writes",
         else "a shard remembers 100,000 keys, and a restore keeps the keys of the writes that it removes";
 }

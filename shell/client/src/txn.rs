@@ -5,7 +5,7 @@
 //!
 //! # async fn sell(shop: quorate::Keyspace) -> Result<(), quorate::Error> {
 //! let sold = shop
-//!     .transact([txn::exists("stock/pen")], [txn::increment("stock/pen", -1), txn::put("order/17", "pen")], [])
+//!     .transact([txn::at_least("stock/pen", 1)], [txn::increment("stock/pen", -1), txn::put("order/17", "pen")], [])
 //!     .idempotency_key("order-17")
 //!     .await?;
 //! # Ok(()) }
@@ -14,18 +14,18 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 
 use crate::{
     Item, Receipt,
     api::{
         binary::in_base64,
         txn::{
-            CompareTarget, GroupPartition, NumberOrText, Relation, Txn, TxnCommitOffset, TxnCompare,
-            TxnDelete, TxnGet, TxnIncrement, TxnOp, TxnPut, TxnRange,
+            GroupPartition, NumberOrText, Relation, TxnDelete, TxnGet, TxnIncrement, TxnPut, TxnRange,
+            v2::{CompareTarget, Txn, TxnCommitOffset, TxnCompare, TxnOp},
         },
     },
-    streams::{NewRecord, Position},
+    streams::{Batch, NewRecord, Position},
 };
 
 /// A condition on one key or committed offset.
@@ -41,11 +41,16 @@ pub(crate) fn encoded(bytes: impl AsRef<[u8]>) -> Option<String> {
     Some(BASE64_STANDARD.encode(bytes))
 }
 
-fn of_number(result: Relation, number: u64) -> TxnCompare {
+fn of_number(result: Relation, number: impl Into<Number>) -> TxnCompare {
     TxnCompare { result, value: Some(NumberOrText::Number(number.into())), ..TxnCompare::default() }
 }
 
-fn compare(key: impl AsRef<[u8]>, target: CompareTarget, result: Relation, number: u64) -> Compare {
+fn compare(
+    key: impl AsRef<[u8]>,
+    target: CompareTarget,
+    result: Relation,
+    number: impl Into<Number>,
+) -> Compare {
     Compare(TxnCompare { key_base64: encoded(key), target: Some(target), ..of_number(result, number) })
 }
 
@@ -64,7 +69,18 @@ pub fn unchanged(key: impl AsRef<[u8]>, revision: u64) -> Compare {
     compare(key, CompareTarget::ModRevision, Relation::Equal, revision)
 }
 
-/// The key has this value.
+/// The decimal number in the key has this relation to `value`. A key that does not exist counts as 0, and any other
+/// content fails the transaction.
+pub fn number(key: impl AsRef<[u8]>, relation: Relation, value: i64) -> Compare {
+    compare(key, CompareTarget::Number, relation, value)
+}
+
+/// The key's [`number`] is `least` or more. `least` must be above `i64::MIN`.
+pub fn at_least(key: impl AsRef<[u8]>, least: i64) -> Compare {
+    number(key, Relation::Greater, least.saturating_sub(1))
+}
+
+/// The key has exactly these bytes.
 pub fn holds(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Compare {
     Compare(TxnCompare {
         key_base64: encoded(key),
@@ -124,8 +140,15 @@ pub fn append(stream: &str, NewRecord(mut record): NewRecord) -> Operation {
 /// Commits a group's offset. [`Group::transact`](crate::streams::Group::transact) adds this operation and its
 /// condition for a polled batch.
 pub fn commit_offset(group: &str, stream: &str, partition: u32, next: u64) -> Operation {
-    let (group, stream) = (group.to_owned(), stream.to_owned());
-    Operation(TxnOp::CommitOffset(TxnCommitOffset { group, stream, partition, next }))
+    Operation(TxnOp::CommitOffset(TxnCommitOffset::new(group, stream, partition, next)))
+}
+
+/// Like [`commit_offset`] for a whole batch. It fails with [`Code::Fenced`](crate::Code::Fenced) if the stream was
+/// deleted and created again since the poll.
+pub fn commit_batch(group: &str, batch: &Batch) -> Operation {
+    let mut commit = TxnCommitOffset::new(group, &batch.stream, batch.partition, batch.next);
+    commit.stream_id = batch.stream_id;
+    Operation(TxnOp::CommitOffset(commit))
 }
 
 /// A nested transaction, which cannot use streams. Its conditions are evaluated on the state before the whole

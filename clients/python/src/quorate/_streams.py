@@ -93,6 +93,8 @@ class Delivery:
     next: int
     """Offset to commit once all the records are processed."""
     receipt: Receipt
+    stream_id: int | None = None
+    """The stream's ID; None if the cluster's version does not check it in commits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +200,7 @@ def record_page(answer: Answer) -> RecordPage:
 
 def polled(answer: Answer) -> tuple[Delivery | None, bool]:
     """Parses the response to a poll. The flag is set if the poll stopped before it had examined all partitions."""
-    said = answer.json
+    said = {"stream_id": None, **answer.json}
     records = tuple(map(_record, said["records"]))
     delivery = _parse(Delivery, said, records=records, receipt=_receipt(said)) if records else None
     return delivery, said.get("more", False)

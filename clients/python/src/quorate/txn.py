@@ -10,12 +10,12 @@ from ._streams import NewRecord, record_json
 
 Compare = NewType("Compare", dict[str, Any])
 Operation = NewType("Operation", dict[str, Any])
-Target = Literal["version", "create_revision", "mod_revision", "value"]
+Target = Literal["version", "create_revision", "mod_revision", "value", "number"]
 Result = Literal["equal", "not_equal", "greater", "less"]
 
 
 def compare(key: Bytes, target: Target, result: Result, value: int | Bytes) -> Compare:
-    """Compares a field of the key with `value`."""
+    """Compares a field of the key with `value`. The target "value" compares bytes, so "9" is above "100"."""
     field = {"value": value} if isinstance(value, int) else given_base64("value", value)
     return Compare({**given_base64("key", key), "target": target, "result": result, **field})
 
@@ -38,6 +38,16 @@ def unchanged(key: Bytes, revision: int) -> Compare:
 def holds(key: Bytes, value: Bytes) -> Compare:
     """Holds if the key has this value."""
     return compare(key, "value", "equal", value)
+
+
+def number(key: Bytes, result: Result, value: int) -> Compare:
+    """Compares the decimal number in a key. A missing key counts as 0, and any other content fails the transaction."""
+    return compare(key, "number", result, value)
+
+
+def at_least(key: Bytes, least: int) -> Compare:
+    """Holds if the key's `number` is `least` or more."""
+    return number(key, "greater", least - 1)
 
 
 def committed_offset(group: str, stream: str, partition: int, value: int, result: Result = "equal") -> Compare:
@@ -82,9 +92,13 @@ def append(stream: str, record: NewRecord | Bytes) -> Operation:
     return Operation({"append": {"stream": stream, **record_json(record)}})
 
 
-def commit_offset(group: str, stream: str, partition: int, offset: int) -> Operation:
-    """Commits the offset of the next record that the group has to process. Not for nested transactions."""
-    return Operation({"commit_offset": {"group": group, "stream": stream, "partition": partition, "next": offset}})
+def commit_offset(group: str, stream: str, partition: int, offset: int, *, stream_id: int | None = None) -> Operation:
+    """Commits the offset of the next record that the group has to process. Not for nested transactions.
+
+    With a delivery's `stream_id`, it raises `FencedError` if the stream was deleted and created again since the poll.
+    """
+    commit = {"group": group, "stream": stream, "partition": partition, "next": offset}
+    return Operation({"commit_offset": commit if stream_id is None else {**commit, "stream_id": stream_id}})
 
 
 def nested(

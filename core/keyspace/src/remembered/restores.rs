@@ -92,7 +92,7 @@ fn streams_written(command: &Command) -> Option<Vec<&str>> {
         Command::StreamTxn { streams, .. } => {
             let names = streams.then.iter().chain(&streams.otherwise).map(|step| match step {
                 TxnStep::Append { stream, .. } => stream.as_str(),
-                TxnStep::CommitOffset { at, .. } => at.stream.as_str(),
+                TxnStep::CommitOffset { at, .. } | TxnStep::CommitPolled { at, .. } => at.stream.as_str(),
             });
             Some(names.collect())
         }

@@ -239,6 +239,7 @@ impl From<&Compare> for CompareBody {
             Target::ModRevision(revision) => (TargetKind::ModRevision, *revision, Vec::new()),
             Target::Value(value) => (TargetKind::Value, 0, value.clone()),
             Target::Lease(lease) => (TargetKind::Lease, *lease, Vec::new()),
+            Target::Number(number) => (TargetKind::Number, number.cast_unsigned(), Vec::new()),
         };
         let relation = match compare.relation {
             Relation::Equal => RelationKind::Equal,
@@ -260,6 +261,7 @@ fn compare(body: CompareBody) -> Option<Compare> {
         TargetKind::ModRevision => Target::ModRevision(body.number),
         TargetKind::Value => Target::Value(body.value),
         TargetKind::Lease => Target::Lease(body.number),
+        TargetKind::Number => Target::Number(body.number.cast_signed()),
     };
     let relation = match RelationKind::try_from(body.relation).ok()? {
         RelationKind::Equal => Relation::Equal,

@@ -22,6 +22,7 @@ pub enum TargetKind {
     ModRevision = 2,
     Value = 3,
     Lease = 4,
+    Number = 5,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]

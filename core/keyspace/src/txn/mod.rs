@@ -46,6 +46,9 @@ pub enum Target {
     Value(Vec<u8>),
     /// The number of the key's lease; 0 for no lease, and for a key that does not exist.
     Lease(u64),
+    /// The decimal whole number in the value; 0 for a key that does not exist. Any other value is
+    /// [`TxnRefusal::NotANumber`]. Available from cluster version 9 on.
+    Number(i64),
 }
 
 /// Required relation of the found property to the given value.

@@ -168,19 +168,19 @@ fn compare_holds(staged: &mut StagedRows<'_>, compare: &Compare) -> Result<bool,
         Keys::Range(range) => range,
     };
     let mut found = Vec::new();
-    let by_value = matches!(compare.target, Target::Value(_));
+    let by_value = matches!(compare.target, Target::Value(_) | Target::Number(_));
     let (mut any, mut holds) = (false, true);
     staged.scan(range, &mut |key, meta| {
         any = true;
         if by_value {
             found.push((key.to_vec(), meta));
         } else {
-            holds = number_holds(compare, Some(meta));
+            holds = meta_holds(compare, Some(meta));
         }
         holds
     })?;
     if !any {
-        return Ok(number_holds(compare, None));
+        return Ok(meta_holds(compare, None));
     }
     for (key, meta) in found {
         if !one_holds(staged, compare, &key, Some(meta))? {
@@ -201,18 +201,20 @@ fn one_holds(
             let row = staged.get(key)?;
             Ok(row.is_some_and(|row| relates(compare.relation, &row.value, value)))
         }
-        (_, meta) => Ok(number_holds(compare, meta)),
+        (Target::Number(given), Some(_)) => Ok(relates(compare.relation, &number_at(staged, key)?, given)),
+        (_, meta) => Ok(meta_holds(compare, meta)),
     }
 }
 
-/// Whether a compare of a number holds for a key, which may not exist. It is always false for values.
-fn number_holds(compare: &Compare, meta: Option<RowMeta>) -> bool {
+/// Whether a compare holds by a key's metadata. A compare of the value is evaluated as for a missing key.
+fn meta_holds(compare: &Compare, meta: Option<RowMeta>) -> bool {
     let (found, given) = match compare.target {
         Target::Version(version) => (meta.map_or(0, |meta| meta.version), version),
         Target::CreateRevision(revision) => (meta.map_or(0, |meta| meta.create_revision), revision),
         Target::ModRevision(revision) => (meta.map_or(0, |meta| meta.mod_revision), revision),
         Target::Lease(lease) => (meta.and_then(|meta| meta.lease).map_or(0, |lease| lease.0), lease),
         Target::Value(_) => return false,
+        Target::Number(given) => return relates(compare.relation, &0, &given),
     };
     relates(compare.relation, &found, &given)
 }
@@ -314,14 +316,8 @@ impl Run<'_, '_> {
     }
 
     fn sum(&mut self, key: &[u8], by: i64) -> Result<i64, TxnAbort> {
-        let refused = |refusal: TxnRefusal| TxnAbort::Refused(refusal);
-        let held = match self.staged.get(key)? {
-            None => 0,
-            Some(row) => {
-                number(&row.value).ok_or_else(|| refused(TxnRefusal::NotANumber { key: key.to_vec() }))?
-            }
-        };
-        held.checked_add(by).ok_or_else(|| refused(TxnRefusal::Overflow { key: key.to_vec() }))
+        let sum = number_at(self.staged, key)?.checked_add(by);
+        sum.ok_or_else(|| TxnAbort::Refused(TxnRefusal::Overflow { key: key.to_vec() }))
     }
 
     fn range(&mut self, range: &KeyRange, mut page: Page, keys_only: bool) -> Result<Page, TxnAbort> {
@@ -415,6 +411,12 @@ impl Page {
         self.next.get_or_insert_with(|| key.to_vec());
         self.count
     }
+}
+
+/// The number in a key; 0 if the key does not exist.
+fn number_at(staged: &mut StagedRows<'_>, key: &[u8]) -> Result<i64, TxnAbort> {
+    let Some(row) = staged.get(key)? else { return Ok(0) };
+    number(&row.value).ok_or_else(|| TxnAbort::Refused(TxnRefusal::NotANumber { key: key.to_vec() }))
 }
 
 /// The number in a value: digits, with an optional `-` before them.

@@ -58,10 +58,17 @@ impl Txn {
             txn.compares.len() + txn.then.len() + txn.otherwise.len() + txn.nested().map(parts).sum::<usize>()
         }
         match self {
+            txn if txn.compares_numbers() => Feature::NumberCompares.since(),
             txn if txn.is_deep() => Feature::DeepTransactions.since(),
             txn if parts(txn) > TXN_PARTS_MAX => Feature::LargeCommands.since(),
             _ => versions::FIRST,
         }
+    }
+
+    /// Whether any level has a compare with [`Target::Number`].
+    pub(crate) fn compares_numbers(&self) -> bool {
+        self.compares.iter().any(|compare| matches!(compare.target, Target::Number(_)))
+            || self.nested().any(Txn::compares_numbers)
     }
 
     /// Whether it has more levels than releases before cluster version 7 accept.

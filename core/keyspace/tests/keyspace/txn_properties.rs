@@ -194,6 +194,7 @@ impl Model {
                 relates(row.and_then(|row| row.lease).map_or(0, |lease| lease.0).cmp(given))
             }
             Target::Value(given) => row.is_some_and(|row| relates(row.value.cmp(given))),
+            Target::Number(_) => unreachable!("transactions_numbers.txt has these compares"),
         };
         let found: Vec<&Row> = within(&self.rows, &compare.keys).map(|(_, row)| row).collect();
         if found.is_empty() { one(None) } else { found.into_iter().all(|row| one(Some(row))) }

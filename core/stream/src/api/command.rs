@@ -338,4 +338,11 @@ pub enum TxnStep {
         at: Partition,
         next: u64,
     },
+    /// A `CommitOffset` that is refused with `Recreated` unless the stream has this ID.
+    CommitPolled {
+        group: String,
+        at: Partition,
+        next: u64,
+        stream_id: u64,
+    },
 }

@@ -58,6 +58,8 @@ pub enum Refusal {
     NoRestore,
     #[error("the backup's streams are inconsistent: {0}")]
     Inconsistent(String),
+    #[error("stream {0:?} was replaced by another stream of that name since the poll")]
+    Recreated(String),
 }
 
 impl Refusal {
@@ -99,6 +101,7 @@ impl From<Refusal> for Problem {
             Refusal::GroupBusy => (Conflict, "stop the group's Kafka clients first, or use another group"),
             Refusal::Taken => (Conflict, "send the request again"),
             Refusal::Fenced => (Fenced, "poll again: another member may have got these records"),
+            Refusal::Recreated(_) => (Fenced, "discard the polled records, and poll again"),
             Refusal::Backwards { .. } => (
                 Conflict,
                 "continue from that offset; to go back: quorate stream reset GROUP STREAM --to POSITION --backwards",

@@ -149,7 +149,13 @@ impl<'a> Machine<'a> {
             for step in if succeeded { part.then } else { part.otherwise } {
                 match step {
                     TxnStep::Append { stream, record } => appended.extend(self.append(&stream, &[record])?),
-                    TxnStep::CommitOffset { group, at, next } => {
+                    TxnStep::CommitPolled { at, stream_id, .. }
+                        if self.rows.stream(&at.stream)?.id != stream_id =>
+                    {
+                        return Err(Refusal::Recreated(at.stream).into());
+                    }
+                    TxnStep::CommitOffset { group, at, next }
+                    | TxnStep::CommitPolled { group, at, next, .. } => {
                         let guards = |compare: &OffsetCompare| {
                             (&compare.group, &compare.at, compare.relation) == (&group, &at, Relation::Equal)
                         };

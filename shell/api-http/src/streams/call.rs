@@ -87,6 +87,10 @@ impl Call {
         &self.headers
     }
 
+    pub(super) fn cluster_version(&self) -> Result<u32, Problem> {
+        Ok(self.state.view()?.cluster_version())
+    }
+
     pub(super) fn is_fenced(&self) -> bool {
         self.options.fence.is_some()
     }

@@ -3,14 +3,14 @@
 use axum::http::Method;
 use axum::{body::Body, response::Response};
 use quorate_api::streams::{
-    self as api, CommitRequest, Confirmed, LEASE_MS_DEFAULT, PollAnswer, PollRequest,
+    self as api, CommitRequest, Confirmed, LEASE_MS_DEFAULT, PollAnswer, PollRequest, PollResponse,
 };
 use stream::{
     Change, Delivery, Partition,
     consume::{self, Poll, PollResult},
     limits::LEASE_MS_MAX,
 };
-use types::{Applied, Problem};
+use types::{Applied, ClusterVersion, Feature, Problem};
 
 use super::{
     CHANGE_ERRORS, GROUP,
@@ -37,7 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         poll.parameters(&[KEYSPACE, GROUP, ACK, SESSION, DEADLINE])
             .body(Content::json::<PollRequest>(""))
-            .response(200, Content::json::<PollAnswer>(polled))
+            .response(200, Content::json::<PollResponse>(polled))
             .errors(WRITE_ERRORS)
             .errors(CHANGE_ERRORS),
         changing(commit, &[KEYSPACE, GROUP])
@@ -60,6 +60,7 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let lease_ms @ 1..=LEASE_MS_MAX = lease_ms.unwrap_or(LEASE_MS_DEFAULT) else {
         return Err(invalid_field("lease_ms", format!("it must be within 1 to {LEASE_MS_MAX}")));
     };
+    let accepts_id = call.cluster_version()?.has(Feature::CommitStreamIds);
     let call = call.strong().waiting(wanted.wait_ms);
     let (access, poll) = (call.streams()?, Poll { group: call.name(), stream, member, lease_ms, wanted });
     let PollResult { delivery, claim, more } = tokio::select! {
@@ -73,7 +74,8 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
         Some(claim) => page_position(poll.stream.clone(), claim.partition, &claim.page),
         None => unknown_position(poll.stream.clone()),
     };
-    Ok(respond_at(position, &access.receipt()?, |receipt| PollAnswer {
+    let stream_id = claim.as_ref().filter(|_| accepts_id).map(|claim| claim.page.id);
+    let answer = |receipt| PollAnswer {
         stream: poll.stream,
         delivery: match delivery {
             Delivery::AtMostOnce => api::Delivery::AtMostOnce,
@@ -88,6 +90,10 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
         next: claim.as_ref().map(|claim| claim.page.next),
         records: claim.map_or_else(Vec::new, |claim| records(claim.partition, claim.page).collect()),
         receipt,
+    };
+    Ok(respond_at(position, &access.receipt()?, |receipt| PollResponse {
+        answer: answer(receipt),
+        stream_id,
     }))
 }
 

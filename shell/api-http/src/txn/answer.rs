@@ -35,7 +35,7 @@ pub(super) fn with_streams(
     for (position, step) in steps {
         let response = match step {
             TxnStep::Append { .. } => TxnResponse::Append(appended.next()?),
-            TxnStep::CommitOffset { .. } => TxnResponse::CommitOffset {},
+            TxnStep::CommitOffset { .. } | TxnStep::CommitPolled { .. } => TxnResponse::CommitOffset {},
         };
         answer.responses.insert(position, response);
     }

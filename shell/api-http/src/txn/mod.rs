@@ -13,7 +13,7 @@ use axum::{
 use gateway::unexpected;
 use keyspace::{Command, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, Reply, ReplyBody, Request};
-use quorate_api::txn::{Txn, TxnAnswer};
+use quorate_api::txn::{TxnAnswer, v2::Txn};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem};
 

@@ -9,8 +9,8 @@ use keyspace::{Compare, KeyRange, Keys, PutLease, PutValue, Relation, Target, Tx
 use quorate_api::{
     strict::{Object, integer},
     txn::{
-        self as api, CompareTarget, NumberOrText, TxnCompare, TxnDelete, TxnGet, TxnIncrement, TxnPut,
-        TxnRange,
+        self as api, NumberOrText, TxnDelete, TxnGet, TxnIncrement, TxnPut, TxnRange,
+        v2::{self, CompareTarget, TxnCompare},
     },
 };
 use serde::de::DeserializeOwned;
@@ -44,7 +44,7 @@ pub(super) fn parse(document: &[u8]) -> Result<(Txn, StreamPart), HttpProblem> {
     txn(parse_object(document)?, "")
 }
 
-fn txn(document: api::Txn, path: &str) -> Result<(Txn, StreamPart), HttpProblem> {
+fn txn(document: v2::Txn, path: &str) -> Result<(Txn, StreamPart), HttpProblem> {
     let (mut compares, mut streams) = (Vec::new(), StreamPart::default());
     for (number, mut condition) in document.compares.into_iter().enumerate() {
         let path = format!("{path}compares[{number}]");
@@ -53,7 +53,7 @@ fn txn(document: api::Txn, path: &str) -> Result<(Txn, StreamPart), HttpProblem>
             None => compares.push(compare(condition, &path)?),
         }
     }
-    let branch = |name: &str, steps: Vec<api::TxnOp>, on_streams: &mut Steps| {
+    let branch = |name: &str, steps: Vec<v2::TxnOp>, on_streams: &mut Steps| {
         let mut on_keys = Vec::new();
         for (number, step) in steps.into_iter().enumerate() {
             match op(step, &format!("{path}{name}[{number}]"))? {
@@ -72,18 +72,27 @@ fn compare(condition: TxnCompare, path: &str) -> Result<Compare, HttpProblem> {
     let TxnCompare { key, key_base64, range_end, range_end_base64, prefix, prefix_base64, .. } = condition;
     let keys = keys((key, key_base64), (range_end, range_end_base64), (prefix, prefix_base64), path)?;
     let wrong = |wanted: &str| invalid_field(&format!("{path}.value"), wanted);
-    let number = match (&condition.value, &condition.value_base64) {
-        (Some(NumberOrText::Number(number)), None) => {
-            integer(number).ok_or_else(|| wrong("with this target it must be a whole number from 0"))
-        }
-        _ => Err(wrong("with this target it must be a whole number from 0")),
+    let given = match (&condition.value, &condition.value_base64) {
+        (Some(NumberOrText::Number(number)), None) => Some(number),
+        _ => None,
     };
+    let number =
+        given.and_then(integer).ok_or_else(|| wrong("with this target it must be a whole number from 0"));
     let target = match condition.target.ok_or_else(|| invalid_field(path, "missing field `target`"))? {
         CompareTarget::Version => Target::Version(number?),
         CompareTarget::CreateRevision => Target::CreateRevision(number?),
         CompareTarget::ModRevision => Target::ModRevision(number?),
+        CompareTarget::Number => Target::Number(
+            given
+                .and_then(integer)
+                .ok_or_else(|| wrong("with this target it must be a whole number of 64 bits"))?,
+        ),
         CompareTarget::Value => match condition.value {
-            Some(NumberOrText::Number(_)) => return Err(wrong("with this target it must be text")),
+            Some(NumberOrText::Number(_)) => {
+                return Err(wrong(
+                    "with this target it must be text, compared bytewise; use the target `number`",
+                ));
+            }
             Some(NumberOrText::Text(text)) => {
                 Target::Value(bytes((Some(text), condition.value_base64), path, "value")?)
             }
@@ -99,26 +108,26 @@ fn compare(condition: TxnCompare, path: &str) -> Result<Compare, HttpProblem> {
     Ok(Compare { keys, target, relation })
 }
 
-fn op(step: api::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
+fn op(step: v2::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
     Ok(Operation::OnKeys(match step {
-        api::TxnOp::Append(record) => {
+        v2::TxnOp::Append(record) => {
             let (stream, record) = streams::append(record, &format!("{path}.append"))?;
             return Ok(Operation::OnStream(TxnStep::Append { stream, record }));
         }
-        api::TxnOp::CommitOffset(commit) => return Ok(Operation::OnStream(streams::commit(commit))),
-        api::TxnOp::Put(TxnPut { key, key_base64, value, value_base64, lease }) => {
+        v2::TxnOp::CommitOffset(commit) => return Ok(Operation::OnStream(streams::commit(commit))),
+        v2::TxnOp::Put(TxnPut { key, key_base64, value, value_base64, lease }) => {
             let path = format!("{path}.put");
             let key = bytes((key, key_base64), &path, "key")?;
             let value = PutValue::Given(bytes((value, value_base64), &path, "value")?);
             TxnOp::Put { key, value, lease: PutLease::Given(lease.map(leases::of_body)), prev: false }
         }
-        api::TxnOp::Increment(TxnIncrement { key, key_base64, by }) => {
+        v2::TxnOp::Increment(TxnIncrement { key, key_base64, by }) => {
             TxnOp::Increment { key: bytes((key, key_base64), &format!("{path}.increment"), "key")?, by }
         }
-        api::TxnOp::Get(TxnGet { key, key_base64 }) => {
+        v2::TxnOp::Get(TxnGet { key, key_base64 }) => {
             TxnOp::Get { key: bytes((key, key_base64), &format!("{path}.get"), "key")? }
         }
-        api::TxnOp::Range(range) => {
+        v2::TxnOp::Range(range) => {
             let path = format!("{path}.range");
             let TxnRange { key, key_base64, range_end, range_end_base64, prefix, prefix_base64, .. } = range;
             let found =
@@ -135,7 +144,7 @@ fn op(step: api::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             }
             TxnOp::range(found, range.limit, range.keys_only)
         }
-        api::TxnOp::Delete(TxnDelete {
+        v2::TxnOp::Delete(TxnDelete {
             key,
             key_base64,
             range_end,
@@ -146,7 +155,7 @@ fn op(step: api::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             let (end, prefix) = ((range_end, range_end_base64), (prefix, prefix_base64));
             TxnOp::delete(keys((key, key_base64), end, prefix, &format!("{path}.delete"))?)
         }
-        api::TxnOp::Txn(document) => {
+        v2::TxnOp::Txn(document) => {
             let (nested, streams) = txn(document, &format!("{path}.txn."))?;
             if streams.command().is_some() {
                 return Err(invalid_field(

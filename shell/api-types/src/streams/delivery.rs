@@ -39,6 +39,20 @@ pub struct PollRequest {
 /// Result of a poll.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "GroupPolled")]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct PollResponse {
+    /// The records and their lease.
+    #[serde(flatten)]
+    pub answer: PollAnswer,
+    /// ID of the stream, to send with a transaction's `commit_offset`. It is absent if there are no records, or if the
+    /// cluster's version does not accept it yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream_id: Option<u64>,
+}
+
+/// The part of a poll's result that every release sends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "GroupPolled")]
 pub struct PollAnswer {
     /// Name of the stream.
     #[schemars(extend("example" = "orders"))]

@@ -7,7 +7,7 @@ mod groups;
 mod records;
 
 pub use contract::{Contract, Delivery};
-pub use delivery::{CommitRequest, PollAnswer, PollRequest};
+pub use delivery::{CommitRequest, PollAnswer, PollRequest, PollResponse};
 pub use descriptions::{
     Bounds, Confirmed, StreamChanged, StreamPage, StreamState, StreamSummary, TrimRequest, Trimmed,
 };

@@ -21,7 +21,8 @@ pub(super) fn any_of(forms: &'static [Form]) -> impl FnMut(&mut Schema) {
     }
 }
 
-/// Limits a compare to a target with a value of the target's type, or to a committed offset.
+/// Limits a compare to a target with a value of the target's type, or to a committed offset. New alternatives go last,
+/// because generators name them by their position.
 pub(super) fn compare(schema: &mut Schema) {
     let base64 = schema.as_value()["properties"]["value_base64"].clone();
     let number = json!({"type": "integer", "minimum": 0, "maximum": u64::MAX});
@@ -30,18 +31,20 @@ pub(super) fn compare(schema: &mut Schema) {
         (json!(["value"]), "value", json!({"type": "string"})),
         (json!(["value"]), "value_base64", base64),
     ];
-    let mut alternatives = Vec::new();
-    for (words, name, value) in targets {
+    let of_target = |(words, name, value): (Value, &str, Value)| {
         let mut object = without(schema.as_value().clone(), &["committed_offset", "value"]);
         object["properties"]["target"] = json!({"enum": words});
         object["properties"][name] = value;
         object["required"] = json!(["target", "result", name]);
-        alternatives.extend([KEY, RANGE, PREFIX].map(|form| with_form(object.clone(), form)));
-    }
+        [KEY, RANGE, PREFIX].map(|form| with_form(object.clone(), form))
+    };
+    let mut alternatives: Vec<Value> = targets.into_iter().flat_map(of_target).collect();
     let mut offset = without(schema.as_value().clone(), &["key", "range_end", "prefix", "target", "value"]);
     offset["properties"]["value"] = json!({"type": "integer", "minimum": 0});
     offset["required"] = json!(["committed_offset", "result", "value"]);
     alternatives.push(offset);
+    let signed = json!({"type": "integer", "minimum": i64::MIN, "maximum": i64::MAX});
+    alternatives.extend(of_target((json!(["number"]), "value", signed)));
     replace(schema, alternatives);
 }
 

@@ -19,6 +19,10 @@ applied otherwise. `succeeded` in the output states which list was applied; the 
 cases. A transaction of unknown outcome is retried only with an idempotency key.
 docs/reference/http-api.md describes the document and the output.
 
+The target `value` compares bytes, so 9 is greater than 100. Guard an amount with the target `number`:
+  {\"compares\": [{\"key\": \"ann\", \"target\": \"number\", \"result\": \"greater\", \"value\": 29}],
+   \"then\": [{\"increment\": {\"key\": \"ann\", \"by\": -30}}]}
+
 This document processes record 17 of a stream exactly once. A second run finds the offset moved:
   {\"compares\": [{\"committed_offset\": {\"group\": \"billing\", \"stream\": \"orders\", \"partition\": 0},
                  \"result\": \"equal\", \"value\": 17}],

@@ -68,7 +68,7 @@ impl Group {
         effects: impl IntoIterator<Item = Operation>,
     ) -> WriteCall<Transacted> {
         let unmoved = txn::committed_offset(&self.name, &batch.stream, batch.partition, batch.committed);
-        let commit = txn::commit_offset(&self.name, &batch.stream, batch.partition, batch.next);
+        let commit = txn::commit_batch(&self.name, batch);
         self.keyspace.transact([unmoved], effects.into_iter().chain([commit]), [])
     }
 

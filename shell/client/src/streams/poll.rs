@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::{Delivery, Group, Record};
 use crate::{
     Error, Receipt, WriteCall, answers,
-    api::streams::{self, PollAnswer},
+    api::streams::{self, PollAnswer, PollResponse},
     calls::CallFuture,
     client::Answer,
 };
@@ -83,6 +83,7 @@ pub struct Polled {
 
 impl Polled {
     fn parse(answer: &Answer) -> Result<Polled, String> {
+        let PollResponse { answer, stream_id, .. } = answers::json(answer)?;
         let PollAnswer {
             stream,
             delivery,
@@ -94,12 +95,20 @@ impl Polled {
             next,
             records,
             receipt,
-        } = answers::json(answer)?;
+        } = answer;
         let batch = match (partition, attempt, token, committed, next) {
             _ if records.is_empty() => None,
-            (Some(partition), Some(attempt), Some(token), Some(committed), Some(next)) => {
-                Some(Batch { stream, partition, records, attempt, token, committed, next, delivery })
-            }
+            (Some(partition), Some(attempt), Some(token), Some(committed), Some(next)) => Some(Batch {
+                stream,
+                stream_id,
+                partition,
+                records,
+                attempt,
+                token,
+                committed,
+                next,
+                delivery,
+            }),
             _ => return Err("records without their lease".to_owned()),
         };
         Ok(Polled { batch, more, receipt })
@@ -112,6 +121,8 @@ impl Polled {
 pub struct Batch {
     /// The stream's name.
     pub stream: String,
+    /// The stream's ID; `None` if the cluster's version does not check it in commits.
+    pub stream_id: Option<u64>,
     /// The partition's number.
     pub partition: u32,
     /// At least one record, in order.

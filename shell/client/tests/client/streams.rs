@@ -24,6 +24,7 @@ async fn streams_keep_order_and_delivery() {
         records_keep_their_bytes(&shop).await;
         a_lease_fences_its_former_owner(&shop).await;
         effects_happen_once(&shop).await;
+        a_recreated_stream_rejects_an_old_batch(&shop).await;
         limits_shorten_responses(&shop).await;
         a_reader_follows_many_and_new_partitions(&shop).await;
         a_failover_neither_loses_nor_repeats(nodes).await;
@@ -90,6 +91,25 @@ async fn effects_happen_once(shop: &Keyspace) {
     assert!(!group.transact(&batch, effects).await.unwrap().succeeded);
     assert_eq!(shop.get("due").await.unwrap().text(), Some("30"));
     assert_eq!(shop.stream("invoices").fetch(0, Start::Earliest).await.unwrap().next, 1);
+}
+
+async fn a_recreated_stream_rejects_an_old_batch(shop: &Keyspace) {
+    let (stream, group) = (shop.stream("refunds"), shop.group("refunding"));
+    let poll_new_stream = async || {
+        stream.create(&Contract::new()).await.unwrap();
+        stream.append(NewRecord::new("30")).await.unwrap();
+        group.poll("refunds", "ann").await.unwrap().batch.unwrap()
+    };
+    let old = poll_new_stream().await;
+    stream.delete().await.unwrap();
+    let new = poll_new_stream().await;
+    let refund = || [txn::increment("refunded", 30)];
+    assert_eq!(group.transact(&old, refund()).await.unwrap_err().code(), Code::Fenced);
+    assert_eq!(group.commit(&old).await.unwrap_err().code(), Code::Fenced);
+    assert!(group.transact(&new, refund()).await.unwrap().succeeded);
+    for (least, holds) in [(4, true), (30, true), (31, false), (100, false)] {
+        assert_eq!(shop.transact([txn::at_least("refunded", least)], [], []).await.unwrap().succeeded, holds);
+    }
 }
 
 async fn limits_shorten_responses(shop: &Keyspace) {

@@ -95,7 +95,10 @@ impl<'a> Walk<'a, '_> {
         for step in then.iter().chain(otherwise) {
             match step {
                 TxnStep::Append { stream, record: _ } => self.produce(stream),
-                TxnStep::CommitOffset { group, at, next: _ } => self.consume(group, &at.stream),
+                TxnStep::CommitOffset { group, at, next: _ }
+                | TxnStep::CommitPolled { group, at, next: _, stream_id: _ } => {
+                    self.consume(group, &at.stream)
+                }
             }
         }
     }

@@ -125,7 +125,7 @@ class AsyncConsumer:
         at = (self.group.name, delivery.stream, delivery.partition)
         return await self.group.keyspace.transact(
             when=[*when, txn.committed_offset(*at, delivery.committed)],
-            then=[*then, txn.commit_offset(*at, delivery.next)],
+            then=[*then, txn.commit_offset(*at, delivery.next, stream_id=delivery.stream_id)],
             idempotency_key=idempotency_key,
             deadline_s=deadline_s,
         )

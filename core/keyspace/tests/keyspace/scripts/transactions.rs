@@ -61,6 +61,7 @@ fn compare(words: &mut Words<'_, '_>) -> Compare {
         "version" => Target::Version(number()),
         "create" => Target::CreateRevision(number()),
         "mod" => Target::ModRevision(number()),
+        "number" => Target::Number(what.parse().unwrap()),
         "value" => Target::Value(bytes(what)),
         "lease" => Target::Lease(what.parse().map_or(0, |lease: LeaseId| lease.0)),
         _ => panic!("no such target: {target}"),

@@ -3,7 +3,10 @@
 use quorate_api::{
     streams as records,
     strict::integer,
-    txn::{self as api, GroupPartition, NumberOrText, TxnCommitOffset, TxnCompare},
+    txn::{
+        self as api, GroupPartition, NumberOrText,
+        v2::{TxnCommitOffset, TxnCompare},
+    },
 };
 use stream::{NewRecord, OffsetCompare, Partition, Relation, TxnPart, TxnStep};
 
@@ -78,6 +81,12 @@ pub(super) fn append(mut record: records::NewRecord, path: &str) -> Result<(Stri
     Ok((stream, new_record(record, path)?))
 }
 
-pub(super) fn commit(TxnCommitOffset { group, stream, partition, next }: TxnCommitOffset) -> TxnStep {
-    TxnStep::CommitOffset { group, at: Partition::new(stream, partition), next }
+pub(super) fn commit(
+    TxnCommitOffset { group, stream, partition, next, stream_id }: TxnCommitOffset,
+) -> TxnStep {
+    let at = Partition::new(stream, partition);
+    match stream_id {
+        Some(stream_id) => TxnStep::CommitPolled { group, at, next, stream_id },
+        None => TxnStep::CommitOffset { group, at, next },
+    }
 }
