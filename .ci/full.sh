@@ -103,7 +103,7 @@ step_failover() {
 
 step faults "partitions, lost writes, kills, clock jumps, lag, watches, hostile connections" quorate check ip faketime
 step_faults() {
-    each process partition leaderless lost_writes payments clock_jump lag watch fencing hostile \
+    each process partition leaderless lost_writes payments clock_jump lag watch fencing across_apis hostile \
         redis_clients/increments
 }
 

@@ -83,6 +83,7 @@ const NAMES: &[(Place, &[&str], Treatment)] = &[
     (Place::File, &["state.redb", "wal-", "seg-"], BackedUp),
     (Place::File, &["IDENTITY", "DISK", "STARTS", "PEERS"], OWN_NODES),
     (Place::File, &["join.token", "peer-ca.pem", "peer.pem", "peer.key"], OWN_NODES),
+    (Place::File, &["SHARDS"], Rebuilt),
     (Place::File, &["LOCK", "RESERVE", "snapshot-", "differs-"], OWN_NODES),
     (Place::File, &["access.proof", "audit.open", "root-request", "root-answer"], OWN_NODES),
 ];

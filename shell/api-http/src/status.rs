@@ -62,6 +62,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let (ready, mut warnings) = (not_ready(state, &status).is_empty(), warnings(state, Some(&status)));
     // The probes leave these warnings out, since they would tell anybody which API is open.
     warnings.extend(state.access_warnings());
+    warnings.extend(state.shards_warning());
     warnings.extend(costly_collections(state, &status));
     warnings.extend(status.idempotency.iter().filter_map(idempotency::short_window));
     let NodeStatus {

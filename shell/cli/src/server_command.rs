@@ -100,7 +100,8 @@ async fn serve(args: Server) -> Result<(), Failure> {
 /// Runs `quorate server --check`.
 async fn check(config: &ServerConfig, json: bool) -> Result<(), Failure> {
     server::check(config).await.map_err(|error| Failure::usage(error.to_string()))?;
-    let (members, warnings) = (config.member_ids().len(), config.access_warnings());
+    let (members, mut warnings) = (config.member_ids().len(), config.access_warnings());
+    warnings.extend(config.shards_warning());
     if json {
         say!(
             "{}",

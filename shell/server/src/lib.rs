@@ -11,6 +11,7 @@ pub mod offline;
 mod ports;
 mod recover;
 mod run;
+mod shard_counts;
 
 pub use api_http::explain;
 pub use config::{ConfigError, ServerConfig};

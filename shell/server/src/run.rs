@@ -180,6 +180,7 @@ async fn serve(
     let node = gateway.open(&host);
     background.spawn(gateway.clone().keep_users());
     gateway.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    background.spawn(crate::shard_counts::follow(gateway.clone(), config.data_dir.clone()));
     background.spawn(gateway.clone().compact_streams(node.clone()));
     let own = config.own_addresses([Some(http), etcd, kafka], peer_address.as_deref());
     background.spawn(gateway.clone().record_addresses(node.clone(), own));

@@ -82,6 +82,16 @@ impl ApiSetup {
         }
     }
 
+    /// The warning for an etcd API whose keyspace has several shards, given the number of a keyspace's shards.
+    pub fn shards_warning(&self, shards_of: impl FnOnce(&str) -> Option<u32>) -> Option<String> {
+        let keyspace = &self.etcd_keyspace;
+        let shards = shards_of(keyspace).filter(|shards| self.has_etcd && *shards > 1)?;
+        Some(format!(
+            "the etcd API serves keyspace {keyspace}, whose {shards} shards each count their own revisions, so its \
+             clients see revisions go backwards; set `etcd_keyspace` to a keyspace with one shard"
+        ))
+    }
+
     /// The warnings as far as a data directory shows its users without being opened.
     pub fn warnings_before_start(&self, data_dir: &Path) -> Vec<String> {
         let proof = StoredProof::load(data_dir).unwrap_or_default();

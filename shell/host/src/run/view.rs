@@ -37,6 +37,11 @@ impl NodeView {
         self.contracts.borrow().contracts.clone()
     }
 
+    /// Waits until the contracts may have changed. Returns false once the node has stopped.
+    pub async fn contracts_changed(&mut self) -> bool {
+        self.contracts.changed().await.is_ok()
+    }
+
     /// The cluster's version in this node's replica of the catalog. Requests may use formats up to it.
     pub fn cluster_version(&self) -> u32 {
         self.contracts.borrow().cluster_version

@@ -30,6 +30,11 @@ impl ServerConfig {
         }
     }
 
+    /// The warning for an etcd API whose keyspace had several shards when the node last ran.
+    pub fn shards_warning(&self) -> Option<String> {
+        self.api_setup().shards_warning(|keyspace| crate::shard_counts::recorded(&self.data_dir, keyspace))
+    }
+
     /// A sentence for each API that leaves open what another API protects. There are none if the node's data directory
     /// shows that access control is enforced.
     pub fn access_warnings(&self) -> Vec<String> {
