@@ -12,7 +12,7 @@ use std::{
 
 use axum::{
     extract::{MatchedPath, Request},
-    http::{HeaderName, StatusCode, request::Parts},
+    http::{HeaderName, Method, StatusCode, header::ACCEPT_ENCODING, request::Parts},
     response::{IntoResponse, Response},
     routing::Route,
 };
@@ -21,14 +21,15 @@ use tower::{Service, ServiceExt};
 use tracing::{Instrument, Span};
 
 use super::{
-    HttpApi, HttpProblem, RequestState, login, options,
+    HttpApi, HttpProblem, RequestState, compression, login, options,
     trace::{self, Trace},
 };
 
 /// Header with the zone of the responding node, for clients that prefer nodes nearby.
 const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
 
-/// A route that rejects requests which web browsers send on behalf of other sites, and logs the others in.
+/// A route that rejects requests which web browsers send on behalf of other sites, and logs the others in. It also
+/// compresses responses, since the requests inside a batch do not pass it.
 #[derive(Clone)]
 pub(super) struct GuardedRoute(pub Route, pub Arc<HttpApi>);
 
@@ -45,10 +46,15 @@ impl Service<Request> for GuardedRoute {
         let GuardedRoute(route, api) = self.clone();
         Box::pin(async move {
             let (mut head, body) = request.into_parts();
-            match admit(&api, &mut head).await {
-                Ok(()) => route.oneshot(Request::from_parts(head, body)).await,
-                Err(problem) => Ok(problem.into_response()),
+            if let Err(problem) = admit(&api, &mut head).await {
+                return Ok(problem.into_response());
             }
+            let accepted = head.headers.remove(ACCEPT_ENCODING).filter(|_| head.method != Method::HEAD);
+            let response = route.oneshot(Request::from_parts(head, body)).await?;
+            if !compression::is_large(&response) {
+                return Ok(response);
+            }
+            Ok(Box::pin(compression::compress(response, accepted)).await)
         })
     }
 }

@@ -16,6 +16,7 @@ mod backup;
 mod batch;
 mod body;
 mod cluster;
+mod compression;
 mod conditions;
 mod conflicts;
 mod console;
