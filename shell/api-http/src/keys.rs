@@ -39,7 +39,7 @@ const LEASE: Parameter = Parameter::query(
 
 const IF_CHANGED: Parameter = Parameter::header(
     "If-None-Match",
-    || any_or(&format!("^{ENTITY_TAG}(, *{ENTITY_TAG})*$")),
+    || any_or(&format!("{ENTITY_TAG}(, *{ENTITY_TAG})*")),
     "With a list of revisions, the response is 304 if the key's current revision is in the list. With `*`, the \
      response is 304 if the key exists.",
 );

@@ -272,7 +272,7 @@ fn read_value(value: Option<&OsStr>, file: Option<&Path>) -> Result<Bytes, Failu
     // One byte above the limit is sufficient, since the cluster rejects the value.
     let most = VALUE_BYTES_MAX as u64 + 1;
     match (value, file) {
-        (_, Some(path)) => {
+        (_, Some(path)) if path.as_os_str() != "-" => {
             let read = fs::File::open(path).and_then(|file| file.take(most).read_to_end(&mut bytes));
             read.map_err(|error| {
                 Failure::error(format!("cannot read {}: {error}", path.display()))
@@ -280,8 +280,8 @@ fn read_value(value: Option<&OsStr>, file: Option<&Path>) -> Result<Bytes, Failu
             })?;
         }
         (Some(value), None) if value != "-" => bytes.extend_from_slice(value.as_bytes()),
-        (value, None) => {
-            if value.is_none() && io::stdin().is_terminal() {
+        _ => {
+            if value.is_none() && file.is_none() && io::stdin().is_terminal() {
                 return Err(Failure::usage("no value").next("write `quorate put KEY VALUE`, or --file FILE"));
             }
             io::stdin().lock().take(most).read_to_end(&mut bytes)?;

@@ -277,13 +277,11 @@ fn read_word(text: &str) -> Result<Read, String> {
             let canonical = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
             if canonical { digits.parse::<u64>().ok()?.checked_mul(unit_ms) } else { None }
         };
-        let ms = match (bound.strip_suffix("ms"), bound.strip_suffix('s')) {
-            (Some(digits), _) => milliseconds(digits, 1),
-            (None, Some(digits)) => milliseconds(digits, 1_000),
-            (None, None) => None,
-        };
+        let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
+        let ms =
+            units.into_iter().find_map(|(unit, unit_ms)| milliseconds(bound.strip_suffix(unit)?, unit_ms));
         return ms.map(Read::Bounded).ok_or_else(|| {
-            format!("read cannot be {text:?}: a bound is a whole number of s or ms, as in bounded(5s)")
+            format!("read cannot be {text:?}: a bound is a whole number of ms, s, m or h, as in bounded(5s)")
         });
     }
     Err(format!("read cannot be {text:?}{}; it is one of {}", nearest(text, &READS), READS.join(", ")))

@@ -90,9 +90,9 @@ pub(crate) fn words<T: Copy>(all: &[T], name: fn(T) -> &'static str) -> Value {
     json!({"enum": all.iter().copied().map(name).collect::<Vec<_>>()})
 }
 
-/// Schema of `*`, or of text that matches the pattern.
+/// Schema of `*`, or of text that matches the pattern as a whole. Generated clients cannot send an `anyOf` as a header.
 pub(crate) fn any_or(pattern: &str) -> Value {
-    json!({"anyOf": [{"enum": ["*"]}, {"type": "string", "pattern": pattern}]})
+    json!({"type": "string", "pattern": format!("^([*]|{pattern})$")})
 }
 
 fn short_name() -> Value {
@@ -100,7 +100,8 @@ fn short_name() -> Value {
 }
 
 /// Pattern of a consistency level. A bound is between 1 ms and 1 hour.
-const READ_PATTERN: &str = "^(strong|causal|eventual|bounded\\(([1-9][0-9]{0,2}s|[1-9][0-9]{0,5}ms)\\))$";
+const READ_PATTERN: &str =
+    "^(strong|causal|eventual|bounded\\(([1-9][0-9]{0,2}s|[1-9][0-9]{0,5}ms|([1-9]|[1-5][0-9]|60)m|1h)\\))$";
 const FENCE_PATTERN: &str = "^[A-Za-z0-9._~/-]{1,100}:([1-9][0-9]{0,17}|etcd-([2-9]|[1-9][0-9]{1,17}))$";
 const SESSION_PATTERN: &str = "^([1-9][0-9]{0,9}:[1-9][0-9]{0,9})?(@[1-9][0-9]{0,12}\\.[0-5][0-9]{4})?$";
 
@@ -220,7 +221,7 @@ pub(crate) const SESSION: Parameter = Parameter::header(
 
 pub(crate) const IF_MATCH: Parameter = Parameter::header(
     "If-Match",
-    || any_or("^\"[1-9][0-9]{0,17}\"$"),
+    || any_or("\"[1-9][0-9]{0,17}\""),
     "With `*`, the write is applied only if the key exists. With a revision such as `\"7\"`, the write is applied \
      only if the key is at that revision. This header cannot be combined with `If-None-Match`.",
 );

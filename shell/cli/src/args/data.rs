@@ -53,7 +53,7 @@ pub struct Put {
     /// The value; with `-` or nothing it is read from standard input
     #[arg(conflicts_with = "file", allow_negative_numbers = true)]
     pub value: Option<OsString>,
-    /// Read the value from this file
+    /// Read the value from this file; `-` is standard input
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
     /// Write only if the key's modification revision is this

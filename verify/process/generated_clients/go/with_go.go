@@ -15,7 +15,6 @@ import (
 func main() {
 	config := quorate.NewConfiguration()
 	config.Servers = quorate.ServerConfigurations{{URL: os.Args[1]}}
-	config.AddDefaultHeader("Quorate-Fence", os.Args[3])
 	api := quorate.NewAPIClient(config).DefaultAPI
 	revision, err := strconv.ParseInt(os.Args[2], 10, 64)
 	if err != nil {
@@ -24,14 +23,15 @@ func main() {
 
 	balance, paid, amount := "balance", "paid", "30"
 	unchanged := quorate.TxnCompareAnyOf{Key: &balance, Target: "mod_revision", Result: "equal", Value: revision}
+	covered := quorate.TxnCompareAnyOf10{Key: &balance, Target: "number", Result: "greater", Value: 29}
 	payment := quorate.Txn{
-		Compares: []quorate.TxnCompare{{TxnCompareAnyOf: &unchanged}},
+		Compares: []quorate.TxnCompare{{TxnCompareAnyOf: &unchanged}, {TxnCompareAnyOf10: &covered}},
 		Then: []quorate.TxnOp{
 			{TxnOpOneOf1: quorate.NewTxnOpOneOf1(quorate.TxnOpOneOf1Increment{Key: &balance, By: -30})},
 			{TxnOpOneOf: quorate.NewTxnOpOneOf(quorate.TxnOpOneOfPut{Key: &paid, Value: &amount})},
 		},
 	}
-	request := api.RunTransaction(context.Background(), "default").Txn(payment)
+	request := api.RunTransaction(context.Background(), "default").QuorateFence(os.Args[3]).Txn(payment)
 	done, _, err := request.IdempotencyKey("order-17").Execute()
 
 	var rejected *quorate.GenericOpenAPIError
