@@ -264,9 +264,9 @@ pub(crate) fn no_space_for_key(node: NodeId) -> Problem {
     Problem::not_applied(
         ErrorCode::NoSpace,
         format!(
-            "node {node} has no disk space to remember the idempotency key of a request that removes nothing"
+            "node {node} has no disk space to remember the idempotency key of a request that frees so little"
         ),
-        "delete data that exists, send the request without an idempotency key, or lower the keyspace's idempotency_ttl_s",
+        "delete more at once, send the request without an idempotency key, or lower the keyspace's idempotency_ttl_s",
     )
 }
 

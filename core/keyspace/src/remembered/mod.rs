@@ -24,7 +24,7 @@ use crate::{
     codec::{encode_command, encode_outcome},
     command::{Command, Outcome},
     entry::{IdempotencyKey, IdempotencyTerms},
-    lease::LeaseOutcome,
+    lease::{LeaseOutcome, lock_changes},
     records,
 };
 pub use expiry::{AutomaticRetention, ExpiryEntry, Retention};
@@ -37,6 +37,11 @@ pub use summary::Summary;
 /// Most keys that a command forgets. It is more than the one key that the command adds, so expiry keeps up with any rate
 /// of writes. It decides the effect of stored entries, and so never changes.
 const FORGOTTEN_MAX: usize = 4;
+
+/// Approximate disk space of an idempotency key.
+pub const KEY_DISK_BYTES: u64 = 512;
+/// Approximate disk space of a row besides its key and value.
+const ROW_DISK_BYTES: u64 = 64;
 
 /// Access to one group's idempotency keys while an entry is applied.
 pub(crate) struct IdempotencyTable<'a> {
@@ -157,11 +162,12 @@ impl<'a> IdempotencyTable<'a> {
     }
 }
 
-/// Whether a delete, a transaction or a command on leases has a new key, and would change nothing else in these rows.
+/// Whether a delete, a transaction or a command on leases has a new key, and would free less space than the key takes.
+/// Commands that end a lease or release a lock are exempt, since other clients wait for them.
 ///
 /// # Errors
 /// If the rows cannot be read.
-pub fn only_adds_key(
+pub fn key_outweighs_removal(
     rows: &dyn ReadRows,
     group: GroupId,
     key: &IdempotencyKey,
@@ -176,7 +182,12 @@ pub fn only_adds_key(
     let mut trial = pending.over(rows);
     let position = LogPosition { index: before.applied_index + 1, term: before.applied_term };
     apply(&mut trial, group, position, &encode_command(command))?;
-    Ok(trial.state(group).state_hash == before.state_hash)
+    let after = trial.state(group);
+    if matches!(command, Command::Lease(_)) || lock_changes(&trial, group)? != lock_changes(rows, group)? {
+        return Ok(after.state_hash == before.state_hash);
+    }
+    let size = |state: GroupState| state.bytes + state.keys * ROW_DISK_BYTES;
+    Ok(size(before) < size(after) + KEY_DISK_BYTES)
 }
 
 /// Whether an outcome is final. After any other, the client may repeat the request once there is space, or once it has

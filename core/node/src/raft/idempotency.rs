@@ -3,7 +3,9 @@
 
 use keyspace::{
     Command, IdempotencyKey, IdempotencyTerms,
-    remembered::{AutomaticRetention, ExpiryEntry, Retention, Summary, only_adds_key},
+    remembered::{
+        AutomaticRetention, ExpiryEntry, KEY_DISK_BYTES, Retention, Summary, key_outweighs_removal,
+    },
 };
 use storage::StoreError;
 use types::{ClusterVersion, Contract, Feature, Limits, Problem, limits::AUTOMATIC_KEY_TTL_MS};
@@ -19,7 +21,7 @@ const RECORD_EVERY_MS_MAX: u64 = 300_000;
 const RECORDS_PER_TTL: u64 = 8;
 /// Spare disk space that a keyspace of an earlier release leaves for each of its keys. A key takes about as much, so
 /// the keys stop growing at about half of the space.
-const SPARE_BYTES_PER_KEY: u64 = 512;
+const SPARE_BYTES_PER_KEY: u64 = KEY_DISK_BYTES;
 
 /// A leader's timers for its group's idempotency keys.
 #[derive(Debug, Default)]
@@ -88,8 +90,8 @@ impl Group {
         IdempotencyTerms { key: key.clone(), elapsed_ms, retention: self.key_retention(context) }
     }
 
-    /// Refuses a delete that removes nothing under a new key, while commits need a disk's reserve. The number of such
-    /// deletes has no bound, so their keys would use up the space that expiry and compaction need.
+    /// Refuses a delete that frees less than its new key takes, while commits need a disk's reserve. The keys of such
+    /// deletes would use up the space that expiry and compaction need.
     pub(super) fn refuse_key_for_space(
         &self,
         context: &EngineContext<'_>,
@@ -102,7 +104,7 @@ impl Group {
         let node = context.node_on_reserve(self.raft.members())?;
         // A read error stops the node when it applies the entry.
         let is_refused = self.key_retention(context).keys_max == u64::MAX
-            && only_adds_key(context.store, self.id(), key, command) == Ok(true);
+            && key_outweighs_removal(context.store, self.id(), key, command) == Ok(true);
         is_refused.then(|| problems::no_space_for_key(node))
     }
 

@@ -306,6 +306,9 @@ fn full_disks_take_keys_only_for_removals_and_forget_none() {
         let mut cluster = Cluster::new(nodes, limits);
         let leader = cluster.elect();
         assert!(outlasts(&mut cluster, leader, "default", "a", 10));
+        for (key, bytes) in [("k", 512), ("tiny", 1)] {
+            cluster.call(leader, crate::cluster::put(key, &"v".repeat(bytes))).expect("there is space");
+        }
         for node in (0..nodes).map(NodeId).filter(|node| nodes == 1 || *node != leader) {
             cluster.disk_free(node, limits.disk_free_bytes_min / 2 - 1);
         }
@@ -315,7 +318,8 @@ fn full_disks_take_keys_only_for_removals_and_forget_none() {
             let reply = cluster.call(leader, under("d", &delete)).expect("it frees space");
             assert_eq!(reply.receipt.deduplicated, is_retry);
         }
-        for op in [once("b", "k", "v"), under("c", &delete)] {
+        let tiny = Command::Delete { key: b"tiny".into(), expect: Expect::Anything };
+        for op in [once("b", "k", "v"), under("c", &delete), under("e", &tiny)] {
             assert_eq!(cluster.call(leader, op).expect_err("its key needs space").code, ErrorCode::NoSpace);
         }
         cluster.call(leader, Op::Command(delete)).expect("it has no key");
