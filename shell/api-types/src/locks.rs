@@ -64,7 +64,7 @@ pub struct LockState {
     pub name: String,
     /// The client that holds the lock or leads the election; null if there is none.
     pub holder: Option<LockHolder>,
-    /// Number of waiting clients.
+    /// Number of waiting clients. The maximum stands for that many or more.
     #[schemars(range(max = LOCK_QUEUE_COUNT_MAX))]
     pub waiters: u64,
     /// The consistency and durability guarantees that apply to this response.

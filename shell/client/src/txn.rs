@@ -116,7 +116,7 @@ pub fn get(key: impl AsRef<[u8]>) -> Operation {
     Operation(TxnOp::Get(TxnGet { key: None, key_base64: encoded(key) }))
 }
 
-/// Reads the keys with this prefix, up to 1000.
+/// Reads the keys with this prefix, up to 1000. [`Transacted::is_truncated`] says whether there are more.
 pub fn list(prefix: impl AsRef<[u8]>) -> Operation {
     Operation(TxnOp::Range(TxnRange { prefix_base64: encoded(prefix), ..TxnRange::default() }))
 }
@@ -175,6 +175,7 @@ pub(crate) fn document(
 
 /// Result of a transaction.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(try_from = "TransactedBody")]
 #[non_exhaustive]
 pub struct Transacted {
     /// Whether the conditions held, so that `then` ran instead of `otherwise`.
@@ -182,10 +183,35 @@ pub struct Transacted {
     /// The revision of its changes, or of its reads.
     pub revision: u64,
     /// Results of the branch that ran, one for each operation, in order.
-    #[serde(rename = "responses")]
     pub done: Vec<Done>,
+    /// Whether a [`list`], at any level, has more keys than it returned.
+    pub is_truncated: bool,
     /// Guarantees of the response.
     pub receipt: Receipt,
+}
+
+#[derive(Deserialize)]
+struct TransactedBody {
+    succeeded: bool,
+    revision: u64,
+    responses: Value,
+    receipt: Receipt,
+}
+
+impl TryFrom<TransactedBody> for Transacted {
+    type Error = serde_json::Error;
+
+    fn try_from(body: TransactedBody) -> Result<Transacted, serde_json::Error> {
+        let TransactedBody { succeeded, revision, responses, receipt } = body;
+        let (done, is_truncated) = (Vec::deserialize(&responses)?, is_truncated(&responses));
+        Ok(Transacted { succeeded, revision, done, is_truncated, receipt })
+    }
+}
+
+fn is_truncated(responses: &Value) -> bool {
+    let has_more =
+        |done: &Value| done["range"]["next_base64"].is_string() || is_truncated(&done["txn"]["responses"]);
+    responses.as_array().is_some_and(|responses| responses.iter().any(has_more))
 }
 
 /// Result of one operation.

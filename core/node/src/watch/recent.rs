@@ -58,8 +58,11 @@ impl RecentRevisions {
             events_max: PAGE_EVENTS_MAX,
             bytes_max: WATCH_RECENT_BYTES_MAX,
         };
+        // A revision beyond the limit of previous versions is not shared, since a watch of fewer keys gets more of them.
+        let is_whole =
+            |one: &Revision| one.events.iter().all(|event| event.prev.is_some() || event.prev_revision == 0);
         match history::events(rows, group, self.next, wanted)? {
-            Events::Page { revisions, next } if next > revision => {
+            Events::Page { revisions, next } if next > revision && revisions.iter().all(is_whole) => {
                 self.next = next;
                 for revision in revisions {
                     self.bytes += revision.bytes;

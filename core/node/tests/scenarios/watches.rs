@@ -436,3 +436,19 @@ fn a_snapshot_brings_the_history_and_watches_continue() {
     let received: Vec<u64> = cluster.changes(lagging, 1).into_iter().map(|(revision, _)| revision).collect();
     assert_eq!(received, (1..=201).collect::<Vec<_>>());
 }
+
+#[test]
+fn large_values_outside_a_range_cost_its_watch_no_previous_version() {
+    let mut cluster = Cluster::new(1, Limits::default());
+    let node = cluster.elect();
+    for key in ["a", "b"] {
+        cluster.call(node, put(key, &"v".repeat(1_100_000))).unwrap();
+    }
+    cluster.watch(node, 1, of_prefix("b", None));
+    let then = vec![TxnOp::put("a", "short"), TxnOp::put("b", "short")];
+    cluster.call(node, Op::Command(Command::Txn(Txn { then, ..Txn::default() }))).unwrap();
+    cluster.run_ms(200);
+    let has_prev =
+        |event: &WatchEvent| matches!(event, WatchEvent::Changed(one) if one.events[0].prev.is_some());
+    assert!(cluster.received(node, 1).iter().any(has_prev));
+}

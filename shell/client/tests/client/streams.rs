@@ -26,6 +26,7 @@ async fn streams_keep_order_and_delivery() {
         effects_happen_once(&shop).await;
         a_recreated_stream_rejects_an_old_batch(&shop).await;
         limits_shorten_responses(&shop).await;
+        a_transaction_reports_a_truncated_list(&shop).await;
         a_reader_follows_many_and_new_partitions(&shop).await;
         a_failover_neither_loses_nor_repeats(nodes).await;
     };
@@ -109,6 +110,16 @@ async fn a_recreated_stream_rejects_an_old_batch(shop: &Keyspace) {
     assert!(group.transact(&new, refund()).await.unwrap().succeeded);
     for (least, holds) in [(4, true), (30, true), (31, false), (100, false)] {
         assert_eq!(shop.transact([txn::at_least("refunded", least)], [], []).await.unwrap().succeeded, holds);
+    }
+}
+
+async fn a_transaction_reports_a_truncated_list(shop: &Keyspace) {
+    for hundred in 0..11 {
+        shop.transact([], (0..100).map(|key| txn::put(format!("many/{hundred}/{key}"), "")), [])
+            .await
+            .unwrap();
+        let listed = shop.transact([], [txn::nested([], [txn::list("many/")], [])], []).await.unwrap();
+        assert_eq!(listed.is_truncated, hundred == 10);
     }
 }
 

@@ -337,9 +337,10 @@ impl Clearance {
 
 /// The permissions and scripts of a request, as the resource of its audit record.
 fn used_by(request: &Request) -> String {
-    let mut text = text_of(&needs::collect(request, AUDITED_NEEDS_MAX));
+    let mut text = text_of(&needs::collect(request, AUDITED_NEEDS_MAX + 1));
     let scripts = scripts_of(&request.op).iter().take(AUDITED_NEEDS_MAX);
     text.extend(scripts.map(|script| format!("; script {}", script.sha.escape_ascii())));
+    text.extend((scripts_of(&request.op).len() > AUDITED_NEEDS_MAX).then_some("; and more scripts"));
     text
 }
 

@@ -360,7 +360,8 @@ fn first_missing(rights: &Rights, needs: &[Need<'_>]) -> Option<Need<'static>> {
 
 /// Permissions, as the resource of an audit record.
 fn text_of(needs: &[Need<'_>]) -> String {
-    needs.iter().take(AUDITED_NEEDS_MAX).map(Need::to_string).collect::<Vec<_>>().join("; ")
+    let more = (needs.len() > AUDITED_NEEDS_MAX).then(|| "and more".to_owned());
+    needs.iter().take(AUDITED_NEEDS_MAX).map(Need::to_string).chain(more).collect::<Vec<_>>().join("; ")
 }
 
 fn is_audited(rights: &Rights, is_write: bool) -> bool {
