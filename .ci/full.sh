@@ -126,6 +126,7 @@ step_operations() {
 step examples "the examples, while nodes are killed" quorate python-client pytest npm redis-server
 step_examples() {
     python_tests ../../examples
+    "$venv/python" examples/payments/load.py --under-fire "$quorate" --other-writes 1000000
 }
 
 step etcd "etcdctl 3.5, etcd's client libraries, migration" \

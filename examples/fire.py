@@ -14,6 +14,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
 from quorate import Client, QuorateError
@@ -28,9 +29,9 @@ from servers import Servers
 DEV = [f"http://127.0.0.1:{port}" for port in (7400, 7401, 7402)]
 
 
-def options(about: str, broken: str, broken_help: str) -> argparse.Namespace:
+def options(about: str, broken: str, broken_help: str, *more: argparse.ArgumentParser) -> argparse.Namespace:
     """The arguments of a load. `broken` leaves out what the example is about, to see that the check notices."""
-    parser = argparse.ArgumentParser(description=about)
+    parser = argparse.ArgumentParser(description=about, parents=more)
     parser.add_argument("--seconds", type=float, default=10.0, help="how long it works [10]")
     parser.add_argument("--clients", type=int, default=4, help="how many work at once [4]")
     parser.add_argument("--endpoints", default=",".join(DEV), help="nodes of a running cluster [those of quorate dev]")
@@ -42,14 +43,14 @@ def options(about: str, broken: str, broken_help: str) -> argparse.Namespace:
 
 
 @contextlib.contextmanager
-def nodes(given: argparse.Namespace) -> Iterator[list[str]]:
-    """The nodes to work on."""
+def nodes(given: argparse.Namespace, kills: Counter[str] | None = None) -> Iterator[list[str]]:
+    """The nodes to work on. `kills` counts the killed nodes under "leader" and "follower"."""
     if not given.under_fire:
         yield given.endpoints.split(",")
         return
     binary = str(pathlib.Path(given.under_fire).resolve())
     with tempfile.TemporaryDirectory() as folder, Cluster(binary, f"{folder}/data", given.nodes).start() as cluster:
-        ended, kills = threading.Event(), [0]
+        ended, kills = threading.Event(), Counter() if kills is None else kills
         killer = threading.Thread(target=_kill, args=(cluster, random.Random(given.seed), ended, kills))
         killer.start()
         try:
@@ -57,16 +58,17 @@ def nodes(given: argparse.Namespace) -> Iterator[list[str]]:
         finally:
             ended.set()
             killer.join()
-        print(f"nodes killed: {kills[0]}")
+        print(f"nodes killed: {kills.total()}, leaders among them: {kills['leader']}")
 
 
-def _kill(cluster: Cluster, dice: random.Random, ended: threading.Event, kills: list[int]) -> None:
+def _kill(cluster: Cluster, dice: random.Random, ended: threading.Event, kills: Counter[str]) -> None:
     """The leader or any node, one at a time: the others are a majority."""
     while not ended.wait(dice.uniform(0.3, 1.5)):
         if all(cluster.is_ready(node) for node in range(cluster.nodes)):
             leader = cluster.leader()
-            cluster.kill(int(leader) if leader and dice.random() < 0.5 else dice.randrange(cluster.nodes))
-            kills[0] += 1
+            node = int(leader) if leader and dice.random() < 0.5 else dice.randrange(cluster.nodes)
+            cluster.kill(node)
+            kills["leader" if str(node) == leader else "follower"] += 1
     cluster.wait_ready(range(cluster.nodes))
 
 

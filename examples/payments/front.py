@@ -15,16 +15,19 @@ from quorate import Client, IdempotencyKeyReusedError, Keyspace, QuorateError, t
 
 
 def charge(bank: Keyspace, order: str, account: str, amount: int) -> tuple[dict[str, Any], bool]:
-    """Takes the money once. A repeated order returns the first response and True.
+    """Takes the money once, if the balance covers it. A repeated order returns the first response and True.
 
-    The account, the count and the memory of the order change in one step: there is no moment at which one is there
-    without the others, and nothing to clean up after a crash.
+    The check, both balances and the memory of the order are one step, so a crash leaves nothing to clean up.
     """
+    funds = f"account/{account}"
     done = bank.transact(
-        then=[txn.increment(f"account/{account}", amount), txn.increment(f"charged/{order}")],
+        when=[txn.at_least(funds, amount)],
+        then=[txn.increment(funds, -amount), txn.increment("revenue", amount)],
         idempotency_key=order,
     )
-    told = {"order": order, "account": account, "amount": amount, "owes": done.answers[0].number}
+    told = {"order": order, "account": account, "amount": amount, "paid": done.succeeded}
+    if done.succeeded:
+        told["balance"] = done.answers[0].number
     return told, done.receipt.deduplicated
 
 
@@ -59,6 +62,8 @@ class Charges(BaseHTTPRequestHandler):
             account, amount = str(said["account"]), int(said["amount"])
         except (ValueError, KeyError, TypeError):
             return self.answer(400, {"error": 'the body is {"account": "ann", "amount": 5}'})
+        if not 0 < amount < 1 << 63:
+            return self.answer(400, {"error": "the amount must be positive, and fit 63 bits"})
         if self.path != "/charges" or not order:
             return self.answer(400, {"error": "POST /charges, with an Idempotency-Key of your order"})
         try:
@@ -68,7 +73,7 @@ class Charges(BaseHTTPRequestHandler):
         except QuorateError as error:
             # Not even `unknown` is a problem: the shopper sends the same order again.
             return self.answer(503, {"error": str(error), "charged": error.applied}, {"Retry-After": "1"})
-        return self.answer(201, told, {"Idempotent-Replayed": str(again).lower()})
+        return self.answer(201 if told["paid"] else 402, told, {"Idempotent-Replayed": str(again).lower()})
 
     def answer(self, status: int, said: dict[str, Any], headers: dict[str, str] | None = None) -> None:
         """As JSON."""
