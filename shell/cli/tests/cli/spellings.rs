@@ -72,6 +72,9 @@ async fn files_as_editors_save_them(cluster: &Cluster) {
 async fn bytes_stay_bytes(cluster: &Cluster) {
     cluster.write("file", "\u{feff}10%\r20%\r\nend\n");
     cluster.run(0, "put raw --file file").await;
+    let input = fs::File::open(cluster.path("file")).unwrap();
+    assert!(cluster.binary("put piped --file -").stdin(input).output().await.unwrap().status.success());
+    assert_eq!(cluster.run(0, "get piped").await, cluster.run(0, "get raw").await);
     assert_eq!(cluster.run(0, "get raw").await, "\u{feff}10%\r20%\r\nend\n");
     assert!(cluster.run(0, "stream put lines --file file").await.contains("line 1 has a CR inside"));
     assert_eq!(cluster.run(0, "stream read lines --from 8 --values").await, "10%\r20%\nend\n");
