@@ -53,7 +53,10 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
             Ok(QueryAnswer::Stream { revision, result: stream::answer(rows, group, query)? })
         }
         Query::At { revision, query } => history::at(rows, group, *revision, query),
-        Query::Rewind(query) => rewind::answer(rows, group, query),
+        Query::Rewind(query) => {
+            let stamp = crate::clock::stamp(rows, group)?;
+            rewind::answer(rows, group, query, stamp.map_or(0, |stamp| stamp.now_ms))
+        }
         Query::Lease(query) => Ok(QueryAnswer::Lease(lease::answer(rows, group, query)?)),
     }
 }

@@ -96,6 +96,7 @@ impl Command {
             Command::Restore { restore: crate::Restore::Pages(_) | crate::Restore::Keys(_), .. }
             | Command::ReclaimPages { .. } => Feature::Pages,
             Command::CompactBefore { .. } => Feature::CompactBefore,
+            Command::Rewind(rewind) if rewind.restores_deadlines => Feature::RewindDeadlines,
             Command::Rewind(_) => Feature::Rewind,
             Command::Restore { restore: crate::Restore::Begin { replaces: true, .. }, .. } => {
                 Feature::IdempotencyTime
@@ -120,6 +121,9 @@ impl Query {
             Query::Txn(txn) if txn.compares_numbers() => Feature::NumberCompares.since(),
             Query::Txn(txn) if txn.is_deep() => Feature::DeepTransactions.since(),
             Query::Count { limit: COUNT_UNLIMITED, .. } => Feature::UnlimitedCounts.since(),
+            Query::Rewind(crate::rewind::RewindQuery::Differences { restores_deadlines: true, .. }) => {
+                Feature::RewindDeadlines.since()
+            }
             Query::Rewind(_) => Feature::Rewind.since(),
             Query::At { query, .. } => query.cluster_version(),
             Query::Stream(query) => query.cluster_version(),

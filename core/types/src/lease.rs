@@ -11,6 +11,13 @@ pub const CHOSEN_LEASES_END: u64 = 1 << 62;
 /// migrated from etcd can be anywhere below it.
 pub const LEASE_ID_MAX: u64 = i64::MAX as u64;
 
+/// First bits of the leases that the Redis API grants as expiries. They end with their key.
+pub const EXPIRY_PREFIX: u64 = 0x3ed16;
+/// First bits of such leases from before cluster version 2. The Redis API revokes them after it has deleted their key.
+pub const OLD_EXPIRY_PREFIX: u64 = 0x3ed15;
+/// Number of the remaining, random bits.
+pub const EXPIRY_BITS: u32 = 44;
+
 /// Id of a lease in a keyspace. Never 0. Its text form is hexadecimal, as in the keys of locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub u64);

@@ -108,6 +108,8 @@ features! {
         else "a transaction cannot tell a recreated stream from the original";
     9 IdempotencyTime: "idempotency keys that last their time at any rate of writes",
         else "a shard remembers 100,000 keys, and a restore keeps the keys of the writes that it removes";
+    9 RewindDeadlines: "rewinds that bring back the expiries of Redis keys",
+        else "a rewind skips a key whose expiry has changed, and exits with code 1";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

@@ -21,7 +21,7 @@ use quorate_api::{
 };
 use tokio::time::Instant;
 use types::{
-    Receipt,
+    ClusterVersion, Feature, Receipt,
     contract::Read,
     limits::{KEY_BYTES_MAX, RANGE_BYTES_MAX},
 };
@@ -70,7 +70,7 @@ pub(super) fn routes() -> Vec<Route> {
             .body(Content::json::<RewindRequest>(""))
             .response(200, Content::json::<Rewound>("Each of the first keys was rewound or skipped."))
             .errors(WRITE_ERRORS)
-            .errors(&[410]),
+            .errors(&[409, 410]),
     ]
 }
 
@@ -102,8 +102,10 @@ async fn differences(state: RequestState, uri: Uri, headers: HeaderMap) -> Resul
     let (shard, to, from) = (query.shard()?, required(&mut query, "to")?, query.known("from")?);
     let range = list::range(&mut query)?;
     query.end("to, from, shard, prefix, start, end, cursor")?;
+    let restores_deadlines = state.node()?.cluster_version().has(Feature::RewindDeadlines);
     let (answer, receipt) =
-        ask(&state, &uri, &headers, RewindQuery::Differences { shard, to, from, range }).await?;
+        ask(&state, &uri, &headers, RewindQuery::Differences { shard, to, from, range, restores_deadlines })
+            .await?;
     let RewindAnswer::Differences(page) = answer else { return Err(unexpected().into()) };
     let summary =
         |rewind::ValueSummary { value_bytes, value }| ValueSummary { value_bytes, value: value.map(Text) };
@@ -114,6 +116,7 @@ async fn differences(state: RequestState, uri: Uri, headers: HeaderMap) -> Resul
         lease_ended: item.is_lease_ended,
         reserved: item.is_reserved,
         paged: item.is_paged,
+        expiry_lost: item.is_expiry_lost,
     });
     let (from, items, next) = (page.from, items.collect(), page.next.map(|key| list::hex(&key)));
     Ok(receipt::ok(&receipt, |receipt| KeyDifferences { from, items, next, receipt }))
@@ -135,7 +138,15 @@ async fn write(
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
     let RewindRequest { shard, to, from, drop_leases, keys } = txn::parse_object(&document.bytes)?;
     let keys = keys.into_iter().map(|key| key.0).collect();
-    let op = Op::Command(Command::Rewind(Rewind { shard, to, from, drops_leases: drop_leases, keys }));
+    let restores_deadlines = node.cluster_version().has(Feature::RewindDeadlines);
+    let op = Op::Command(Command::Rewind(Rewind {
+        shard,
+        to,
+        from,
+        drops_leases: drop_leases,
+        keys,
+        restores_deadlines,
+    }));
     let time_limit = deadline.saturating_duration_since(Instant::now());
     let request = Request { keyspace, op, options };
     let Reply { body, receipt } = node.request_with_room(request, document.bytes.len(), time_limit).await?;

@@ -55,12 +55,15 @@ pub struct KeyDifference {
     pub earlier: Option<ValueSummary>,
     /// The value at the later revision; null if the key did not exist.
     pub later: Option<ValueSummary>,
-    /// Whether the earlier version was bound to a lease that has ended, or had a Redis expiry that the key has lost.
+    /// Whether the earlier version was bound to a lease that has ended, or had a Redis expiry that has passed or is lost.
     pub lease_ended: bool,
     /// Whether nodes hold reservations of the counter, so that a rewind skips it.
     pub reserved: bool,
     /// Whether either version is a Redis collection with pages, so that a rewind skips the key.
     pub paged: bool,
+    /// Whether `lease_ended` stands for a Redis expiry that cannot be brought back, and may not have passed.
+    #[serde(default)]
+    pub expiry_lost: bool,
 }
 
 /// The length of a stored value, with its bytes if it is short.

@@ -59,6 +59,11 @@ impl RecordTrace {
         self.0 & 1 == 1
     }
 
+    /// The deadline on the shard's clock.
+    pub fn deadline_ms(self) -> Option<u64> {
+        (self.0 >> 1).checked_sub(1)
+    }
+
     pub fn has_deadline(self) -> bool {
         self.0 > 1
     }

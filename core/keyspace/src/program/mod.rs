@@ -17,7 +17,7 @@ pub use rows::{
     visit_records,
 };
 pub(crate) use run::run;
-pub(crate) use writer::{KeptParts, drop_records, keep_record, reclaim};
+pub(crate) use writer::{KeptParts, drop_records, keep_record, reclaim, set_deadline};
 
 use bytes::Bytes;
 use types::{LeaseId, NodeId};

@@ -4,7 +4,7 @@ use storage::{GroupState, RowMeta, StoreError, WriteRows};
 use types::GroupId;
 
 use super::rows::{dropped_at, dropped_key, expiry_key, key_of_record, page_key, page_of_key, totals_key};
-use super::{KeyRecord, PageId, Totals, record, totals};
+use super::{Deadline, KeyRecord, PageId, Totals, record, totals};
 use crate::{command::Outcome, records};
 
 /// Bytes of pages after which an entry removes no further page. It is part of the entry's effect.
@@ -126,6 +126,20 @@ pub(crate) fn keep_record(
     }
     let mut writer = Writer::new(rows, group, state)?;
     writer.keep(key, old, kept)?;
+    writer.finish()
+}
+
+/// Gives a key without pages a deadline, after the entry has written the key.
+pub(crate) fn set_deadline(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    key: &[u8],
+    deadline: Deadline,
+) -> Result<(), StoreError> {
+    let old = record(rows, group, key)?;
+    let mut writer = Writer::new(rows, group, state)?;
+    writer.set_record(key, old, KeyRecord { deadline: Some(deadline), ..old })?;
     writer.finish()
 }
 

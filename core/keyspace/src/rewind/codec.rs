@@ -26,13 +26,18 @@ struct DifferencesBody {
     start: Vec<u8>,
     #[prost(bytes = "vec", optional, tag = "5")]
     end: Option<Vec<u8>>,
+    #[prost(bool, tag = "6")]
+    restores_deadlines: bool,
 }
 
 pub(crate) fn encode_query(query: &RewindQuery) -> Vec<u8> {
     match query.clone() {
         RewindQuery::Time { shard, at_ms } => encode(kind::REWIND_TIME, &TimeBody { shard, at_ms }),
-        RewindQuery::Differences { shard, to, from, range: KeyRange { start, end } } => {
-            encode(kind::REWIND_DIFFERENCES, &DifferencesBody { shard, to, from, start, end })
+        RewindQuery::Differences { shard, to, from, range: KeyRange { start, end }, restores_deadlines } => {
+            encode(
+                kind::REWIND_DIFFERENCES,
+                &DifferencesBody { shard, to, from, start, end, restores_deadlines },
+            )
         }
     }
 }
@@ -43,8 +48,8 @@ pub(crate) fn decode_query(kind: u8, body: &[u8]) -> Result<RewindQuery, DecodeE
         let TimeBody { shard, at_ms } = strict(QUERY, body)?;
         return Ok(RewindQuery::Time { shard, at_ms });
     }
-    let DifferencesBody { shard, to, from, start, end } = strict(QUERY, body)?;
-    Ok(RewindQuery::Differences { shard, to, from, range: KeyRange { start, end } })
+    let DifferencesBody { shard, to, from, start, end, restores_deadlines } = strict(QUERY, body)?;
+    Ok(RewindQuery::Differences { shard, to, from, range: KeyRange { start, end }, restores_deadlines })
 }
 
 pub(crate) fn encode_answer(answer: &RewindAnswer) -> Vec<u8> {

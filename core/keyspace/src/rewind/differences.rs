@@ -9,7 +9,8 @@ use types::{
 };
 
 use super::{
-    DifferencePage, KeyDifference, Reversal, RewindAnswer, RewindQuery, SUMMARY_VALUE_BYTES_MAX, ValueSummary,
+    DeadlineRule, DifferencePage, KeyDifference, Reversal, RewindAnswer, RewindQuery,
+    SUMMARY_VALUE_BYTES_MAX, ValueSummary,
 };
 use crate::command::{KeyRange, QueryAnswer};
 use crate::history::{self, FoundRow};
@@ -17,11 +18,15 @@ use crate::history::{self, FoundRow};
 /// Most bytes of a difference besides its key.
 const ITEM_BYTES_MAX: usize = 2 * SUMMARY_VALUE_BYTES_MAX as usize + 32;
 
-/// Answers a query, or says which of its revisions cannot be read.
-pub(crate) fn answer(
+/// Answers a query, or says which of its revisions cannot be read. `now_ms` is the shard's clock.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn answer(
     rows: &dyn ReadRows,
     group: GroupId,
     query: &RewindQuery,
+    now_ms: u64,
 ) -> Result<QueryAnswer, StoreError> {
     match query {
         RewindQuery::Time { at_ms, .. } => {
@@ -29,14 +34,15 @@ pub(crate) fn answer(
             let refused = history::not_readable(rows, group, found.revision)?;
             Ok(refused.map_or(QueryAnswer::Rewind(RewindAnswer::Time(found)), QueryAnswer::NotReadable))
         }
-        RewindQuery::Differences { to, from, range, .. } => {
+        RewindQuery::Differences { to, from, range, restores_deadlines, .. } => {
+            let rule = DeadlineRule { now_ms, restores: *restores_deadlines };
             let revisions = [*to, from.unwrap_or(rows.state(group).revision)];
             for revision in revisions {
                 if let Some(refused) = history::not_readable(rows, group, revision)? {
                     return Ok(QueryAnswer::NotReadable(refused));
                 }
             }
-            Ok(QueryAnswer::Rewind(RewindAnswer::Differences(page(rows, group, revisions, range)?)))
+            Ok(QueryAnswer::Rewind(RewindAnswer::Differences(page(rows, group, revisions, range, rule)?)))
         }
     }
 }
@@ -47,6 +53,7 @@ fn page(
     group: GroupId,
     revisions: [u64; 2],
     range: &KeyRange,
+    rule: DeadlineRule,
 ) -> Result<DifferencePage, StoreError> {
     let mut keys: BTreeMap<Vec<u8>, [Option<FoundRow>; 2]> = BTreeMap::new();
     let mut next: Option<Vec<u8>> = None;
@@ -78,8 +85,8 @@ fn page(
             break;
         }
         let found = versions.each_ref().map(Option::as_ref);
-        let Some(Reversal { is_lease_ended, is_reserved, is_paged, .. }) =
-            Reversal::between(rows, group, &key, found)?
+        let Some(Reversal { is_lease_ended, is_reserved, is_paged, is_expiry_lost, .. }) =
+            Reversal::between(rows, group, &key, found, rule)?
         else {
             continue;
         };
@@ -90,7 +97,15 @@ fn page(
         }
         let [earlier, later] = versions;
         let (earlier, later) = (summary(earlier)?, summary(later)?);
-        items.push(KeyDifference { key, earlier, later, is_lease_ended, is_reserved, is_paged });
+        items.push(KeyDifference {
+            key,
+            earlier,
+            later,
+            is_lease_ended,
+            is_reserved,
+            is_paged,
+            is_expiry_lost,
+        });
     }
     Ok(DifferencePage { from: revisions[1], items, next })
 }

@@ -8,12 +8,16 @@ pub(crate) mod codec;
 mod differences;
 mod run;
 
-pub(crate) use differences::answer;
+pub use differences::answer;
 pub(crate) use run::run;
 
 use prost::Message;
 use storage::{ReadRows, RowMeta, StoreError};
-use types::{GroupId, Problem, shard_of};
+use types::{
+    GroupId, Problem,
+    lease::{EXPIRY_BITS, EXPIRY_PREFIX, OLD_EXPIRY_PREFIX},
+    shard_of,
+};
 
 use crate::command::KeyRange;
 use crate::history::{FoundRow, RecordTrace, RevisionAtTime};
@@ -48,6 +52,9 @@ pub struct Rewind {
     /// The keys, in ascending order.
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub keys: Vec<Vec<u8>>,
+    /// Whether a key gets its earlier deadline again, if that is after the entry's stamp. Set from cluster version 9 on.
+    #[prost(bool, tag = "6")]
+    pub restores_deadlines: bool,
 }
 
 /// A query that prepares a rewind. Sent from cluster version 7 on.
@@ -70,6 +77,8 @@ pub enum RewindQuery {
         from: Option<u64>,
         /// The range of keys.
         range: KeyRange,
+        /// See [`Rewind::restores_deadlines`].
+        restores_deadlines: bool,
     },
 }
 
@@ -108,7 +117,7 @@ pub struct KeyDifference {
     /// The value at the later revision, if the key existed.
     #[prost(message, optional, tag = "3")]
     pub later: Option<ValueSummary>,
-    /// Whether the earlier version was bound to a lease that has ended, or had a deadline that the later version lacks.
+    /// Whether the earlier version was bound to a lease that has ended, or had a deadline that does not return.
     #[prost(bool, tag = "4")]
     pub is_lease_ended: bool,
     /// Whether nodes hold reservations of the key, so that a rewind skips it.
@@ -117,6 +126,9 @@ pub struct KeyDifference {
     /// Whether either version has pages, so that a rewind skips the key.
     #[prost(bool, tag = "6")]
     pub is_paged: bool,
+    /// Whether the ended lease or deadline is a Redis expiry that may not have passed.
+    #[prost(bool, tag = "7")]
+    pub is_expiry_lost: bool,
 }
 
 /// The length of a value, with its bytes if it is short.
@@ -193,11 +205,23 @@ fn validate_order(to: u64, from: u64) -> Result<(), Problem> {
     ))
 }
 
+/// The treatment of a deadline that a key has lost since the earlier revision.
+#[derive(Clone, Copy)]
+struct DeadlineRule {
+    /// The shard's clock.
+    now_ms: u64,
+    /// See [`Rewind::restores_deadlines`].
+    restores: bool,
+}
+
 /// The write that gives a key its earlier version.
 struct Reversal {
-    /// The earlier version's lease or deadline, unless it has ended. A deadline ends when the key loses it.
+    /// The earlier version's lease unless it has ended, or the deadline that both versions have.
     lease: PutLease,
+    /// The earlier version's deadline on the shard's clock, if the key gets it again.
+    deadline_ms: Option<u64>,
     is_lease_ended: bool,
+    is_expiry_lost: bool,
     /// A reserved amount was subtracted from its counter, and is added again when it is released. A rewind of the
     /// counter in between could count the amount twice.
     is_reserved: bool,
@@ -213,6 +237,7 @@ impl Reversal {
         group: GroupId,
         key: &[u8],
         versions: [Option<&FoundRow>; 2],
+        rule: DeadlineRule,
     ) -> Result<Option<Reversal>, StoreError> {
         let [earlier, later] = versions.map(|found| found.map(|found| found.meta));
         if earlier == later {
@@ -231,8 +256,10 @@ impl Reversal {
         if is_same_value && is_same_expiry {
             return Ok(None);
         }
+        let ahead_ms = earlier_trace.deadline_ms().filter(|deadline_ms| *deadline_ms > rule.now_ms);
+        let deadline_ms = ahead_ms.filter(|_| rule.restores && !is_same_expiry);
         let is_lease_ended = match bound {
-            _ if earlier_trace.has_deadline() => !is_same_expiry,
+            _ if earlier_trace.has_deadline() => !is_same_expiry && deadline_ms.is_none(),
             Some(id) => lease::record(rows, group, id)?.is_none(),
             None => false,
         };
@@ -241,10 +268,16 @@ impl Reversal {
         }
         let lease = if is_same_expiry && earlier_trace.has_deadline() {
             PutLease::Keep
+        } else if deadline_ms.is_some() {
+            PutLease::Given(None)
         } else {
             PutLease::Given(bound.filter(|_| !is_lease_ended))
         };
         let is_reserved = !provisional::Records::of(rows, group).reservations(key)?.is_empty();
-        Ok(Some(Reversal { lease, is_lease_ended, is_reserved, is_paged }))
+        // The lease of an expiry ends with its key, and the history does not have its time.
+        let is_expiry =
+            bound.is_some_and(|id| matches!(id.0 >> EXPIRY_BITS, EXPIRY_PREFIX | OLD_EXPIRY_PREFIX));
+        let is_expiry_lost = is_lease_ended && (ahead_ms.is_some() || is_expiry);
+        Ok(Some(Reversal { lease, deadline_ms, is_lease_ended, is_expiry_lost, is_reserved, is_paged }))
     }
 }

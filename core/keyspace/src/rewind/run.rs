@@ -3,10 +3,11 @@
 use storage::{GroupState, ReadRows, RowMeta, StoreError, WriteRows};
 use types::GroupId;
 
-use super::{Reversal, Rewind};
+use super::{DeadlineRule, Reversal, Rewind};
 use crate::apply::Bounds;
 use crate::command::Outcome;
 use crate::history::{self, FoundRow};
+use crate::program::{self, Deadline};
 use crate::txn::{self, Keys, PutValue, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult};
 
 /// Bytes of written and replaced values after which an entry takes no further key. It is part of the entry's effect.
@@ -26,22 +27,37 @@ pub(crate) fn run(
             return Ok(Outcome::Txn(TxnOutcome::Refused { revision: state.revision, refusal }));
         }
     }
-    let (then, results) = plan(rows, group, rewind)?;
+    // Without a stamp, no deadline is known to be ahead.
+    let rule =
+        DeadlineRule { now_ms: bounds.clock_ms.unwrap_or(u64::MAX), restores: rewind.restores_deadlines };
+    let Plan { writes: then, deadlines, results } = plan(rows, group, rewind, rule)?;
     Ok(match txn::apply(rows, group, state, &Txn { then, ..Txn::default() }, bounds)? {
         Outcome::Txn(TxnOutcome::Done { revision, succeeded, .. }) => {
+            for (key, clock_ms) in deadlines {
+                let wall_ms = bounds.now.wall_ms.saturating_add(clock_ms - rule.now_ms);
+                program::set_deadline(rows, group, state, key, Deadline { clock_ms, wall_ms })?;
+            }
             Outcome::Txn(TxnOutcome::Done { revision, succeeded, results })
         }
         refused => refused,
     })
 }
 
-/// The writes for the first keys of a rewind, and the result of each of these keys.
-fn plan(
+/// The effect of a rewind on its first keys.
+struct Plan<'a> {
+    writes: Vec<TxnOp>,
+    /// The written keys that get a deadline, with its time on the shard's clock.
+    deadlines: Vec<(&'a [u8], u64)>,
+    results: Vec<TxnResult>,
+}
+
+fn plan<'a>(
     rows: &dyn ReadRows,
     group: GroupId,
-    rewind: &Rewind,
-) -> Result<(Vec<TxnOp>, Vec<TxnResult>), StoreError> {
-    let (mut writes, mut results, mut bytes) = (Vec::new(), Vec::new(), 0);
+    rewind: &'a Rewind,
+    rule: DeadlineRule,
+) -> Result<Plan<'a>, StoreError> {
+    let (mut writes, mut deadlines, mut results, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
     for key in &rewind.keys {
         if bytes >= VALUE_BYTES_MAX {
             break;
@@ -49,12 +65,14 @@ fn plan(
         let (earlier, current) = (history::find(rows, group, rewind.to, key)?, rows.meta(group, key)?);
         let versions = [earlier.as_ref().map(|found| found.meta), current];
         let newest = current.map(|meta| FoundRow { meta, record: key.clone(), written: meta.mod_revision });
-        let succeeded = match Reversal::between(rows, group, key, [earlier.as_ref(), newest.as_ref()])? {
+        let succeeded = match Reversal::between(rows, group, key, [earlier.as_ref(), newest.as_ref()], rule)?
+        {
             None => true,
             Some(Reversal { is_reserved: true, .. } | Reversal { is_paged: true, .. }) => false,
             Some(Reversal { is_lease_ended: true, .. }) if !rewind.drops_leases => false,
             Some(_) if has_changed(rows, group, key, current, rewind.from)? => false,
-            Some(Reversal { lease, .. }) => {
+            Some(Reversal { lease, deadline_ms, .. }) => {
+                deadlines.extend(deadline_ms.map(|clock_ms| (key.as_slice(), clock_ms)));
                 bytes += versions.iter().flatten().map(|meta| meta.value_bytes).sum::<u64>();
                 writes.push(match earlier {
                     Some(FoundRow { meta, record, written }) => {
@@ -69,7 +87,7 @@ fn plan(
         };
         results.push(TxnResult::Txn { succeeded, results: Vec::new() });
     }
-    Ok((writes, results))
+    Ok(Plan { writes, deadlines, results })
 }
 
 /// Whether a key was written or deleted after a readable revision.

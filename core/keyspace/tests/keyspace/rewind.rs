@@ -54,7 +54,13 @@ impl Shard {
         let (mut items, mut next) = (Vec::new(), Some(Vec::new()));
         while let Some(start) = next {
             let range = KeyRange { start, end: None };
-            let answer = self.ask(RewindQuery::Differences { shard: 0, to, from: Some(from), range });
+            let answer = self.ask(RewindQuery::Differences {
+                shard: 0,
+                to,
+                from: Some(from),
+                range,
+                restores_deadlines: true,
+            });
             let QueryAnswer::Rewind(RewindAnswer::Differences(page)) = answer else { panic!("{answer:?}") };
             items.extend(page.items);
             next = page.next;
@@ -68,7 +74,8 @@ impl Shard {
         let mut skipped = Vec::new();
         while !left.is_empty() {
             let keys = left.iter().take(REWIND_KEYS_MAX).cloned().collect();
-            let command = Command::Rewind(Rewind { shard: 0, to, from, drops_leases, keys });
+            let command =
+                Command::Rewind(Rewind { shard: 0, to, from, drops_leases, keys, restores_deadlines: true });
             command.validate().unwrap();
             let outcome = self.run(None, command);
             let Outcome::Txn(TxnOutcome::Done { results, .. }) = outcome else { panic!("{outcome:?}") };
@@ -181,7 +188,7 @@ fn a_compaction_that_overtakes_a_rewind_stops_it() {
     let mut shard = Shard::default();
     shard.change(&[(1, Some(1)), (1, Some(2))]);
     shard.run(None, Command::Compact { revision: 2, shard: None });
-    let rewind = Rewind { shard: 0, to: 1, from: 2, drops_leases: false, keys: vec![vec![1]] };
+    let rewind = Rewind { shard: 0, to: 1, from: 2, keys: vec![vec![1]], ..Rewind::default() };
     let outcome = shard.run(None, Command::Rewind(rewind));
     assert!(matches!(
         outcome,

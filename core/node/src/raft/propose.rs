@@ -113,8 +113,10 @@ impl RaftGroups {
             };
             // A grant need not wait, since the leader records the end of an unstamped lease afterwards.
             let is_of_streams = matches!(command, Command::Stream(_) | Command::StreamTxn { .. });
+            let needs_wall_clock =
+                is_of_streams || matches!(command, Command::Rewind(rewind) if rewind.restores_deadlines);
             let needs_clock =
-                is_of_streams || matches!(command, Command::Restore { restore: Restore::Keys(_), .. });
+                needs_wall_clock || matches!(command, Command::Restore { restore: Restore::Keys(_), .. });
             if needs_clock && group.awaits_clock(context) {
                 awaits_clock = true;
                 break;
@@ -160,7 +162,7 @@ impl RaftGroups {
                 shards: shards_of(context, group, command),
                 values: typed.map(|contract| contract.values),
                 at_least: typed.and_then(|contract| contract.at_least),
-                now: is_of_streams.then_some(context.now),
+                now: needs_wall_clock.then_some(context.now),
                 ids_from: ids_from_of(context, group, command),
                 clock_ms: group.stamp_ms(context).filter(|_| needs_clock || is_grant),
                 stream_rules: if is_of_streams {

@@ -7,6 +7,7 @@
 //! A read that a peer forwarded is always answered as a strong read, at the leader. Strong reads depend on clocks only
 //! where the contract says `lease_reads = true`.
 
+use keyspace::{Query, QueryAnswer, rewind};
 use storage::{ReadRows, Store, StoreError};
 use types::{
     GroupId, Guarantee, Now, Role,
@@ -31,6 +32,18 @@ pub(crate) struct Replicas<'a> {
     pub directory: &'a Directory,
     pub store: &'a Store,
     pub raft: &'a RaftGroups,
+}
+
+impl Group {
+    /// Answers a query from the applied rows. A rewind gets the running clock, since an idle shard's stamp is old.
+    pub(super) fn answer(&self, store: &Store, now: Now, query: &Query) -> Result<QueryAnswer, StoreError> {
+        match query {
+            Query::Rewind(query) => {
+                rewind::answer(store, self.id(), query, self.replica_clock_ms(now.mono_ms))
+            }
+            _ => self.counts.answer(store, self.id(), query),
+        }
+    }
 }
 
 impl Replicas<'_> {
@@ -72,7 +85,7 @@ impl Replicas<'_> {
         match &request.op {
             Op::Query(query) if refuse_records(self.store, group.id(), request)?.is_none() => {
                 types::planted!(let query = &super::planted::query(self.config, query));
-                let answer = group.counts.answer(self.store, group.id(), query)?;
+                let answer = group.answer(self.store, now, query)?;
                 Ok(LocalRead { body: Some(ReplyBody::Answer(answer)), work_us: 0 })
             }
             Op::Redis(op) => self.read_program(now, group, id, op),

@@ -13,20 +13,18 @@ use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Out
 use node::Op;
 use redis::{Changes, refused, reported_ms};
 use tokio::{sync::Semaphore, time::Instant};
-use types::{ErrorCode, LeaseId, Problem, SessionToken, limits::LEASE_TTL_MS_MIN, shard_of};
+use types::{
+    ErrorCode, LeaseId, Problem, SessionToken,
+    lease::{EXPIRY_BITS, EXPIRY_PREFIX, OLD_EXPIRY_PREFIX},
+    limits::LEASE_TTL_MS_MIN,
+    shard_of,
+};
 
 use crate::{
     RedisApi,
     api::{TIME_LIMIT, no_entropy, scope},
 };
 
-/// First bits of leases of this API, and of no others. They end with their key.
-const OWN: u64 = 0x3ed16;
-/// First bits of leases that were granted before cluster version 2. This API revokes them after it has deleted
-/// their key.
-const OLD: u64 = 0x3ed15;
-/// Number of the remaining, random bits.
-const OWN_BITS: u32 = 44;
 /// Attempts to draw an unused lease id.
 const DRAWS_MAX: usize = 4;
 /// Leases that are granted concurrently.
@@ -100,11 +98,11 @@ impl RedisApi {
         let is_new = self.is_new();
         let mut refusal = unexpected();
         for _ in 0..DRAWS_MAX {
-            let drawn = getrandom::u64().map_err(|error| no_entropy(&error))? >> (u64::BITS - OWN_BITS);
+            let drawn = getrandom::u64().map_err(|error| no_entropy(&error))? >> (u64::BITS - EXPIRY_BITS);
             // The last few numbers are excluded, so that adding a shard's offset stays in range.
-            let drawn = drawn.min((1 << OWN_BITS) - 2 * shards);
-            let own = if is_new { OWN } else { OLD };
-            let id = LeaseId((own << OWN_BITS) + drawn);
+            let drawn = drawn.min((1 << EXPIRY_BITS) - 2 * shards);
+            let own = if is_new { EXPIRY_PREFIX } else { OLD_EXPIRY_PREFIX };
+            let id = LeaseId((own << EXPIRY_BITS) + drawn);
             let id = LeaseId(id.0 - id.0 % shards + shards + shard);
             let grant = if is_new {
                 LeaseCommand::GrantToKeys { id, ttl_ms, until_ms }
@@ -182,5 +180,5 @@ impl RedisApi {
 
 /// Leases whose key was removed by changes, and which do not end with it.
 pub(super) fn freed(changes: &Changes) -> Vec<LeaseId> {
-    changes.freed.iter().copied().filter(|id| id.0 >> OWN_BITS == OLD).collect()
+    changes.freed.iter().copied().filter(|id| id.0 >> EXPIRY_BITS == OLD_EXPIRY_PREFIX).collect()
 }

@@ -16,8 +16,9 @@ Examples:
   quorate rewind --prefix config/ --to-revision 1041 --yes
 
 Keys get their earlier values as new writes, and keys that were created since are deleted. A key that
-changes after the differences were shown is skipped, and the exit code is then 4. The history reaches
-back one hour by default (history_ttl_s of the contract). docs/reference/rewind.md has the details."
+changes after the differences were shown is skipped, and the exit code is then 4. It is 1 if a live key,
+such as a Redis list, cannot be rewound. The history reaches back one hour by default (history_ttl_s of
+the contract). docs/reference/rewind.md has the details."
 )]
 pub struct Rewind {
     /// Rewind all keys with this prefix; '' means all keys
@@ -35,7 +36,7 @@ pub struct Rewind {
     /// Leave the changes after this revision alone; one for each shard [default: the newest revision]
     #[arg(long, value_name = "REVISION", value_delimiter = ',')]
     pub from_revision: Vec<u64>,
-    /// Write keys whose leases have ended without a lease, so that they never expire [default: skip them]
+    /// Write keys whose leases or expiries have ended, so that they never expire [default: skip them]
     #[arg(long)]
     pub drop_leases: bool,
     /// List all differences, but change nothing

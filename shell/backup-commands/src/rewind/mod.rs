@@ -3,6 +3,7 @@
 //! Guarantee: the command writes only keys whose differences it has counted, and that have not changed since. It reads
 //! the differences between two fixed revisions twice, to show them and to write them, so it holds one page at a time.
 
+mod protection;
 mod report;
 mod revisions;
 
@@ -31,7 +32,7 @@ const SHOWN_MAX: u64 = 40;
 /// Runs `quorate rewind`.
 ///
 /// # Errors
-/// If the history lacks the revision or the time, the user does not confirm, or a key has changed meanwhile.
+/// If the history lacks the revision or the time, the user does not confirm, or a live key is not rewound.
 pub async fn run(args: Rewind, json: bool) -> Result<(), Failure> {
     let keyspace = args.connection.keyspace()?;
     let contract = keyspace.describe().send().await?.into_result().keyspace.contract;
@@ -49,6 +50,9 @@ pub async fn run(args: Rewind, json: bool) -> Result<(), Failure> {
         printer: Printer { json, shows_values },
     };
     let plan = rewinder.show().await?;
+    if plan.only_deletes() {
+        rewinder.check_protection().await?;
+    }
     let (resume, undo) =
         (report::resume_command(&args, &rewinder.spans), report::undo_command(&args, &rewinder.spans));
     rewinder.printer.plan(&plan, &rewinder.spans, &resume, &undo);
@@ -56,7 +60,7 @@ pub async fn run(args: Rewind, json: bool) -> Result<(), Failure> {
         if !json && plan.writes() > 0 {
             say!("nothing was changed; to write exactly these differences: {resume}");
         }
-        return Ok(());
+        return if args.dry_run { Ok(()) } else { check_stranded(plan.stranded) };
     }
     if !args.yes {
         confirm(&plan)?;
@@ -68,12 +72,12 @@ pub async fn run(args: Rewind, json: bool) -> Result<(), Failure> {
         (Progress::counting("rewind", "keys", Some(plan.keys()), json), Tally::default());
     let written = rewinder.write(&mut tally, &progress).await;
     progress.finish();
-    let Tally { rewound, skipped, changed } = tally;
+    let Tally { rewound, skipped, changed, stranded } = tally;
     if json {
         let complete = written.is_ok();
         let summary = json!({
             "event": "rewound", "complete": complete, "rewound": rewound, "skipped": skipped, "changed": changed,
-            "undo": undo,
+            "stranded": stranded, "undo": undo,
         });
         say!("{summary}");
     } else {
@@ -86,10 +90,20 @@ pub async fn run(args: Rewind, json: bool) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Conflict, message)
             .next("to rewind these keys too, run the command again without --from-revision"));
     }
-    Ok(())
+    check_stranded(stranded)
+}
+
+/// Fails if a rewind has skipped this many keys that have not expired.
+fn check_stranded(keys: u64) -> Result<(), Failure> {
+    if keys == 0 {
+        return Ok(());
+    }
+    let message = format!("{} could not be rewound, and the other keys are done", counted(keys, "live key"));
+    Err(Failure::error(message).next("restore a backup with --as, and copy the skipped keys; docs/reference/rewind.md explains each reason"))
 }
 
 /// One run of the command.
+#[derive(Clone)]
 struct Rewinder<'a> {
     args: &'a Rewind,
     prefix: Vec<u8>,
@@ -106,10 +120,20 @@ struct Tally {
     skipped: u64,
     /// The skipped keys that have changed after the shown revision.
     changed: u64,
+    /// The skipped keys that are [stranded](SkipReason::is_stranded).
+    stranded: u64,
+}
+
+impl Tally {
+    fn skip(&mut self, reason: SkipReason) {
+        self.skipped += 1;
+        self.changed += u64::from(matches!(reason, SkipReason::Changed));
+        self.stranded += u64::from(reason.is_stranded());
+    }
 }
 
 /// Position of a walk through the differences of all shards.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Cursor {
     shard: usize,
     next: Option<String>,
@@ -158,14 +182,16 @@ impl Rewinder<'_> {
     /// Writes the differences, and lists the keys that it skips.
     async fn write(&mut self, tally: &mut Tally, progress: &Progress) -> Result<(), CallError> {
         let (mut cursor, printer, drop_leases) = (Cursor::default(), self.printer, self.args.drop_leases);
-        while let Some((shard, items)) = self.page(&mut cursor).await? {
-            let mut keys = Vec::new();
+        loop {
+            let mut same_page = cursor.clone();
+            let Some((shard, items)) = self.page(&mut cursor).await? else { return Ok(()) };
+            let (mut keys, mut refused) = (Vec::new(), Vec::new());
             for item in items {
                 let Action::Skip(reason) = Action::of(&item, drop_leases) else {
                     keys.push(item.key);
                     continue;
                 };
-                tally.skipped += 1;
+                tally.skip(reason);
                 progress.suspend(|| printer.skipped(&item.key, reason));
                 progress.add_path();
             }
@@ -179,15 +205,27 @@ impl Rewinder<'_> {
                     if is_rewound {
                         tally.rewound += 1;
                     } else {
-                        tally.skipped += 1;
-                        tally.changed += 1;
-                        progress.suspend(|| printer.skipped(&key, SkipReason::Changed));
+                        refused.push(key);
                     }
                 }
                 progress.add_paths(done as u64);
             }
+            if refused.is_empty() {
+                continue;
+            }
+            // A response has no reasons, and a key's time may have passed since the page was read.
+            let (_, items) = self.page(&mut same_page).await?.unwrap_or_default();
+            for key in refused {
+                let reason =
+                    match items.iter().find(|item| item.key == key).map(|item| Action::of(item, drop_leases))
+                    {
+                        Some(Action::Skip(reason)) => reason,
+                        _ => SkipReason::Changed,
+                    };
+                tally.skip(reason);
+                progress.suspend(|| printer.skipped(&key, reason));
+            }
         }
-        Ok(())
     }
 }
 

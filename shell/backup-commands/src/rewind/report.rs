@@ -32,6 +32,7 @@ pub enum Action {
 #[derive(Clone, Copy, Debug)]
 pub enum SkipReason {
     LeaseEnded,
+    ExpiryLost,
     Reserved,
     Paged,
     Changed,
@@ -40,9 +41,12 @@ pub enum SkipReason {
 impl Action {
     pub fn of(item: &KeyDifference, drop_leases: bool) -> Action {
         match (&item.earlier, &item.later) {
+            _ if item.lease_ended && !item.expiry_lost && !drop_leases => {
+                Action::Skip(SkipReason::LeaseEnded)
+            }
             _ if item.paged => Action::Skip(SkipReason::Paged),
             _ if item.reserved => Action::Skip(SkipReason::Reserved),
-            _ if item.lease_ended && !drop_leases => Action::Skip(SkipReason::LeaseEnded),
+            _ if item.expiry_lost && !drop_leases => Action::Skip(SkipReason::ExpiryLost),
             (None, _) => Action::Delete,
             (Some(_), None) => Action::Create,
             (Some(_), Some(_)) => Action::Update,
@@ -51,10 +55,16 @@ impl Action {
 }
 
 impl SkipReason {
+    /// Whether the key has not expired, and yet no rewind can give it its earlier state.
+    pub fn is_stranded(self) -> bool {
+        matches!(self, SkipReason::ExpiryLost | SkipReason::Reserved | SkipReason::Paged)
+    }
+
     /// The reason's name in JSON, and its text.
     fn words(self) -> (&'static str, &'static str) {
         match self {
-            SkipReason::LeaseEnded => ("lease_ended", "its lease has ended"),
+            SkipReason::LeaseEnded => ("lease_ended", "its lease or expiry has ended"),
+            SkipReason::ExpiryLost => ("lease_ended", "its Redis expiry cannot be brought back"),
             SkipReason::Reserved => ("reserved", "nodes hold reservations of the counter"),
             SkipReason::Paged => ("paged", "the members of a paged Redis collection have no history"),
             SkipReason::Changed => ("changed", "it changed after the differences were shown"),
@@ -71,11 +81,15 @@ pub struct Plan {
     skip: u64,
     /// The skipped keys whose leases have ended.
     lease_ended: u64,
+    /// The skipped keys that are [stranded](SkipReason::is_stranded).
+    pub stranded: u64,
 }
 
 impl Plan {
     pub fn count(&mut self, action: Action) {
-        self.lease_ended += u64::from(matches!(action, Action::Skip(SkipReason::LeaseEnded)));
+        self.lease_ended +=
+            u64::from(matches!(action, Action::Skip(SkipReason::LeaseEnded | SkipReason::ExpiryLost)));
+        self.stranded += u64::from(matches!(action, Action::Skip(reason) if reason.is_stranded()));
         match action {
             Action::Create => self.create += 1,
             Action::Update => self.update += 1,
@@ -86,6 +100,10 @@ impl Plan {
 
     pub fn writes(&self) -> u64 {
         self.create + self.update + self.delete
+    }
+
+    pub fn only_deletes(&self) -> bool {
+        self.delete > 0 && self.delete == self.writes()
     }
 
     pub fn keys(&self) -> u64 {
@@ -133,7 +151,7 @@ impl Printer {
     }
 
     pub fn plan(self, plan: &Plan, spans: &[ShardSpan], resume: &str, undo: &str) {
-        let &Plan { create, update, delete, skip, lease_ended } = plan;
+        let &Plan { create, update, delete, skip, lease_ended, stranded } = plan;
         let (to, from) = (spans.iter().map(|span| span.to), spans.iter().map(ShardSpan::shown));
         let as_of = spans.iter().filter_map(|span| span.as_of_ms).min().map(rfc3339);
         if self.json {
@@ -142,6 +160,7 @@ impl Printer {
             let event = json!({
                 "event": "plan", "create": create, "update": update, "delete": delete, "skip": skip, "to": to,
                 "from": from, "as_of": as_of, "ambiguous": ambiguous, "resume": resume, "undo": undo,
+                "stranded": stranded,
             });
             say!("{event}");
             return;
@@ -152,6 +171,9 @@ impl Printer {
             _ => format!("{create} to create, {update} to update, {delete} to delete, {skip} to skip"),
         };
         say!("from revision {} to revision {}{time}: {counts}", list(from), list(to));
+        if stranded > 0 {
+            note(&format!("{stranded} of the skipped keys may be live, so the rewind is incomplete"), None);
+        }
         if lease_ended > 0 {
             note(
                 &format!("{lease_ended} of the keys had leases that have ended, and are skipped"),

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The lowest ID that release 0.2.0 gives to the lease of an expiry.
-const EXPIRY_LEASES_FROM: u64 = 0x3ed16 << 44;
+const EXPIRY_LEASES_FROM: u64 = types::lease::EXPIRY_PREFIX << types::lease::EXPIRY_BITS;
 
 /// Emits the pages that belong to keys, and then the keys with records.
 pub(crate) fn export(view: &ShardView, sum: &mut ShardEnd, emit: Emit<'_>) -> Result<(), ExportError> {

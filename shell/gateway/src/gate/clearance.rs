@@ -227,7 +227,13 @@ impl Pass {
                     None => None,
                 }
             }
-            _ => guards::removal(&request.op).and_then(|removal| self.protection(keyspace, removal)),
+            _ => match calls::command_of(&request.op) {
+                Some(Command::Rewind(rewind)) => match self.protection(keyspace, Removal::Keys) {
+                    Some(problem) => self.is_emptied_by(keyspace, rewind, deadline).await?.then_some(problem),
+                    None => None,
+                },
+                _ => guards::removal(&request.op).and_then(|removal| self.protection(keyspace, removal)),
+            },
         };
         refusal.map_or(Ok(()), |problem| Err(self.refuse_request(request, problem)))
     }

@@ -10,6 +10,7 @@ mod limits;
 mod lists;
 mod needs;
 mod programs;
+mod rewinds;
 mod sizes;
 mod stream_needs;
 #[cfg(test)]

@@ -304,6 +304,7 @@ fn a_rewind_skips_paged_keys_and_lost_deadlines() {
             to,
             from,
             drops_leases,
+            restores_deadlines: false,
             keys: names.map(Vec::from).into(),
         }));
         let Outcome::Txn(TxnOutcome::Done { results, .. }) = outcome else { panic!("{outcome:?}") };
@@ -318,6 +319,42 @@ fn a_rewind_skips_paged_keys_and_lost_deadlines() {
         assert_eq!((shard.value(key).as_deref(), shard.record(key)), (Some("old"), record(None, clock_ms)));
     }
     assert_eq!((shard.value("list"), shard.record("same")), (None, record(Some(2), None)));
+}
+
+#[test]
+fn a_rewind_brings_back_the_deadlines_that_are_ahead() {
+    let (mut shard, names) = (Shard::default(), ["deleted", "due", "moved", "persisted"]);
+    let to = shard.change(names.map(|key| put(key, "old", None, Some(if key == "due" { 100 } else { 101 }))));
+    let from = shard.change([
+        delete("deleted"),
+        delete("due"),
+        put("moved", "new", None, Some(500)),
+        put("persisted", "old", None, None),
+    ]);
+    (shard.terms.clock_ms, shard.terms.now) = (Some(100), Some(types::Now { mono_ms: 0, wall_ms: 8 }));
+    for (drops_leases, revision, due) in
+        [(false, from + 1, None), (false, from + 1, None), (true, from + 2, Some("old"))]
+    {
+        let keys = names.map(Vec::from).into();
+        let outcome = shard.run(Command::Rewind(Rewind {
+            shard: 0,
+            to,
+            from,
+            drops_leases,
+            keys,
+            restores_deadlines: true,
+        }));
+        assert_eq!(
+            (outcome.revision(), shard.value("due").as_deref(), shard.record("due")),
+            (revision, due, record(None, None))
+        );
+        for key in ["deleted", "moved", "persisted"] {
+            assert_eq!(
+                (shard.value(key).as_deref(), shard.record(key)),
+                (Some("old"), record(None, Some(101)))
+            );
+        }
+    }
 }
 
 #[test]

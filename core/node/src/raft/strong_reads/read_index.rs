@@ -162,7 +162,7 @@ impl RaftGroups {
                     continue;
                 }
                 types::planted!(let query = &crate::raft::planted::query(context.config, query));
-                let mut answer = group.counts.answer(context.store, group.id(), query)?;
+                let mut answer = group.answer(context.store, context.now, query)?;
                 let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;
                 if needs_leader(query) && !leads {
                     self.retry(context, id);
