@@ -5,9 +5,9 @@ COPY . .
 RUN cargo build --locked --release --bin quorate
 
 FROM debian:bookworm-slim
-# curl runs the health check. A new volume gets the owner of its mount point.
+# curl runs the health check, and backups to S3 need the certificates. A new volume gets the owner of its mount point.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends curl \
+    && apt-get install --yes --no-install-recommends ca-certificates curl \
     && rm -r /var/lib/apt/lists \
     && useradd --uid 7400 --user-group --home-dir /var/lib/quorate quorate \
     && install --directory --owner quorate --group quorate --mode 700 /etc/quorate /var/lib/quorate

@@ -34,17 +34,17 @@ services:
     <<: *node
     hostname: quorate-0
     ports: ["127.0.0.1:7400:7400", "127.0.0.1:7600:2379"]
-    volumes: ["configuration:/etc/quorate:ro", "data-0:/var/lib/quorate"]
+    volumes: ["configuration:/etc/quorate:ro", "data-0:/var/lib/quorate", "scratch:/tmp"]
   quorate-1:
     <<: *node
     hostname: quorate-1
     ports: ["127.0.0.1:7401:7400", "127.0.0.1:7601:2379"]
-    volumes: ["configuration:/etc/quorate:ro", "data-1:/var/lib/quorate"]
+    volumes: ["configuration:/etc/quorate:ro", "data-1:/var/lib/quorate", "scratch:/tmp"]
   quorate-2:
     <<: *node
     hostname: quorate-2
     ports: ["127.0.0.1:7402:7400", "127.0.0.1:7602:2379"]
-    volumes: ["configuration:/etc/quorate:ro", "data-2:/var/lib/quorate"]
+    volumes: ["configuration:/etc/quorate:ro", "data-2:/var/lib/quorate", "scratch:/tmp"]
 
 volumes:
   authority:
@@ -52,3 +52,5 @@ volumes:
   data-0:
   data-1:
   data-2:
+  # `quorate restore -` copies the backup to /tmp.
+  scratch:

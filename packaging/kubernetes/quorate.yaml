@@ -107,9 +107,13 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: configuration, mountPath: /etc/quorate, readOnly: true }
+            - { name: scratch, mountPath: /tmp }
       volumes:
         - name: configuration
           secret: { secretName: quorate, defaultMode: 0440 }
+        # `quorate restore -` copies the backup to /tmp.
+        - name: scratch
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

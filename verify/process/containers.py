@@ -194,6 +194,8 @@ class Kubelet:
         for entry in spec["volumes"]:
             if secret := entry.get("secret"):
                 found = objects.get(("Secret", secret["secretName"]))
+            elif "emptyDir" in entry:
+                found = {"metadata": {"uid": f"{pod_id}-{entry['name']}"}}
             else:
                 found = objects.get(("PersistentVolumeClaim", entry["persistentVolumeClaim"]["claimName"]))
             if found is None:

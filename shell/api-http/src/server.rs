@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::{Extension, Router};
+use axum::{Extension, Router, response::Response};
 use gateway::{
     Gateway,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
@@ -11,9 +11,9 @@ use gateway::{
 };
 use hyper::server::conn::http1;
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
-use tower::Layer;
+use tower::{Layer, util::MapResponse};
 
-use super::{HttpApi, HttpOptions, cluster, login::ConnectionUser, router};
+use super::{HttpApi, HttpOptions, backup::LongPause, cluster, login::ConnectionUser, router};
 
 /// Response data that may wait for the client before no more is produced. It also limits request headers: there is
 /// space for three of the longest keys, and for any session token.
@@ -40,9 +40,16 @@ impl Protocol for HttpProtocol {
         let app = Extension(client.caller()).layer(self.app);
         let app = Extension(ConnectionUser::default()).layer(app);
         let app = Extension(stopped.clone()).layer(app);
+        let pause = client.pause.clone();
+        let app = MapResponse::new(app, move |response: Response| {
+            if let Some(LongPause(allowed)) = response.extensions().get() {
+                pause.set(*allowed);
+            }
+            response
+        });
         let (stream, timer) = idle::limited(stream);
         let connection = http1::Builder::new()
-            .timer(timer)
+            .timer(timer.allowing(client.pause))
             .header_read_timeout(IDLE_TIMEOUT)
             .max_buf_size(BUFFER_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), TowerToHyperService::new(app));

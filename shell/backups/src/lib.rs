@@ -12,7 +12,7 @@ pub mod stopped;
 
 pub use export::{Emit, ExportError};
 pub use restore::{Target, restore_shard};
-pub use running::{SectionStream, ShardRequest, export_shard};
+pub use running::{CLIENT_PAUSE_MAX, SectionStream, ShardRequest, export_shard};
 pub use state::{
     cluster::{export_cluster, restore_cluster},
     provisional::export_pending,

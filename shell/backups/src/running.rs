@@ -26,7 +26,7 @@ use crate::{
 /// Sections that wait for the client to receive them. A section of batches has several megabytes.
 const SECTIONS_WAITING_MAX: usize = 2;
 /// Time in which a client has to receive a section. The state file grows meanwhile.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
+pub const CLIENT_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 /// Data for a client: sections, or an error if the backup ends early.
 pub type SectionStream = mpsc::Receiver<io::Result<Bytes>>;
@@ -97,7 +97,7 @@ async fn stream(
     let (to, stream) = mpsc::channel(SECTIONS_WAITING_MAX);
     tokio::task::spawn_blocking(move || {
         let send = |item: io::Result<Bytes>| {
-            runtime.block_on(to.send_timeout(item, CLIENT_TIMEOUT)).map_err(|_| ExportError::Disconnected)
+            runtime.block_on(to.send_timeout(item, CLIENT_PAUSE_MAX)).map_err(|_| ExportError::Disconnected)
         };
         let export =
             ShardExport { keyspace: &keyspace, shard, view: &view, format, users, known: &known, authority };

@@ -10,6 +10,7 @@ pub mod client;
 pub mod failure;
 pub mod input;
 pub mod output;
+pub mod output_file;
 pub mod progress;
 pub mod provisional;
 pub mod signals;

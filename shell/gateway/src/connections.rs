@@ -27,6 +27,7 @@ use crate::{
     access::title,
     caller::{Caller, Connection},
     descriptors::ConnectionSlots,
+    pauses::{AllowedPause, PausableSocket},
     seldom::Seldom,
     tls::{CommonName, DoorTls},
 };
@@ -78,6 +79,8 @@ pub struct Client {
     pub address: SocketAddr,
     /// The client's certificate, if it presented one. It is signed by an authority that the API trusts.
     pub certificate: Option<CertificateDer<'static>>,
+    /// The pause that the client may make within the current response.
+    pub pause: AllowedPause,
 }
 
 impl Client {
@@ -223,15 +226,17 @@ async fn admit(
     if let Err(error) = prepare(&stream, speaker.write_timeout_ms) {
         tracing::debug!(%error, "could not prepare a connection to the {} API", title(speaker.api));
     }
+    let pause = AllowedPause::default();
+    let stream = PausableSocket::new(stream, speaker.write_timeout_ms, pause.clone());
     let Some((stream, certificate)) = handshake(stream, address, tls, title(speaker.api)).await else {
         return;
     };
-    (speaker.speak)(stream, Client { api: speaker.api, address, certificate }, stopped).await;
+    (speaker.speak)(stream, Client { api: speaker.api, address, certificate, pause }, stopped).await;
 }
 
 /// Returns the socket and the client's certificate, or `None` if the TLS handshake fails.
 async fn handshake(
-    stream: TcpStream,
+    stream: PausableSocket,
     address: SocketAddr,
     tls: Option<DoorTls>,
     api: &str,

@@ -21,6 +21,8 @@ use hyper::rt::{Sleep, Timer};
 use hyper_util::rt::TokioTimer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::pauses::AllowedPause;
+
 /// Time for which an idle connection is kept. It is longer than the intervals of typical clients (Patroni's is 10
 /// s), and than the 60 s after which proxies usually close idle connections themselves.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(100);
@@ -36,7 +38,7 @@ fn with_timer<S, T>(stream: S, timer: T) -> (TimedStream<S>, HeadTimer<T>) {
     let began = Arc::new(AtomicBool::new(true));
     (
         TimedStream { stream, began: began.clone() },
-        HeadTimer { timer, began, is_kept: AtomicBool::new(false) },
+        HeadTimer { timer, began, is_kept: AtomicBool::new(false), pause: AllowedPause::default() },
     )
 }
 
@@ -55,6 +57,14 @@ pub struct HeadTimer<T = TokioTimer> {
     began: Arc<AtomicBool>,
     /// Whether the connection already had a request.
     is_kept: AtomicBool,
+    pause: AllowedPause,
+}
+
+impl HeadTimer {
+    /// Keeps a connection open during an allowed pause: the end of the response may still be in the kernel's buffer.
+    pub fn allowing(self, pause: AllowedPause) -> HeadTimer {
+        HeadTimer { pause, ..self }
+    }
 }
 
 struct HeadSleep<T> {
@@ -75,7 +85,7 @@ impl<T: Timer + Clone + Send + Sync + Unpin + 'static> Timer for HeadTimer<T> {
             self.began.store(false, Ordering::Relaxed);
         }
         let (timer, began) = (self.timer.clone(), self.began.clone());
-        let sleep = timer.sleep_until(deadline);
+        let sleep = timer.sleep_until(deadline + Duration::from_millis(self.pause.ms().into()));
         Box::pin(HeadSleep { timer, sleep, began, is_short: false })
     }
 

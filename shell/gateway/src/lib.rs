@@ -26,6 +26,7 @@ mod mismatch;
 mod monitoring;
 mod nodes;
 pub mod own_wakes;
+pub mod pauses;
 mod peers;
 pub mod receipt_json;
 pub mod rejected_body;

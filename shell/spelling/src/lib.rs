@@ -8,5 +8,5 @@ mod unit;
 
 pub use printable::printable;
 pub use quantity::{QuantityError, duration, size};
-pub use text::{TextError, decode, read_text};
+pub use text::{TextError, decode, read_text, read_text_leniently};
 pub use unit::{CountError, SettingError, Unit, with_numbers};

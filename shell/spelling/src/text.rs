@@ -61,6 +61,16 @@ pub fn read_text(path: &Path) -> io::Result<String> {
     decode(&fs::read(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
+/// Like [`read_text`], for keys and certificates, whose comments may have any encoding. Such bytes stay as they are.
+pub fn read_text_leniently(path: &Path) -> io::Result<Vec<u8>> {
+    let bytes = fs::read(path)?;
+    match decode(&bytes) {
+        Ok(text) => Ok(text.into_bytes()),
+        Err(TextError::NotUtf8 { .. }) => Ok(bytes),
+        Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+    }
+}
+
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {
     let (pairs, []) = bytes.as_chunks::<2>() else { return Err(TextError::DamagedUtf16) };
     let characters = char::decode_utf16(pairs.iter().copied().map(unit));

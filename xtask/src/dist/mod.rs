@@ -89,7 +89,8 @@ fn control(version: &str, architecture: &str, libc: (u32, u32)) -> String {
     let (major, minor) = libc;
     format!(
         "Package: quorate\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: The Quorate maintainers\n\
-         Section: database\nPriority: optional\nDepends: libc6 (>= {major}.{minor})\nRecommends: libfaketime\n\
+         Section: database\nPriority: optional\nDepends: libc6 (>= {major}.{minor}), ca-certificates\n\
+         Recommends: libfaketime\n\
          Description: replicated data store that states every guarantee it gives\n \
          Serves the clients of etcd and Redis, and an HTTP API. Write /etc/quorate/quorate.toml,\n \
          then start quorate.service.\n"

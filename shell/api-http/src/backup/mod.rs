@@ -4,11 +4,11 @@
 mod cluster;
 mod last;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use access::Need;
 use axum::{
-    Json,
+    Extension, Json,
     body::Body,
     http::{HeaderMap, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
@@ -58,6 +58,10 @@ const READ: Parameter = Parameter::query(
     || json!({"enum": ["strong", "eventual"], "default": "strong"}),
     "With `eventual`, the node sends its own copy and needs no majority. The copy may lack acknowledged writes.",
 );
+
+/// Marks a response that its client may stop reading for this long.
+#[derive(Clone, Copy)]
+pub(crate) struct LongPause(pub Duration);
 
 pub(crate) fn routes() -> Vec<Route> {
     let read_summary = "Back up one shard at a single revision. The response consists of sections of a backup file. \
@@ -144,7 +148,12 @@ async fn read_increment(
     let request = ShardRequest { keyspace, shard, format, is_eventual, users, known };
     let stream = backups::export_shard(&node, request, deadline, place).await?;
     let body = Body::from_stream(ReceiverStream::new(stream));
-    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], body).into_response())
+    Ok((
+        [(header::CONTENT_TYPE, "application/octet-stream")],
+        Extension(LongPause(backups::CLIENT_PAUSE_MAX)),
+        body,
+    )
+        .into_response())
 }
 
 /// Reads the digests in a request's body.

@@ -1,24 +1,21 @@
-//! A backup that is written to standard output, or to a file that gets its final name once it is complete.
+//! A backup that is written to a pipe, or to a file that gets its final name once it is complete.
 
 use std::{
     fs::File,
     io::{self, Seek, SeekFrom, Write},
-    os::fd::AsFd,
     path::{Path, PathBuf},
 };
 
 use backup::{End, Kind, Section};
-use cli_support::failure::Failure;
+use cli_support::{failure::Failure, output_file::OutputFile};
 use repository::{EncryptingWriter, Recipients};
-use tempfile::NamedTempFile;
 use xxhash_rust::xxh3::Xxh3;
 
 /// An unfinished backup file.
 pub struct BackupFile {
     /// The final name; `None` for standard output.
     path: Option<PathBuf>,
-    /// The temporary file, which is deleted unless it gets the final name.
-    temporary: Option<NamedTempFile>,
+    output: OutputFile,
     encoder: Encoder,
     written: FilePosition,
 }
@@ -48,22 +45,18 @@ impl BackupFile {
         preamble: &[u8],
     ) -> Result<BackupFile, Failure> {
         let create = || {
-            // Only its owner can read the file, since it may contain secrets.
-            let temporary = path.map(|path| NamedTempFile::new_in(directory_of(path))).transpose()?;
-            let file = match &temporary {
-                Some(temporary) => temporary.as_file().try_clone()?,
-                None => File::from(io::stdout().as_fd().try_clone_to_owned()?),
-            };
+            let output = path.map_or_else(OutputFile::standard_output, OutputFile::create)?;
+            let file = output.file().try_clone()?;
             let encoder = if recipients.is_empty() {
                 Encoder::Plain(file)
             } else {
                 Encoder::Encrypted(Box::new(recipients.encrypt(file)?))
             };
-            Ok::<_, io::Error>((temporary, encoder))
+            Ok::<_, io::Error>((output, encoder))
         };
-        let (temporary, encoder) = create().map_err(|error| unwritable(path, error))?;
+        let (output, encoder) = create().map_err(|error| unwritable(path, error))?;
         let written = FilePosition { bytes: 0, sections: 0, digest: Xxh3::new() };
-        let mut file = BackupFile { path: path.map(Path::to_owned), temporary, encoder, written };
+        let mut file = BackupFile { path: path.map(Path::to_owned), output, encoder, written };
         file.write(preamble)?;
         Ok(file)
     }
@@ -82,13 +75,13 @@ impl BackupFile {
         self.written.clone()
     }
 
-    /// Returns to a position, if possible: encrypted data and data on standard output cannot be withdrawn.
+    /// Returns to a position, if possible: encrypted data and data in a pipe cannot be withdrawn.
     ///
     /// # Errors
     /// If the file cannot be truncated.
     pub fn rewind(&mut self, position: &FilePosition) -> Result<bool, Failure> {
         match &mut self.encoder {
-            Encoder::Plain(file) if self.temporary.is_some() => {
+            Encoder::Plain(file) if self.output.is_temporary() => {
                 let cut =
                     file.set_len(position.bytes).and_then(|()| file.seek(SeekFrom::Start(position.bytes)));
                 cut.map_err(|error| unwritable(self.path.as_deref(), error))?;
@@ -107,18 +100,14 @@ impl BackupFile {
         let digest = self.written.digest.digest128().to_le_bytes().to_vec();
         let end = End { sections: self.written.sections, digest };
         self.write(&Section::of(Kind::End, &end).encode())?;
-        let BackupFile { path, temporary, encoder, written } = self;
+        let BackupFile { path, output, encoder, written } = self;
         let finish = || {
             let file = match encoder {
                 Encoder::Plain(file) => file,
                 Encoder::Encrypted(writer) => writer.finish()?,
             };
-            let (Some(path), Some(temporary)) = (&path, temporary) else { return Ok(written.bytes) };
-            file.sync_all()?;
-            temporary.persist(path)?;
-            // A directory may be writable without being readable.
-            File::open(directory_of(path)).map_or(Ok(()), |directory| directory.sync_all())?;
-            Ok::<u64, io::Error>(file.metadata()?.len())
+            let bytes = if output.is_temporary() { file.metadata()?.len() } else { written.bytes };
+            output.finish().map(|()| bytes)
         };
         finish().map_err(|error| unwritable(path.as_deref(), error))
     }
@@ -133,10 +122,6 @@ impl BackupFile {
         self.written.bytes += bytes.len() as u64;
         Ok(())
     }
-}
-
-fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn unwritable(path: Option<&Path>, error: io::Error) -> Failure {

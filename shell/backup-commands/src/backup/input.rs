@@ -44,7 +44,7 @@ enum Chunks<'a> {
 }
 
 impl Input {
-    /// Opens a backup of the whole cluster or of `keyspace`. Standard input is first copied to a temporary file.
+    /// Opens a backup of the whole cluster or of `keyspace`. A pipe is first copied to a temporary file.
     ///
     /// # Errors
     /// If the backup or the identities cannot be read.
@@ -54,7 +54,8 @@ impl Input {
             let path = location.file.as_deref().expect("the command line names a file or a repository");
             let is_stdin = path.as_os_str() == "-";
             let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
-            let (file, bytes) = open_file(path, is_stdin).map_err(|error| unreadable(&name, &error))?;
+            let (file, bytes) =
+                if is_stdin { spool(&mut io::stdin().lock(), &name) } else { open_file(path, &name) }?;
             return Ok(Input { name, bytes, storage: Storage::File(file), identities });
         };
         let selector = match (&location.id, location.at) {
@@ -135,10 +136,23 @@ impl SectionReader<'_> {
     }
 }
 
-fn open_file(path: &Path, is_stdin: bool) -> io::Result<(File, u64)> {
-    let mut file = if is_stdin { tempfile::tempfile()? } else { File::open(path)? };
-    let bytes = if is_stdin { io::copy(&mut io::stdin().lock(), &mut file)? } else { file.metadata()?.len() };
-    Ok((file, bytes))
+fn open_file(path: &Path, name: &str) -> Result<(File, u64), Failure> {
+    let mut file = File::open(path).map_err(|error| unreadable(name, &error))?;
+    match file.seek(io::SeekFrom::End(0)) {
+        Err(error) if error.kind() == io::ErrorKind::NotSeekable => spool(&mut file, name),
+        end => Ok((file, end.map_err(|error| unreadable(name, &error))?)),
+    }
+}
+
+/// Copies a pipe to a temporary file, and returns that file with its size.
+fn spool(pipe: &mut dyn Read, name: &str) -> Result<(File, u64), Failure> {
+    let copied =
+        tempfile::tempfile().and_then(|mut file| io::copy(pipe, &mut file).map(|bytes| (file, bytes)));
+    copied.map_err(|error| {
+        let directory = std::env::temp_dir();
+        Failure::error(format!("cannot copy {name} to {}: {error}; nothing was changed", directory.display()))
+            .next("set TMPDIR to a writable directory with room for the backup")
+    })
 }
 
 /// Moves to the beginning of a file. Returns whether the file is encrypted.

@@ -9,7 +9,11 @@ use backup::{
     Contents, Damage, Kind, LocatedSection, Section, Start, preamble_of,
     stream_records::{DIGEST_BYTES, Segment},
 };
-use cli_support::{failure::Failure, progress::Progress};
+use cli_support::{
+    failure::Failure,
+    output_file::{is_standard_output, is_written_through},
+    progress::Progress,
+};
 use repository::{Committed, Recipients, Repository, Summary, Writer};
 
 use super::file::{BackupFile, FilePosition};
@@ -33,12 +37,23 @@ impl Destination {
     pub fn of(args: &Backup) -> Result<Destination, Failure> {
         match (&args.to, &args.location.file) {
             (Some(to), _) => Ok(Destination::Repository(args.location.access.open(to, true)?)),
-            (None, Some(path)) if path.as_os_str() != "-" => Ok(Destination::File(path.clone())),
+            (None, Some(path)) if path.as_os_str() != "-" && !is_standard_output(path) => {
+                Ok(Destination::File(path.clone()))
+            }
             _ if io::stdout().is_terminal() => {
                 Err(Failure::usage("a backup is binary, and standard output is a terminal")
                     .next("name a file, or redirect the output"))
             }
             _ => Ok(Destination::Stdout),
+        }
+    }
+
+    /// Whether the bytes go to a pipe or a device, from which they cannot be withdrawn.
+    pub fn is_stream(&self) -> bool {
+        match self {
+            Destination::Stdout => true,
+            Destination::File(path) => is_written_through(path),
+            Destination::Repository(_) => false,
         }
     }
 

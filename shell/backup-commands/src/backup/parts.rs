@@ -154,19 +154,21 @@ pub async fn read_all(response: Result<Incoming, AttemptError>) -> Result<Vec<Se
 
 /// The attempts of one request, which go to each node in turn.
 struct Attempts {
-    began: Instant,
+    /// Time of the first failure. The first attempt may have run for hours.
+    failing_since: Option<Instant>,
     failed: usize,
 }
 
 impl Attempts {
     fn new() -> Attempts {
-        Attempts { began: Instant::now(), failed: 0 }
+        Attempts { failing_since: None, failed: 0 }
     }
 
     /// Counts a failure of the first endpoint, and moves that endpoint to the end. Fails if no further attempt follows.
     async fn fail(&mut self, endpoints: &mut [Endpoint], error: AttemptError) -> Result<(), Failure> {
         self.failed += 1;
-        let is_late = self.failed >= endpoints.len() && self.began.elapsed() > PATIENCE;
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
+        let is_late = self.failed >= endpoints.len() && since.elapsed() > PATIENCE;
         if is_late || !is_temporary(&error) {
             return Err(CallError::of_read_at(&endpoints[0], error).into());
         }

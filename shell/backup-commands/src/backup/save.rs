@@ -135,9 +135,9 @@ impl<'a> BackupJob<'a> {
 
     /// Writes the backup. After a failure, its data is removed from the destination.
     async fn write(&mut self, progress: &Progress) -> Result<(Contents, WrittenBackup), Failure> {
-        // Standard output needs no cleanup, and a write to it may block for ever.
-        let is_stdout = matches!(self.destination, Destination::Stdout);
-        let mut interruption = if is_stdout { Interruption::default() } else { Interruption::listen()? };
+        // A pipe needs no cleanup, and a write to it may block for ever.
+        let is_stream = self.destination.is_stream();
+        let mut interruption = if is_stream { Interruption::default() } else { Interruption::listen()? };
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -145,7 +145,7 @@ impl<'a> BackupJob<'a> {
                 Output::begin(&self.destination, &self.recipients, self.format, &self.start, progress);
             let mut output = interruption.guard(begin).await?;
             if let Err(failure) = self.copy(&mut output, &mut interruption).await {
-                let begins_again = output.is_spoiled() && !is_stdout && attempts < ATTEMPTS_MAX;
+                let begins_again = output.is_spoiled() && !is_stream && attempts < ATTEMPTS_MAX;
                 output.abort().await;
                 if begins_again {
                     continue;
@@ -160,7 +160,11 @@ impl<'a> BackupJob<'a> {
                 keys: contents.keys(),
                 streams: stream_total(&contents, |streams| streams.streams),
             };
-            return Ok((contents, output.finish(summary).await?));
+            let finished = interruption.guard(async { Ok(output.finish(summary).await) }).await;
+            let written = finished.map_err(|signal| {
+                signal.next("check whether the backup exists; earlier backups are whole")
+            })?;
+            return Ok((contents, written?));
         }
     }
 

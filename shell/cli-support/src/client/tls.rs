@@ -1,13 +1,12 @@
 //! TLS to servers whose certificates come from a given authority, with an optional client certificate.
 
-use std::{fmt, fs, io, path::Path, sync::Arc};
+use std::{fmt, io, path::Path, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
-use spelling::TextError;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::transport::{self, Channel, Endpoint};
@@ -88,13 +87,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
 }
 
 fn pem(path: &Path) -> Result<Vec<u8>, Failure> {
-    let bytes = fs::read(path).map_err(|error| unusable(path, &error))?;
-    match spelling::decode(&bytes) {
-        Ok(text) => Ok(text.into_bytes()),
-        // The comments between the blocks may have any encoding.
-        Err(TextError::NotUtf8 { .. }) => Ok(bytes),
-        Err(error) => Err(unusable(path, &error)),
-    }
+    spelling::read_text_leniently(path).map_err(|error| unusable(path, &error))
 }
 
 fn unusable(path: &Path, why: &dyn std::fmt::Display) -> Failure {

@@ -183,18 +183,19 @@ fn remove_file(path: &Path) -> Result<(), TlsError> {
     }
 }
 
-/// Writes a file of mode 0600 atomically.
+/// Writes a file of mode 0600 atomically. A link stays, and its target is replaced.
 ///
 /// # Errors
 /// [`TlsError`], naming the file.
 pub fn write_file(path: &Path, text: &str) -> Result<(), TlsError> {
-    let temporary = path.with_extension("tmp");
+    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let temporary = target.with_extension("tmp");
     let write = || {
         let mut file =
             OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&temporary, path)
+        fs::rename(&temporary, &target)
     };
     write().map_err(TlsError::file(path))
 }

@@ -3,7 +3,10 @@
 use std::{
     error::Error as StdError,
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -30,24 +33,34 @@ use rustls::{
 };
 use tokio::{sync::Notify, time};
 
+use super::retries::Transient;
 use crate::{Error, ErrorKind, manifest::MANIFEST_BYTES_MAX};
 
-/// Time without any progress after which an attempt fails.
-const STALL_TIME: Duration = Duration::from_secs(20);
+/// Time without any progress after which an attempt fails, in seconds.
+const STALL_S: u64 = 20;
+/// Highest value of [`Connector::upload_stall_s`].
+const UPLOAD_STALL_S_MAX: u64 = 320;
 /// Amount of a request's body that counts as progress.
 const FRAME_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
     client: Client<HttpsConnector<TcpConnector>, Upload>,
+    /// The time without progress for large uploads. It doubles with each stall, because megabytes can wait unseen in the
+    /// buffers before a slow link.
+    upload_stall_s: Arc<AtomicU64>,
 }
 
 impl Connector {
     /// A client that trusts the certificates in this file, or else those of the system.
     pub fn new(ca_bundle: Option<&str>) -> Result<Connector, Error> {
         let certificates = match ca_bundle {
-            Some(path) => CertificateDer::pem_file_iter(path)
-                .and_then(|certificates| certificates.collect::<Result<Vec<_>, _>>())
+            Some(path) => spelling::read_text_leniently(path.as_ref())
+                .and_then(|pem| {
+                    CertificateDer::pem_slice_iter(&pem)
+                        .collect::<Result<Vec<_>, _>>()
+                        .map_err(std::io::Error::other)
+                })
                 .map_err(|error| {
                     let message = format!("cannot read the certificates in {path}: {error}");
                     Error::new(ErrorKind::Usage, message, "set AWS_CA_BUNDLE to a PEM file")
@@ -69,7 +82,10 @@ impl Connector {
             .https_or_http()
             .enable_http1()
             .wrap_connector(tcp);
-        Ok(Connector { client: Client::builder(TokioExecutor::new()).build(https) })
+        Ok(Connector {
+            client: Client::builder(TokioExecutor::new()).build(https),
+            upload_stall_s: Arc::new(STALL_S.into()),
+        })
     }
 }
 
@@ -82,6 +98,8 @@ impl HttpConnector for Connector {
 #[async_trait]
 impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_large = request.body().content_length() > FRAME_BYTES;
+        let stall_s = if is_large { self.upload_stall_s.load(Ordering::Relaxed) } else { STALL_S };
         let progress = Arc::new(Notify::new());
         let request = request.map(|body| Upload {
             remaining_bytes: body.content_length(),
@@ -94,18 +112,34 @@ impl HttpService for Connector {
             tokio::select! {
                 response = &mut response => break response.map_err(|error| broken(&error))?,
                 () = progress.notified() => {}
-                () = time::sleep(STALL_TIME) => return Err(stalled()),
+                () = time::sleep(Duration::from_secs(stall_s)) => {
+                    self.upload_stall_s.fetch_max((2 * stall_s).min(UPLOAD_STALL_S_MAX), Ordering::Relaxed);
+                    return Err(stalled(stall_s));
+                }
             }
         };
         // The body is read here, so that a failure within it repeats the request.
         let (head, body) = response.into_parts();
-        Ok(HttpResponse::from_parts(head, HttpResponseBody::from(download(body).await?)))
+        let body = download(body).await?;
+        let text = || String::from_utf8_lossy(&body);
+        let is_temporary = match head.status.as_u16() {
+            400 => text().contains("<Code>RequestTimeout</Code>"),
+            // The server lacks the operation, or is full.
+            501 | 507 => false,
+            status => matches!(status, 408 | 429 | 500..),
+        };
+        if is_temporary {
+            return Err(Transient::Busy(format!("{}: {}", head.status, text())).into());
+        }
+        Ok(HttpResponse::from_parts(head, HttpResponseBody::from(body)))
     }
 }
 
 async fn download(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
     let mut bytes = Vec::with_capacity(body.size_hint().lower().min(MANIFEST_BYTES_MAX) as usize);
-    while let Some(frame) = time::timeout(STALL_TIME, body.frame()).await.map_err(|_| stalled())? {
+    while let Some(frame) =
+        time::timeout(Duration::from_secs(STALL_S), body.frame()).await.map_err(|_| stalled(STALL_S))?
+    {
         if let Ok(data) = frame.map_err(|error| broken(&error))?.into_data() {
             if (bytes.len() + data.len()) as u64 > MANIFEST_BYTES_MAX {
                 let message = format!("the response has more than {MANIFEST_BYTES_MAX} bytes");
@@ -117,13 +151,14 @@ async fn download(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
     Ok(bytes)
 }
 
-/// An error after which `object_store` repeats the request. All requests of a repository are idempotent.
-fn repeatable(message: String) -> HttpError {
-    HttpError::new_boxed(HttpErrorKind::Request, message.into())
+impl From<Transient> for HttpError {
+    fn from(error: Transient) -> HttpError {
+        HttpError::new(HttpErrorKind::Request, error)
+    }
 }
 
-fn stalled() -> HttpError {
-    repeatable(format!("the server did not respond for {} s", STALL_TIME.as_secs()))
+fn stalled(seconds: u64) -> HttpError {
+    Transient::Busy(format!("the server did not respond for {seconds} s")).into()
 }
 
 /// Names all causes, because hyper's own message is only "client error".
@@ -133,7 +168,7 @@ fn broken(error: &(dyn StdError + 'static)) -> HttpError {
         message = format!("{message}: {error}");
         cause = error.source();
     }
-    repeatable(message)
+    Transient::Down(message).into()
 }
 
 /// The body of a request, in small frames. The connection takes a frame only when it has sent earlier frames.

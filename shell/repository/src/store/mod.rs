@@ -2,6 +2,7 @@
 
 mod connector;
 mod directory;
+mod retries;
 mod s3;
 
 use std::{fmt, sync::Arc};

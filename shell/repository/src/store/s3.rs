@@ -2,26 +2,33 @@
 //!
 //! Guarantee: without the option for instance credentials, the only host that is contacted is the S3 endpoint.
 
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Instant,
+};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use hyper::Uri;
 use object_store::{
-    BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig,
-    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey},
+    ObjectMeta, ObjectStore, ObjectStoreExt, RetryConfig,
+    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum},
     path::Path,
 };
 
-use super::{Folder, Object, Store, connector::Connector, too_large};
+use super::{Folder, Object, Store, connector::Connector, retries::Failures, too_large};
 use crate::{Error, ErrorKind};
 
 const KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
-/// No attempt of a request starts later than this after its first attempt.
-const RETRY_TIME: Duration = Duration::from_secs(25);
 
 pub(super) struct Bucket {
     client: AmazonS3,
+    /// Adds the checksum that a bucket with Object Lock demands. Some servers reject that header.
+    client_with_checksums: AmazonS3,
+    needs_checksums: AtomicBool,
+    has_had_success: AtomicBool,
     root: Path,
     location: String,
 }
@@ -53,22 +60,51 @@ impl Bucket {
             let allows_http = variables
                 .get("AWS_ALLOW_HTTP")
                 .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
-            check_endpoint(&endpoint, allows_http)?;
+            let uri = check_endpoint(&endpoint, allows_http)?;
+            let style =
+                builder.get_config_value(&AmazonS3ConfigKey::VirtualHostedStyleRequest).unwrap_or_default();
+            if matches!(&*style.to_ascii_lowercase(), "1" | "true" | "on" | "yes" | "y") {
+                builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, bucket_url(&uri, bucket));
+            }
         }
-        let backoff = BackoffConfig {
-            init_backoff: Duration::from_millis(200),
-            max_backoff: Duration::from_secs(4),
-            base: 2.0,
-        };
-        let client = builder
+        let builder = builder
             .with_bucket_name(bucket)
             // Every server supports the deletion of a single object.
             .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true")
-            .with_retry(RetryConfig { backoff, max_retries: 30, retry_timeout: RETRY_TIME })
-            .with_http_connector(Connector::new(variables.get("AWS_CA_BUNDLE").map(String::as_str))?)
-            .build()
-            .map_err(|error| usage(format!("the AWS_* variables are invalid: {error}"), "correct them"))?;
-        Ok(Bucket { client, root, location: location.trim_end_matches('/').to_owned() })
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            .with_http_connector(Connector::new(variables.get("AWS_CA_BUNDLE").map(String::as_str))?);
+        let invalid = |error| usage(format!("the AWS_* variables are invalid: {error}"), "correct them");
+        Ok(Bucket {
+            client: builder.clone().build().map_err(invalid)?,
+            client_with_checksums: builder
+                .with_checksum_algorithm(Checksum::SHA256)
+                .build()
+                .map_err(invalid)?,
+            needs_checksums: AtomicBool::new(false),
+            has_had_success: AtomicBool::new(false),
+            root,
+            location: location.trim_end_matches('/').to_owned(),
+        })
+    }
+
+    /// Sends a request until it succeeds, or no further attempt follows.
+    async fn repeat<T, F>(&self, attempt: impl Fn() -> F) -> object_store::Result<T>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        let mut failures = Failures::default();
+        loop {
+            let error = match attempt().await {
+                Ok(result) => {
+                    self.has_had_success.store(true, Ordering::Relaxed);
+                    return Ok(result);
+                }
+                Err(error) => error,
+            };
+            let pause =
+                failures.pause_after(&error, self.has_had_success.load(Ordering::Relaxed), Instant::now());
+            tokio::time::sleep(pause.ok_or(error)?).await;
+        }
     }
 
     fn path(&self, folder: Folder, name: &str) -> Path {
@@ -82,6 +118,8 @@ impl Bucket {
             (ErrorKind::Full, "the bucket is full: free space, for example with `quorate repository prune`")
         } else if mentions(&["NoSuchBucket"]) {
             (ErrorKind::NotFound, "create the bucket, or correct its name")
+        } else if mentions(&["UnknownIssuer"]) {
+            (ErrorKind::Unavailable, "install the package ca-certificates, or set AWS_CA_BUNDLE")
         } else if mentions(&["403 Forbidden", "401 Unauthorized"]) {
             (ErrorKind::Unavailable, "check the keys, AWS_REGION, and the bucket's permissions")
         } else {
@@ -94,12 +132,24 @@ impl Bucket {
 #[async_trait]
 impl Store for Bucket {
     async fn put(&self, folder: Folder, name: &str, bytes: Bytes) -> Result<(), Error> {
-        let written = self.client.put(&self.path(folder, name), bytes.into()).await;
-        written.map(drop).map_err(|error| self.failed("write", folder, name, &error))
+        let path = self.path(folder, name);
+        loop {
+            let has_checksum = self.needs_checksums.load(Ordering::Relaxed);
+            let client = if has_checksum { &self.client_with_checksums } else { &self.client };
+            match self.repeat(|| client.put(&path, bytes.clone().into())).await {
+                Err(error) if !has_checksum && demands_checksum(&error) => {
+                    self.needs_checksums.store(true, Ordering::Relaxed)
+                }
+                written => {
+                    return written.map(drop).map_err(|error| self.failed("write", folder, name, &error));
+                }
+            }
+        }
     }
 
     async fn get(&self, folder: Folder, name: &str, bytes_max: u64) -> Result<Option<Bytes>, Error> {
-        let found = match self.client.get(&self.path(folder, name)).await {
+        let path = self.path(folder, name);
+        let found = match self.repeat(|| self.client.get(&path)).await {
             Ok(found) => found,
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             Err(error) => return Err(self.failed("read", folder, name, &error)),
@@ -112,7 +162,7 @@ impl Store for Bucket {
 
     async fn list(&self, folder: Folder) -> Result<Vec<Object>, Error> {
         let prefix = self.root.clone().join(folder.name());
-        let listed = self.client.list_with_delimiter(Some(&prefix)).await;
+        let listed = self.repeat(|| self.client.list_with_delimiter(Some(&prefix))).await;
         let listed = listed.map_err(|error| self.failed("list", folder, "", &error))?;
         let object = |meta: &ObjectMeta| {
             let name = meta.location.filename()?.to_owned();
@@ -122,7 +172,8 @@ impl Store for Bucket {
     }
 
     async fn delete(&self, folder: Folder, name: &str) -> Result<(), Error> {
-        match self.client.delete(&self.path(folder, name)).await {
+        let path = self.path(folder, name);
+        match self.repeat(|| self.client.delete(&path)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.failed("delete", folder, name, &error)),
         }
@@ -169,7 +220,7 @@ fn check_value(name: &str, key: AmazonS3ConfigKey, value: &str) -> Result<(), Er
     }
 }
 
-fn check_endpoint(endpoint: &str, allows_http: bool) -> Result<(), Error> {
+fn check_endpoint(endpoint: &str, allows_http: bool) -> Result<Uri, Error> {
     let invalid = || {
         let message = "the S3 endpoint is not a URL with a scheme, a host and no password".to_owned();
         usage(message, "set AWS_ENDPOINT_URL to a value such as https://s3.example.com:9000")
@@ -184,14 +235,33 @@ fn check_endpoint(endpoint: &str, allows_http: bool) -> Result<(), Error> {
     let is_loopback =
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     match uri.scheme_str() {
-        Some("https") => Ok(()),
-        Some("http") if is_loopback || allows_http => Ok(()),
+        Some("https") => Ok(uri),
+        Some("http") if is_loopback || allows_http => Ok(uri),
         Some("http") => Err(usage(
             format!("the S3 endpoint {endpoint} is on another machine, and does not use TLS"),
             "use https, or set AWS_ALLOW_HTTP=true to send backups over the network without TLS",
         )),
         _ => Err(invalid()),
     }
+}
+
+/// The URL of a bucket in the virtual-hosted style. `object_store` takes a custom endpoint for that URL.
+fn bucket_url(endpoint: &Uri, bucket: &str) -> String {
+    let (host, text) = (endpoint.host().unwrap_or_default(), endpoint.to_string());
+    let url = text.trim_end_matches('/');
+    if host == bucket || host.starts_with(&format!("{bucket}.")) || url.ends_with(&format!("/{bucket}")) {
+        url.to_owned()
+    } else if host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
+        // Such a host has no subdomains.
+        format!("{url}/{bucket}")
+    } else {
+        url.replacen("://", &format!("://{bucket}."), 1)
+    }
+}
+
+fn demands_checksum(error: &object_store::Error) -> bool {
+    let reason = without_document(&error.to_string()).to_ascii_lowercase();
+    ["content-md5", "x-amz-checksum"].iter().any(|header| reason.contains(header))
 }
 
 /// Reduces a server's XML error to its code and message. The rest may repeat the request, with its session token.
@@ -240,6 +310,19 @@ mod tests {
         for endpoint in ["localhost:1", "ftp://localhost", "http://u:p@localhost:1", "http://localhost:99999"]
         {
             assert!(check_endpoint(endpoint, true).is_err(), "{endpoint}");
+        }
+    }
+
+    #[test]
+    fn a_virtual_host_names_the_bucket_once() {
+        for (endpoint, url) in [
+            ("https://s3.invalid:9000/", "https://vault.s3.invalid:9000"),
+            ("https://vault.s3.invalid", "https://vault.s3.invalid"),
+            ("https://vaults.invalid", "https://vault.vaults.invalid"),
+            ("http://[::1]:1", "http://[::1]:1/vault"),
+            ("http://localhost:1/vault/", "http://localhost:1/vault"),
+        ] {
+            assert_eq!(bucket_url(&endpoint.parse().expect("a URL"), "vault"), url);
         }
     }
 

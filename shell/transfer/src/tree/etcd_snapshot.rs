@@ -6,7 +6,11 @@ use std::{
     time::Instant,
 };
 
-use cli_support::{failure::Failure, output::say};
+use cli_support::{
+    failure::Failure,
+    output::say,
+    output_file::{OutputFile, is_standard_output},
+};
 use etcd::pb::etcdserverpb::SnapshotRequest;
 use ring::digest;
 use serde_json::json;
@@ -45,11 +49,8 @@ pub async fn run(
         Failure::error(format!("cannot write {}: {error}", file.display()))
             .next("free disk space, or name another file")
     };
-    let directory = match file.parent() {
-        Some(directory) if !directory.as_os_str().is_empty() => directory,
-        _ => Path::new("."),
-    };
-    let mut written = tempfile::NamedTempFile::new_in(directory).map_err(unwritable)?;
+    let output = OutputFile::create(file).map_err(unwritable)?;
+    let mut written = output.file();
     let mut stream = etcd
         .maintenance()
         .snapshot(SnapshotRequest {})
@@ -76,8 +77,10 @@ pub async fn run(
     }
     let refused = if lacks_keys { paged_keys(&etcd, revision).await? } else { Vec::new() };
     written.write_all(&held).map_err(unwritable)?;
-    written.as_file().sync_all().map_err(unwritable)?;
-    written.persist(file).map_err(|error| unwritable(error.error))?;
+    output.finish().map_err(unwritable)?;
+    if is_standard_output(file) {
+        return refusal("exported", &refused, json);
+    }
     let (seconds, name) = (started.elapsed().as_secs_f64(), file.display());
     if json {
         let event = json!({
