@@ -8,8 +8,8 @@ use types::{
 };
 
 use crate::{
-    Abort, Damage, IdempotencyRecord, Kind, Lease, LeaseTime, LocalCopy, LocatedSection, Row, Section,
-    SectionError, Shard, ShardEnd, Start, Subject, Users,
+    Abort, Damage, IdempotencyRecord, Kind, Lease, LeaseTime, LocalCopy, LocatedSection, Origin, Row,
+    Section, SectionError, Shard, ShardEnd, Start, Subject, Users,
     redis_records::RedisCounts,
     state_records::{ClusterCounts, StateCounts},
     stream_records::{StreamCheck, StreamCounts},
@@ -66,6 +66,8 @@ pub struct KeyspaceContent {
     pub nodes: u32,
     /// Whether it has users of the etcd API.
     pub users: bool,
+    /// See [`Shard::origin`].
+    pub origin: Option<Origin>,
     /// Its shards. A keyspace with `replication = paxos` has a part from each node that was read.
     pub shards: Vec<ShardContent>,
 }
@@ -263,8 +265,15 @@ impl Contents {
             return Err(format!("keyspace {:?} occurs twice", head.keyspace));
         }
         if is_new {
-            let Shard { keyspace: name, nodes, .. } = head;
-            self.keyspaces.push(KeyspaceContent { name, contract, nodes, users: false, shards: Vec::new() });
+            let Shard { keyspace: name, nodes, origin, .. } = head;
+            self.keyspaces.push(KeyspaceContent {
+                name,
+                contract,
+                nodes,
+                users: false,
+                origin,
+                shards: Vec::new(),
+            });
         }
         let Shard { shard, revision, format, node, local, .. } = head;
         let shard = ShardContent { shard, revision, format, node, local, ..ShardContent::default() };

@@ -25,7 +25,8 @@ pub use contents::{Contents, KeyspaceContent, ShardContent};
 pub use kind::{Kind, Subject, Window};
 pub use numbers::REVISIONS_SKIPPED;
 pub use records::{
-    Abort, End, IdempotencyRecord, Lease, LeaseTime, LocalCopy, Omission, Row, Shard, ShardEnd, Start, Users,
+    Abort, End, IdempotencyRecord, Lease, LeaseTime, LocalCopy, Omission, Origin, Row, Shard, ShardEnd,
+    Start, Users,
 };
 pub use section::{CONTENT_BYTES_MAX, RECORDS_MAX, Section, SectionBuilder, SectionError};
 pub use sections::{FORMAT, LocatedSection, PREAMBLE_BYTES, Sections, preamble, preamble_of};

@@ -71,6 +71,26 @@ pub struct Shard {
     /// Present if the shard was read without a majority.
     #[prost(message, optional, tag = "9")]
     pub local: Option<LocalCopy>,
+    /// Absent if the node ran release 0.3.0 or earlier.
+    #[prost(message, optional, tag = "10")]
+    pub origin: Option<Origin>,
+}
+
+/// The cluster of a keyspace, and the protections that the keyspace had there.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Origin {
+    /// The cluster's ID, in hexadecimal.
+    #[prost(string, tag = "1")]
+    pub cluster: String,
+    /// Whether the cluster enforced access control.
+    #[prost(bool, tag = "2")]
+    pub is_enforced: bool,
+    /// Whether the keyspace was protected against deletion.
+    #[prost(bool, tag = "3")]
+    pub is_protected: bool,
+    /// The streams with a protection of their own.
+    #[prost(string, repeated, tag = "4")]
+    pub protected_streams: Vec<String>,
 }
 
 /// Facts about a shard that was read from one node's own copy, without a majority.

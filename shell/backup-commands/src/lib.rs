@@ -30,3 +30,8 @@ pub fn repository(args: args::RepositoryCommand, json: bool) -> CommandFuture<'s
 pub fn rewind(args: args::Rewind, json: bool) -> CommandFuture<'static> {
     Box::pin(rewind::run(args, json))
 }
+
+/// The present, in milliseconds since the Unix epoch.
+fn wall_ms() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+}

@@ -1,7 +1,5 @@
 //! `quorate repository`: list, check and prune the backups in a directory or in S3.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use cli_support::{
     failure::{Failure, note},
     output::{readable_bytes, say},
@@ -9,7 +7,7 @@ use cli_support::{
     provisional::words::counted,
 };
 use comfy_table::{Table, presets};
-use repository::{BackupInfo, CheckOptions, CheckReport, PruneOptions, Repository, Step};
+use repository::{BackupInfo, CheckOptions, CheckReport, PruneOptions, Repository, SoleCopy, Step};
 use serde_json::json;
 
 use crate::args::{CheckRepository, PruneRepository, RepositoryCommand, RepositoryLocation};
@@ -39,6 +37,8 @@ async fn list(repository: &Repository, json: bool) -> Result<(), Failure> {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     table.set_header(["ID", "TIME", "KEYSPACES", "KEYS", "STREAMS", "SIZE", "NOTES"]);
+    let has_several_clusters =
+        listing.backups.windows(2).any(|pair| pair[0].summary.cluster != pair[1].summary.cluster);
     for backup in &listing.backups {
         table.add_row([
             backup.id.to_string(),
@@ -47,7 +47,7 @@ async fn list(repository: &Repository, json: bool) -> Result<(), Failure> {
             backup.summary.keys.to_string(),
             backup.summary.streams.to_string(),
             readable_bytes(backup.bytes),
-            remarks(backup),
+            remarks(backup, has_several_clusters),
         ]);
     }
     if !listing.backups.is_empty() {
@@ -61,8 +61,10 @@ async fn list(repository: &Repository, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn remarks(backup: &BackupInfo) -> String {
+fn remarks(backup: &BackupInfo, names_cluster: bool) -> String {
     let remarks = [
+        backup.summary.cluster.as_ref().filter(|_| names_cluster).map(|id| format!("cluster {id}")),
+        backup.summary.is_partial().then(|| "partial".to_owned()),
         backup.summary.keyspace.as_ref().map(|name| format!("only {name:?}")),
         backup.summary.may_lack_writes.then(|| "without a majority".to_owned()),
         backup.is_encrypted.then(|| "encrypted".to_owned()),
@@ -118,7 +120,7 @@ async fn prune(args: PruneRepository, json: bool) -> Result<(), Failure> {
         allow_empty: args.allow_empty,
         is_dry_run: args.dry_run,
     };
-    let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let wall_ms = crate::wall_ms();
     let mut progress = PieceProgress { doing: "prune", quiet: json, bar: None };
     let report = repository.prune(&options, wall_ms, &mut |step| progress.add(step)).await?;
     drop(progress);
@@ -137,6 +139,10 @@ async fn prune(args: PruneRepository, json: bool) -> Result<(), Failure> {
         readable_bytes(report.bytes),
         counted(report.kept.len() as u64, "backup"),
     );
+    for SoleCopy { id, data } in &report.sole_copies {
+        let next_step = format!("once that data is not needed, add --remove {id} --allow-empty");
+        note(&format!("backup {id} stays, since no newer backup has {data}"), Some(&next_step));
+    }
     for id in &report.running_backups {
         let next_step =
             "prune again after the backup; a backup that writes nothing for an hour counts as dead";

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use backup::{Kind, LocalCopy, Section, SectionBuilder, Shard, Users};
+use backup::{Kind, LocalCopy, Origin, Section, SectionBuilder, Shard, Users};
 use node::backup::ShardView;
 use prost::Message;
 use storage::{ReadRows, StoreError};
@@ -72,6 +72,7 @@ pub(crate) struct ShardExport<'a> {
     /// Digests of the closed segments that the receiver has.
     pub known: &'a BTreeSet<[u8; 16]>,
     pub authority: Authority,
+    pub origin: Origin,
 }
 
 /// Records of one kind on their way to the receiver.
@@ -163,6 +164,7 @@ impl ShardExport<'_> {
             node: view.node.0,
             format: if self.format > 1 { self.format } else { 0 },
             index: state.applied_index,
+            origin: Some(self.origin.clone()),
             local: match self.authority {
                 Authority::Majority(_) => None,
                 Authority::Running => Some(local(false, 0)?),

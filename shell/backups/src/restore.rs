@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use gateway::{NodeHandle, Scope, unexpected};
 use keyspace::{Command, LeaseOutcome, Outcome, Query, QueryAnswer, Restore};
 use node::{Fact, FactOp, KeyspaceInfo, Options};
-use quorate_api::backup::SectionRestored;
+use quorate_api::backup::SectionReport;
 use tokio::time::{Instant, sleep};
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem,
@@ -50,15 +50,16 @@ pub struct Target<'a> {
 pub fn restore_shard<'a>(
     target: &'a Target<'a>,
     section: &'a Section,
-) -> BoxFuture<'a, Result<SectionRestored, Problem>> {
+) -> BoxFuture<'a, Result<SectionReport, Problem>> {
     Box::pin(async move {
-        let mut skipped = Vec::new();
-        let records = take(target, section, &mut skipped).await?;
-        Ok(SectionRestored { records, skipped })
+        let mut report = SectionReport::default();
+        report.records = take(target, section, &mut report).await?;
+        Ok(report)
     })
 }
 
-async fn take(target: &Target<'_>, section: &Section, skipped: &mut Vec<String>) -> Result<u64, Problem> {
+async fn take(target: &Target<'_>, section: &Section, report: &mut SectionReport) -> Result<u64, Problem> {
+    let skipped = &mut report.skipped;
     let info = target.info().await?;
     let replication = info.contract.replication;
     if target.shard >= info.contract.shards {
@@ -92,7 +93,8 @@ async fn take(target: &Target<'_>, section: &Section, skipped: &mut Vec<String>)
             let Users { value } = section.record().map_err(damaged)?;
             let restoring =
                 target.node.restore_etcd_users(&target.keyspace, &value, target.replace, target.time_left());
-            restoring.await.map(|()| 1)
+            report.changes = restoring.await?;
+            Ok(1)
         }
         Subject::Keys => keys::restore(target, &info, section, skipped).await,
         Subject::ShardEnd if replication == Replication::Paxos => {
@@ -249,7 +251,7 @@ impl Target<'_> {
             match self.command(command).await? {
                 Outcome::Restored { .. } => return Ok(()),
                 Outcome::Conflict { revision, .. } => {
-                    if self.replace {
+                    if self.replace && !replaces {
                         // A keyspace that was only emptied may still be in the restore of another backup.
                         self.command(Command::Restore { shard: self.shard, restore: Restore::End }).await?;
                     }

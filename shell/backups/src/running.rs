@@ -15,12 +15,12 @@ use tokio::{
     sync::{OwnedSemaphorePermit, mpsc},
     time::Instant,
 };
-use types::{ErrorCode, Problem, SessionToken, contract::Replication};
+use types::{ClusterId, ErrorCode, Problem, SessionToken, contract::Replication};
 
 use crate::{
     export::{Authority, ExportError, ShardExport},
     majority::Majority,
-    state::redis,
+    state::{cluster::origin, redis},
 };
 
 /// Sections that wait for the client to receive them. A section of batches has several megabytes.
@@ -33,6 +33,8 @@ pub type SectionStream = mpsc::Receiver<io::Result<Bytes>>;
 
 /// A client's request for a shard.
 pub struct ShardRequest {
+    /// This node's cluster.
+    pub cluster: ClusterId,
     /// The keyspace's name.
     pub keyspace: String,
     /// The shard's number.
@@ -66,7 +68,7 @@ async fn stream(
     deadline: Instant,
     place: OwnedSemaphorePermit,
 ) -> Result<SectionStream, Problem> {
-    let ShardRequest { keyspace, shard, format, is_eventual, users, known } = request;
+    let ShardRequest { cluster, keyspace, shard, format, is_eventual, users, known } = request;
     let needs = [Need::Copy(keyspace.clone().into())];
     let (node, runtime) = (node.under(needs.to_vec()), Handle::current());
     let majority = Majority { node: node.clone(), keyspace: keyspace.clone(), runtime: runtime.clone() };
@@ -94,13 +96,22 @@ async fn stream(
         ));
     }
     let authority = if is_eventual { Authority::Running } else { Authority::Majority(Box::new(majority)) };
+    let origin = origin(cluster, &node.facts().borrow(), &keyspace)?;
     let (to, stream) = mpsc::channel(SECTIONS_WAITING_MAX);
     tokio::task::spawn_blocking(move || {
         let send = |item: io::Result<Bytes>| {
             runtime.block_on(to.send_timeout(item, CLIENT_PAUSE_MAX)).map_err(|_| ExportError::Disconnected)
         };
-        let export =
-            ShardExport { keyspace: &keyspace, shard, view: &view, format, users, known: &known, authority };
+        let export = ShardExport {
+            keyspace: &keyspace,
+            shard,
+            view: &view,
+            format,
+            users,
+            known: &known,
+            authority,
+            origin,
+        };
         let exported = export.run(&mut |section| {
             // A long backup ends with its permission.
             runtime.block_on(node.check(&needs))?;

@@ -9,6 +9,7 @@ use node::{
     lost_writes,
     recovery::{StoppedShard, StoppedState},
 };
+use types::ClusterId;
 
 use crate::{
     export::{Authority, Emit, ExportError, ShardExport},
@@ -20,18 +21,21 @@ use crate::{
 /// # Errors
 /// If the shard is damaged, or `emit` fails.
 pub fn export_shard(
+    cluster: ClusterId,
     keyspace: &str,
     shard: u32,
     StoppedShard { view, unconfirmed_entries }: StoppedShard,
     known: &BTreeSet<[u8; 16]>,
     emit: Emit<'_>,
 ) -> Result<(), ExportError> {
+    let facts = facts::all(&view.rows)?;
+    let origin = cluster::origin(cluster, &facts, keyspace)?;
     let users = match shard {
-        0 => gateway::stopped_etcd_users(&facts::all(&view.rows)?, keyspace)?,
+        0 => gateway::stopped_etcd_users(&facts, keyspace)?,
         _ => None,
     };
     let authority = Authority::Stopped { unconfirmed_entries };
-    ShardExport { keyspace, shard, view: &view, format: FORMAT, users, known, authority }.run(emit)
+    ShardExport { keyspace, shard, view: &view, format: FORMAT, users, known, authority, origin }.run(emit)
 }
 
 /// Emits the sections of the whole cluster.

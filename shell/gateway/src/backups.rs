@@ -14,6 +14,7 @@ use crate::{
     caller::Caller,
     handle::NodeHandle,
     typed_calls::Scope,
+    user_changes,
 };
 
 /// The fact with the end of the last complete backup: milliseconds since the Unix epoch, 8 bytes, little-endian.
@@ -79,19 +80,20 @@ impl NodeHandle {
     }
 
     /// Restores the users of etcd's own scheme under a new secret. Other users are overwritten only with `replace`.
+    /// Returns a sentence about each change.
     pub async fn restore_etcd_users(
         &self,
         keyspace: &str,
         value: &[u8],
         replace: bool,
         time_limit: Duration,
-    ) -> Result<(), Problem> {
+    ) -> Result<Vec<String>, Problem> {
         self.check_admin(&[Need::Root], &format!("restore the etcd users of keyspace {keyspace}")).await?;
         let (name, restored) = (etcd_fact(keyspace), decode(value)?);
         let known = self.ask_as_server(&name, FactOp::Get, time_limit).await?;
         let is_restored = |known: Store| restored.clone().with_secret(known.secret().to_vec()) == known;
         if decode(&known.value).is_ok_and(is_restored) {
-            return Ok(());
+            return Ok(Vec::new());
         }
         if known.revision > 0 && !replace {
             return Err(Problem::not_applied(
@@ -100,11 +102,12 @@ impl NodeHandle {
                 "to replace them by the users of the backup, restore with --replace",
             ));
         }
+        let changes = user_changes::of_etcd(&decode(&known.value).unwrap_or_default(), &restored);
         let value = with_new_secret(restored)?;
         let put = FactOp::Put { value, revision: known.revision };
         let stored = self.ask_as_server(&name, put, time_limit).await?;
         self.running().access.confirm(&name, stored.revision, true).await;
-        Ok(())
+        Ok(changes)
     }
 
     async fn ask_as_server(&self, name: &str, op: FactOp, time_limit: Duration) -> Result<Fact, Problem> {

@@ -38,6 +38,7 @@ pub mod tasks;
 pub mod tls;
 mod traffic;
 mod typed_calls;
+mod user_changes;
 mod users;
 
 pub use backups::stopped_etcd_users;
@@ -59,7 +60,7 @@ pub use peers::{PeerInbox, StatusSource};
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
 pub use traffic::Traffic;
 pub use typed_calls::{CallResult, LeasePage, LiveLease, LockState, Scope};
-pub use users::{RootToken, SavedUsers, request_root_token};
+pub use users::{RestoredUsers, RootToken, SavedUsers, request_root_token};
 
 /// The keyspace of a new cluster.
 pub const KEYSPACE_DEFAULT: &str = "default";

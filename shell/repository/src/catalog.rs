@@ -1,24 +1,16 @@
-//! Listing the backups of a repository, and selecting one.
+//! Listing the backups of a repository.
+
+use std::collections::BTreeSet;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 use crate::{
-    BackupId, Error, ErrorKind, Repository, StoredBackup, Summary, TRANSFERS_MAX,
+    BackupId, Error, ErrorKind, Repository, Summary, TRANSFERS_MAX,
     manifest::{MANIFEST_BYTES_MAX, Manifest},
+    order,
     store::Folder,
 };
-
-/// The choice of a backup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Selector {
-    /// The backup that started last.
-    Newest,
-    /// The backup with this ID.
-    Id(BackupId),
-    /// The newest backup that started at or before this time, in milliseconds since the Unix epoch.
-    At(u64),
-}
 
 /// Description of a backup.
 #[derive(Clone, Debug, Serialize)]
@@ -38,6 +30,9 @@ pub struct BackupInfo {
     pub pieces: u64,
     /// Whether a restore needs an identity.
     pub is_encrypted: bool,
+    /// See [`Manifest::follows`].
+    #[serde(skip)]
+    pub(crate) follows: Option<BTreeSet<BackupId>>,
 }
 
 impl BackupInfo {
@@ -50,6 +45,7 @@ impl BackupInfo {
             bytes: manifest.pieces().map(|piece| piece.bytes).sum(),
             pieces: manifest.pieces().count() as u64,
             is_encrypted: !manifest.recipients.is_empty(),
+            follows: manifest.follows.clone(),
         }
     }
 }
@@ -95,46 +91,7 @@ impl Repository {
                 Loaded::Removed => {}
             }
         }
-        Ok(listing)
-    }
-
-    /// Finds a backup. A choice by time skips the backups of a single keyspace other than `keyspace`.
-    ///
-    /// # Errors
-    /// If no backup matches, or its manifest is unreadable. An older backup never takes its place.
-    pub async fn select(&self, selector: &Selector, keyspace: Option<&str>) -> Result<StoredBackup, Error> {
-        let mut ids = self.ids().await?;
-        let Some(oldest) = ids.first().cloned() else { return Err(self.has_no("backups")) };
-        let wanted = match selector {
-            Selector::Newest => "backups".to_owned(),
-            Selector::Id(wanted) => {
-                ids.retain(|id| id == wanted);
-                format!("backup {wanted}")
-            }
-            Selector::At(wall_ms) => {
-                ids.retain(|id| id.is_at_or_before(*wall_ms));
-                format!("backup at or before that time; the oldest is from {}", oldest.time())
-            }
-        };
-        let mut skipped = None;
-        for id in ids.into_iter().rev() {
-            let manifest = match self.manifest(id).await? {
-                Loaded::Valid(manifest) => manifest,
-                Loaded::Unreadable(backup) => return Err(Error::damaged(backup.reason)),
-                Loaded::Removed => return Err(self.has_no(&wanted)),
-            };
-            let only = manifest.summary.keyspace.as_deref();
-            if only.is_none() || only == keyspace || matches!(selector, Selector::Id(_)) {
-                return Ok(StoredBackup::new(self.clone(), manifest));
-            }
-            skipped = skipped.or(manifest.summary.keyspace);
-        }
-        let Some(other) = skipped else { return Err(self.has_no(&wanted)) };
-        let scope = keyspace.map_or("the whole cluster".to_owned(), |name| format!("keyspace {name:?}"));
-        let time = if *selector == Selector::Newest { "" } else { " at or before that time" };
-        let message = format!("the repository {self} has no backup of {scope}{time}");
-        let next_step = format!("use --keyspace {other}, or an --id from `quorate repository list`");
-        Err(Error::new(ErrorKind::NotFound, message, next_step))
+        Ok(Listing { backups: order::sorted(listing.backups), ..listing })
     }
 
     pub(crate) fn has_no(&self, wanted: &str) -> Error {
@@ -142,7 +99,7 @@ impl Repository {
         Error::new(ErrorKind::NotFound, format!("the repository {self} has no {wanted}"), next_step)
     }
 
-    /// The IDs of all backups, the oldest first.
+    /// The IDs of all backups, in ascending order.
     pub(crate) async fn ids(&self) -> Result<Vec<BackupId>, Error> {
         let objects = self.store.list(Folder::Backups).await?;
         let mut ids: Vec<BackupId> =
@@ -156,7 +113,7 @@ impl Repository {
         stream::iter(ids).map(move |id| self.manifest(id)).buffered(TRANSFERS_MAX)
     }
 
-    async fn manifest(&self, id: BackupId) -> Result<Loaded, Error> {
+    pub(crate) async fn manifest(&self, id: BackupId) -> Result<Loaded, Error> {
         let name = Manifest::object_name(&id);
         let decoded = match self.store.get(Folder::Backups, &name, MANIFEST_BYTES_MAX).await {
             Ok(Some(bytes)) => Manifest::decode(&id, &bytes),

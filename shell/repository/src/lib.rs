@@ -13,9 +13,12 @@ mod error;
 mod manifest;
 mod markers;
 mod names;
+mod order;
 mod pieces;
 mod prune;
 mod reader;
+mod retention;
+mod selection;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -23,16 +26,18 @@ mod writer;
 
 use std::{fmt, sync::Arc};
 
-pub use catalog::{BackupInfo, Listing, Selector, UnreadableBackup};
+pub use catalog::{BackupInfo, Listing, UnreadableBackup};
 pub use check::{CheckOptions, CheckReport, DamagedObject};
 pub use encryption::{
     DecryptingReader, ENCRYPTED_PREFIX_BYTES, EncryptingWriter, Identities, Recipients, is_encrypted,
 };
 pub use error::{Error, ErrorKind};
-pub use manifest::Summary;
+pub use manifest::{Scope, Summary};
 pub use names::BackupId;
 pub use prune::{PruneOptions, PruneReport};
 pub use reader::{Reader, StoredBackup};
+pub use retention::SoleCopy;
+pub use selection::{Filter, Selection, Selector};
 pub use writer::{Committed, Mark, Writer};
 
 /// Size at which a piece is complete.

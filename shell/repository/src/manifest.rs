@@ -1,5 +1,7 @@
 //! The manifest: the list of a backup's pieces, as JSON with a checksum. It is never encrypted.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +24,10 @@ const FRAME: [&str; 3] = ["{\"sha256\":\"", "\",\"backup\":", "}\n"];
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Summary {
+    /// The cluster's ID. Release 0.3.0 does not record it.
+    pub cluster: Option<String>,
+    /// The data in the backup. Release 0.3.0 does not record it.
+    pub scope: Option<Scope>,
     /// The only keyspace, unless the backup is of the whole cluster.
     pub keyspace: Option<String>,
     /// Whether the backup was taken without a majority.
@@ -32,6 +38,25 @@ pub struct Summary {
     pub keys: u64,
     /// Number of streams.
     pub streams: u64,
+}
+
+/// The data in a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Scope {
+    /// Each keyspace, and whether it is complete: read with a majority, and without an omission.
+    pub keyspaces: BTreeMap<String, bool>,
+    /// Whether the backup has the cluster's users.
+    pub has_users: bool,
+    /// Whether the backup was meant for the whole cluster, but has only the keyspaces that its user may see.
+    pub is_partial: bool,
+}
+
+impl Summary {
+    /// See [`Scope::is_partial`].
+    pub fn is_partial(&self) -> bool {
+        self.scope.as_ref().is_some_and(|scope| scope.is_partial)
+    }
 }
 
 /// A stored run of sections.
@@ -67,6 +92,8 @@ pub(crate) struct Manifest {
     pub format: u32,
     pub id: BackupId,
     pub wall_ms: u64,
+    /// The backups that existed at its start although their IDs are higher. Release 0.3.0 does not record them.
+    pub follows: Option<BTreeSet<BackupId>>,
     pub summary: Summary,
     /// The public keys for which all pieces are encrypted, sorted.
     pub recipients: Vec<String>,

@@ -2,7 +2,7 @@
 //!
 //! The order of the steps keeps concurrent backups whole; `docs/internals/repository-format.md` has the proof.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
@@ -12,6 +12,8 @@ use crate::{
     catalog::{Loaded, UnreadableBackup},
     manifest::Manifest,
     markers::{Activity, Marker, OtherMarkers},
+    order,
+    retention::{SoleCopy, kept_by_rules, newest_copies},
     store::{Folder, Object},
 };
 
@@ -20,8 +22,7 @@ const DELETIONS_MAX: usize = 16;
 
 /// The rules of a prune. A backup stays if any rule keeps it. Without rules, all backups stay.
 ///
-/// The rules apply separately to the backups of the whole cluster and to those of each single keyspace. In each such
-/// series, the newest backup without known damage always stays, and so does the newest that also had a majority.
+/// The rules apply separately to each series: the backups of one cluster that are whole, partial, or of one keyspace.
 #[derive(Clone, Debug, Default)]
 pub struct PruneOptions {
     /// Number of newest backups that stay.
@@ -30,7 +31,7 @@ pub struct PruneOptions {
     pub keep_within_ms: Option<u64>,
     /// Backups that are removed regardless of the rules.
     pub remove: Vec<BackupId>,
-    /// Whether `remove` may name the last usable backup.
+    /// Whether `remove` may name the last usable backup of a keyspace.
     pub allow_empty: bool,
     /// Whether the result is only predicted.
     pub is_dry_run: bool,
@@ -43,6 +44,8 @@ pub struct PruneReport {
     pub dry_run: bool,
     /// The remaining backups, the oldest first.
     pub kept: Vec<BackupId>,
+    /// The remaining backups that no rule keeps.
+    pub sole_copies: Vec<SoleCopy>,
     /// The removed backups, the oldest first.
     pub removed: Vec<BackupId>,
     /// Number of deleted pieces.
@@ -52,9 +55,6 @@ pub struct PruneReport {
     /// Backups that are being written. If there is one, no piece was deleted.
     pub running_backups: Vec<BackupId>,
 }
-
-/// A backup, and whether all its pieces are present without known damage.
-type Candidate = (BackupInfo, bool);
 
 impl Repository {
     /// Removes backups, and deletes unused pieces. `wall_ms` is the present.
@@ -128,39 +128,54 @@ impl Repository {
             return Err(self.has_no(&format!("backup {unknown}")));
         }
         let inventory = self.inventory().await?;
-        let mut candidates: Vec<Candidate> = Vec::new();
-        let (mut keeps, mut removes_usable) = (BTreeSet::new(), false);
-        let mut manifests = self.manifests(ids.clone());
+        let (mut backups, mut usable, mut removed) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let mut manifests = self.manifests(ids);
         while let Some(loaded) = manifests.try_next().await? {
             match loaded {
                 Loaded::Valid(manifest) => {
-                    let is_usable = manifest.pieces().all(|piece| inventory.fault(piece).is_none());
-                    if options.remove.contains(&manifest.id) {
-                        removes_usable |= is_usable;
-                    } else if unconfirmed.contains(&manifest.id) {
-                        keeps.insert(manifest.id);
-                    } else {
-                        candidates.push((BackupInfo::of(&manifest), is_usable));
+                    backups.push(BackupInfo::of(&manifest));
+                    if manifest.pieces().all(|piece| inventory.fault(piece).is_none()) {
+                        usable.insert(manifest.id);
                     }
                 }
-                Loaded::Unreadable(backup) if !options.remove.contains(&backup.id) => {
-                    return Err(unknown_pieces(&backup));
-                }
-                Loaded::Unreadable(_) | Loaded::Removed => {}
+                Loaded::Unreadable(backup) if options.remove.contains(&backup.id) => removed.push(backup.id),
+                Loaded::Unreadable(backup) => return Err(unknown_pieces(&backup)),
+                Loaded::Removed => {}
             }
         }
-        let leaves_none = if removes_usable {
-            !candidates.iter().any(|(_, is_usable)| *is_usable)
+        let backups = order::sorted(backups);
+        let (named, mut candidates): (Vec<_>, Vec<_>) =
+            backups.iter().partition(|backup| options.remove.contains(&backup.id));
+        let mut keeps: BTreeSet<_> = candidates
+            .extract_if(.., |backup| unconfirmed.contains(&backup.id))
+            .map(|backup| backup.id.clone())
+            .collect();
+        let is_usable = |backup: &&BackupInfo| usable.contains(&backup.id);
+        let copies = newest_copies(candidates.iter().copied().filter(is_usable));
+        let lost = newest_copies(named.iter().copied().filter(is_usable))
+            .into_keys()
+            .find(|data| !copies.contains_key(data));
+        let leaves_none = if named.iter().any(is_usable) {
+            !candidates.iter().any(is_usable)
         } else {
             candidates.is_empty() && !options.remove.is_empty()
         };
-        if leaves_none && !options.allow_empty {
-            let message = "--remove would leave the repository without a usable backup";
+        if (leaves_none || lost.is_some()) && !options.allow_empty {
+            let data = lost.map(|(_, data)| format!(" of {data}")).unwrap_or_default();
+            let message = format!("--remove would leave the repository without a usable backup{data}");
             return Err(Error::new(ErrorKind::Usage, message, "take a backup first, or add --allow-empty"));
         }
-        keeps.extend(kept_by_rules(&candidates, options, wall_ms));
-        let (kept, removed) = ids.into_iter().partition(|id| keeps.contains(id));
-        Ok(PruneReport { dry_run: options.is_dry_run, kept, removed, ..PruneReport::default() })
+        keeps.extend(kept_by_rules(&candidates, &usable, options, wall_ms));
+        let mut report = PruneReport { dry_run: options.is_dry_run, removed, ..PruneReport::default() };
+        for ((_, data), id) in copies {
+            if keeps.insert(id.clone()) {
+                report.sole_copies.push(SoleCopy { id: id.clone(), data: data.to_string() });
+            }
+        }
+        for BackupInfo { id, .. } in backups {
+            if keeps.contains(&id) { &mut report.kept } else { &mut report.removed }.push(id);
+        }
+        Ok(report)
     }
 
     /// Deletes the pieces that no backup uses. Without a marker, it only counts them.
@@ -212,7 +227,7 @@ impl Repository {
     async fn used_pieces(&self, report: &PruneReport) -> Result<BTreeSet<String>, Error> {
         let mut ids: BTreeSet<BackupId> = self.ids().await?.into_iter().chain(report.kept.clone()).collect();
         if report.dry_run {
-            ids.retain(|id| report.removed.binary_search(id).is_err());
+            ids.retain(|id| !report.removed.contains(id));
         }
         let mut used = BTreeSet::new();
         let mut manifests = self.manifests(ids.into_iter().collect());
@@ -236,29 +251,4 @@ fn unknown_pieces(backup: &UnreadableBackup) -> Error {
     let message = format!("{}, so the pieces of that backup are unknown", backup.reason);
     let next_step = format!("use the release that wrote it, or remove it with --remove {}", backup.id);
     Error::new(ErrorKind::Damaged, message, next_step)
-}
-
-/// Applies the rules to backups that are sorted by time.
-fn kept_by_rules(candidates: &[Candidate], options: &PruneOptions, wall_ms: u64) -> BTreeSet<BackupId> {
-    let has_rules = options.keep_last.is_some() || options.keep_within_ms.is_some();
-    let mut all_series: BTreeMap<Option<&str>, Vec<&Candidate>> = BTreeMap::new();
-    for candidate in candidates.iter().rev() {
-        all_series.entry(candidate.0.summary.keyspace.as_deref()).or_default().push(candidate);
-    }
-    let mut kept = BTreeSet::new();
-    for series in all_series.values() {
-        let usable = series.iter().position(|(_, is_usable)| *is_usable);
-        let complete =
-            series.iter().position(|(info, is_usable)| *is_usable && !info.summary.may_lack_writes);
-        for (rank, (info, _)) in series.iter().enumerate() {
-            let is_last = rank == 0 || Some(rank) == usable || Some(rank) == complete;
-            let is_counted = options.keep_last.is_some_and(|count| (rank as u64) < count);
-            let is_recent =
-                options.keep_within_ms.is_some_and(|ms| wall_ms.saturating_sub(info.wall_ms) <= ms);
-            if !has_rules || is_last || is_counted || is_recent {
-                kept.insert(info.id.clone());
-            }
-        }
-    }
-    kept
 }

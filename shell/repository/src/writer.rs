@@ -3,7 +3,7 @@
 //! Guarantee: the manifest is written only after all its pieces are durable.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     mem,
 };
 
@@ -78,6 +78,8 @@ pub struct Writer {
     repository: Repository,
     marker: Marker,
     wall_ms: u64,
+    /// See [`Manifest::follows`].
+    follows: BTreeSet<BackupId>,
     recipients: Recipients,
     /// The digests of `reusable`, from the newest backup first.
     known: Vec<[u8; 16]>,
@@ -110,6 +112,7 @@ impl Repository {
             marker: Marker::new(Activity::Backup, BackupId::new(wall_ms)),
             wall_ms,
             recipients,
+            follows: BTreeSet::new(),
             known: Vec::new(),
             reusable: BTreeMap::new(),
             parts: Vec::new(),
@@ -121,7 +124,7 @@ impl Repository {
         };
         // From here on, no prune deletes a piece of a backup that is still listed.
         self.announce(&writer.marker).await.map_err(|error| error.leaving(NOT_STORED))?;
-        if let Err(error) = writer.find_reusable().await {
+        if let Err(error) = writer.read_earlier_backups().await {
             writer.abort().await;
             return Err(error.leaving(NOT_STORED));
         }
@@ -248,8 +251,10 @@ impl Writer {
         self.repository.withdraw(&self.marker).await;
     }
 
-    async fn find_reusable(&mut self) -> Result<(), Error> {
-        let ids = self.repository.ids().await?.into_iter().rev().take(SEARCHED_BACKUPS_MAX).collect();
+    async fn read_earlier_backups(&mut self) -> Result<(), Error> {
+        let ids = self.repository.ids().await?;
+        self.follows = ids.iter().filter(|id| **id > self.marker.id).cloned().collect();
+        let ids = ids.into_iter().rev().take(SEARCHED_BACKUPS_MAX).collect();
         let (inventory, recipients) = (self.repository.inventory().await?, self.recipients.texts());
         let mut manifests = self.repository.manifests(ids);
         while let Some(loaded) = manifests.try_next().await? {
@@ -347,6 +352,7 @@ impl Writer {
             format: FORMAT,
             id: committed.id.clone(),
             wall_ms: self.wall_ms,
+            follows: Some(mem::take(&mut self.follows)),
             summary,
             recipients: self.recipients.texts(),
             parts,

@@ -72,6 +72,11 @@ impl Users {
         self.verifiers.keys()
     }
 
+    /// Whether a user has the same verifiers in both.
+    pub fn has_same_password(&self, other: &Users, user: &str) -> bool {
+        self.of(user) == other.of(user)
+    }
+
     /// The mechanisms of a user, each with its iterations.
     pub fn credentials(&self, user: &str) -> impl Iterator<Item = (Scram, u32)> {
         self.of(user).iter().map(|verifier| (verifier.scram(), verifier.iterations()))

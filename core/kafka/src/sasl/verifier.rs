@@ -54,7 +54,7 @@ impl Scram {
     }
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Verifier {
     scram: Scram,
     iterations: NonZeroU32,

@@ -50,8 +50,8 @@ pub enum Restore {
     Begin {
         /// A revision far above that of the backup.
         revision: u64,
-        /// Whether the group was emptied for this restore, which undid the commands of its idempotency keys. Set from
-        /// cluster version 9 on.
+        /// Whether the group was emptied for this restore, which undid the commands of its idempotency keys. Such a
+        /// restore supersedes a running restore with another revision. Set from cluster version 9 on.
         replaces: bool,
     },
     /// Leases. Their time does not run yet.
@@ -247,7 +247,17 @@ pub(crate) fn run(
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
     let index = bounds.position.index;
-    let begun = rows.get(group, &begun_key())?.map(|row| row.value);
+    let mut begun = rows.get(group, &begun_key())?.map(|row| row.value);
+    if let Restore::Begin { revision, replaces: true } = &restore
+        && begun.as_ref().is_some_and(|begun| *begun != revision.to_le_bytes())
+    {
+        // The record stays, so retries keep waiting while the history and the pages are removed.
+        records::put(rows, group, state, &begun_key(), 0_u64.to_le_bytes().to_vec())?;
+        provisional::end_restore(rows, group, state)?;
+        if program::restore::end(rows, group, state)? {
+            begun = None;
+        }
+    }
     let proceed = match &restore {
         Restore::Begin { revision, .. } => match &begun {
             Some(begun) => *begun == revision.to_le_bytes(),

@@ -15,7 +15,7 @@ use axum::{
 };
 use backup::{CONTENT_BYTES_MAX, FORMAT, Kind, Section, Sections, stream_records::DIGEST_BYTES};
 use backups::{ShardRequest, Target};
-use quorate_api::backup::{KNOWN_SEGMENTS_MAX, SectionRestored};
+use quorate_api::backup::{KNOWN_SEGMENTS_MAX, SectionReport};
 use serde_json::json;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -94,7 +94,7 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .parameters(&[KEYSPACE, BACKUP, REPLACE, SHARD, DEADLINE])
         .body(Content::bytes("One section, exactly as it is stored in the backup file."))
-        .response(200, Content::json::<SectionRestored>("The records were restored."))
+        .response(200, Content::json::<SectionReport>("The records were restored."))
         .errors(WRITE_ERRORS)
         .errors(&[409])
         .not_in_batches(),
@@ -145,7 +145,8 @@ async fn read_increment(
             "use another node, or wait until a backup ends",
         )
     })?;
-    let request = ShardRequest { keyspace, shard, format, is_eventual, users, known };
+    let request =
+        ShardRequest { cluster: state.cluster(), keyspace, shard, format, is_eventual, users, known };
     let stream = backups::export_shard(&node, request, deadline, place).await?;
     let body = Body::from_stream(ReceiverStream::new(stream));
     Ok((
@@ -178,7 +179,7 @@ async fn restore(
     uri: Uri,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<SectionRestored>, HttpProblem> {
+) -> Result<Json<SectionReport>, HttpProblem> {
     idempotency::none(&headers, "a section may be sent twice", "omit the header")?;
     let keyspace = path::keyspace(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
@@ -197,7 +198,11 @@ async fn restore(
     if state.is_enforced() && section.kind() == Kind::Users {
         let skipped =
             "the etcd API's users: this cluster enforces its own users; add them with `quorate user add`";
-        return Ok(Json(SectionRestored { records: 0, skipped: vec![skipped.to_owned()] }));
+        return Ok(Json(SectionReport {
+            records: 0,
+            skipped: vec![skipped.to_owned()],
+            changes: Vec::new(),
+        }));
     }
     let target = Target { node: &node, keyspace, shard, backup: crate::list::hex(&id), replace, deadline };
     Ok(Json(backups::restore_shard(&target, &section).await?))

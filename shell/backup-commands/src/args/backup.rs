@@ -26,6 +26,9 @@ pub struct BackupLocation {
     /// Read this backup; `quorate repository list` shows the IDs
     #[arg(long, value_name = "ID", requires = "from", conflicts_with_all = ["file", "at"])]
     pub id: Option<BackupId>,
+    /// Choose only among the backups of this cluster; `quorate repository list` shows the clusters
+    #[arg(long, value_name = "ID", requires = "from", conflicts_with_all = ["file", "id"])]
+    pub cluster: Option<types::ClusterId>,
     /// Decrypt the backup with a secret key from this file, as `age-keygen` writes it
     #[arg(long, value_name = "FILE")]
     pub identity: Option<PathBuf>,
@@ -69,7 +72,7 @@ pub struct Backup {
     #[command(flatten)]
     pub location: BackupLocation,
     /// Add the backup to this repository: a directory, or s3://BUCKET/PATH
-    #[arg(long, value_name = "REPOSITORY", conflicts_with_all = ["file", "from", "at", "id", "identity"])]
+    #[arg(long, value_name = "REPOSITORY", conflicts_with_all = ["file", "from", "at", "id", "cluster", "identity"])]
     pub to: Option<String>,
     /// Encrypt the backup for this public key of age. Repeat the option for several keys
     #[arg(long, value_name = "KEY", conflicts_with_all = ["from", "identity"])]
@@ -98,6 +101,7 @@ Examples:
   quorate restore cluster.qbk                      into a new cluster, of any number of nodes
   quorate restore cluster.qbk --keyspace orders --as orders-monday
   quorate restore --from /srv/backups --at '2h ago' --identity backup.key
+  quorate restore cluster.qbk --replace --keep-users
   quorate restore cluster.qbk --dry-run            verify the file, and list its contents
 
 The whole backup is verified before anything is changed. Keyspaces that already have keys, or streams of the backup, are
@@ -113,6 +117,9 @@ pub struct Restore {
     /// Replace keys, contracts, streams, consumer groups and users. Streams and groups that the backup lacks stay
     #[arg(long)]
     pub replace: bool,
+    /// Leave the users, roles, tokens, protections and enforcement of all APIs as they are
+    #[arg(long)]
+    pub keep_users: bool,
     /// Verify the backup and list its contents, but change nothing. Needs no cluster
     #[arg(long)]
     pub dry_run: bool,

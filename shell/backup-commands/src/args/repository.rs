@@ -55,8 +55,8 @@ Examples:
   quorate repository prune /srv/backups --keep-last 3 --keep-within 14d
   quorate repository prune /srv/backups        only the leftovers of interrupted backups
 
-A backup stays if any rule keeps it. The rules apply separately to the backups of the whole cluster and to those of
-each single keyspace. They always keep the newest backup of each series, and its newest usable backup.")]
+A backup stays if any rule keeps it. The rules apply separately to each cluster, and there to the whole backups, the
+partial backups and those of each single keyspace. The newest complete backup of every keyspace always stays.")]
     Prune(PruneRepository),
 }
 
@@ -99,7 +99,7 @@ pub struct PruneRepository {
     /// Remove this backup regardless of the rules; may be repeated
     #[arg(long, value_name = "ID")]
     pub remove: Vec<BackupId>,
-    /// Allow --remove to remove the last usable backup
+    /// Allow --remove to remove the last usable backup of a keyspace
     #[arg(long, requires = "remove")]
     pub allow_empty: bool,
     /// Show what would be removed, but change nothing

@@ -6,11 +6,14 @@ use cli_support::{
     provisional::words::counted,
     streams::{NAMES_MAX, name_list},
 };
+use repository::Scope;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 /// The kind of omission for all data outside of keyspaces.
 pub const CLUSTER_STATE: &str = "cluster_state";
+/// The kind of omission for the keyspaces that the caller may not see.
+pub const HIDDEN_KEYSPACE: &str = "hidden_keyspace";
 /// The data outside of keyspaces, for messages.
 pub const CLUSTER_STATE_NOUNS: &str = "the cluster's users, roles, protections, Kafka users and lost writes";
 
@@ -30,6 +33,20 @@ pub fn pending_writes(keyspace: &str, nodes: &[u64], has_unknown_nodes: bool) ->
     let mut names: Vec<String> = nodes.iter().map(|node| format!("node {node}")).collect();
     names.extend(has_unknown_nodes.then(|| "unknown nodes".to_owned()));
     (!names.is_empty()).then(|| Omission { names, ..uncounted(keyspace, "pending_write") })
+}
+
+/// The data in a backup, as a repository records it.
+pub fn scope(contents: &Contents) -> Scope {
+    let omits =
+        |kind: &str| contents.start.iter().flat_map(|start| &start.omissions).any(|it| it.kind == kind);
+    let names = contents.keyspaces.iter().map(|keyspace| &keyspace.name);
+    Scope {
+        keyspaces: names
+            .map(|name| (name.clone(), Caveats::of(contents, Some(name)).is_complete()))
+            .collect(),
+        has_users: !omits(CLUSTER_STATE),
+        is_partial: omits(HIDDEN_KEYSPACE),
+    }
 }
 
 /// A shard that was read without a majority.

@@ -29,8 +29,8 @@ pub struct VerifiedBackup {
 /// The facts about a keyspace's backup that a restore needs before it begins.
 #[derive(Default)]
 pub struct KeyspaceDetails {
-    /// Names of the streams.
-    pub streams: BTreeSet<String>,
+    /// The contract of each stream as JSON, by its name.
+    pub streams: BTreeMap<String, String>,
     /// Names of the consumer groups.
     pub groups: BTreeSet<String>,
     /// The cluster version that the sections need.
@@ -56,7 +56,9 @@ impl VerifiedBackup {
         details.bytes += bytes.len() as u64;
         match section.kind() {
             Kind::Streams => {
-                details.streams.extend(section.records::<StreamRecord>().flatten().map(|stream| stream.name));
+                details.streams.extend(
+                    section.records::<StreamRecord>().flatten().map(|stream| (stream.name, stream.contract)),
+                );
             }
             Kind::Groups => {
                 details.groups.extend(section.records::<GroupRecord>().flatten().map(|group| group.name));
@@ -113,7 +115,7 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
         });
         let event = json!({
             "event": "verified", "format": format, "wall_ms": start.wall_ms, "release": start.release,
-            "keyspaces": keyspaces, "cluster": cluster,
+            "keyspaces": keyspaces, "cluster": cluster, "notes": input.notes,
         });
         say!("{}", caveats.added_to(event));
         return;

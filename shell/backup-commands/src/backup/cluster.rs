@@ -21,7 +21,7 @@ use types::contract::{OnPartition, Replication, Values};
 
 use super::{
     ExistingKeyspace,
-    caveats::{self, CLUSTER_STATE},
+    caveats::{self, CLUSTER_STATE, HIDDEN_KEYSPACE},
     keyspaces,
     output::Output,
     parts::{ShardCopier, ShardRequest, address_of, read_all},
@@ -98,7 +98,7 @@ impl ClusterSource {
         let cluster_state = if wants_all { source.copier.cluster_state().await? } else { None };
         if wants_all && cluster_state.is_none() {
             // Without the action `backup`, the list has only the keyspaces that the caller may see.
-            source.omissions.push(caveats::uncounted("", "hidden_keyspace"));
+            source.omissions.push(caveats::uncounted("", HIDDEN_KEYSPACE));
         }
         match cluster_state {
             Some(sections) => source.cluster_state = sections,

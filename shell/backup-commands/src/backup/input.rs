@@ -7,8 +7,14 @@ use std::{
 };
 
 use backup::{Damage, LocatedSection, Sections};
-use cli_support::failure::Failure;
-use repository::{ENCRYPTED_PREFIX_BYTES, Identities, Reader, Selector, StoredBackup, is_encrypted};
+use cli_support::{
+    client::Call,
+    failure::{Failure, note},
+};
+use quorate::Client;
+use repository::{
+    ENCRYPTED_PREFIX_BYTES, Filter, Identities, Reader, Selection, Selector, StoredBackup, is_encrypted,
+};
 
 use crate::args::BackupLocation;
 
@@ -21,6 +27,10 @@ pub struct Input {
     pub name: String,
     /// Size of the stored backup in bytes.
     pub bytes: u64,
+    /// The notes about the choice of the backup that are not printed yet.
+    pub notes: Vec<String>,
+    /// Whether the backup was chosen among those of several clusters.
+    is_ambiguous: bool,
     storage: Storage,
     identities: Identities,
 }
@@ -48,7 +58,11 @@ impl Input {
     ///
     /// # Errors
     /// If the backup or the identities cannot be read.
-    pub async fn open(location: &BackupLocation, keyspace: Option<&str>) -> Result<Input, Failure> {
+    pub async fn open(
+        location: &BackupLocation,
+        keyspace: Option<&str>,
+        json: bool,
+    ) -> Result<Input, Failure> {
         let identities = location.identity.as_deref().map(Identities::read).transpose()?.unwrap_or_default();
         let Some(from) = &location.from else {
             let path = location.file.as_deref().expect("the command line names a file or a repository");
@@ -56,7 +70,14 @@ impl Input {
             let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
             let (file, bytes) =
                 if is_stdin { spool(&mut io::stdin().lock(), &name) } else { open_file(path, &name) }?;
-            return Ok(Input { name, bytes, storage: Storage::File(file), identities });
+            return Ok(Input {
+                name,
+                bytes,
+                notes: Vec::new(),
+                is_ambiguous: false,
+                storage: Storage::File(file),
+                identities,
+            });
         };
         let selector = match (&location.id, location.at) {
             (Some(id), _) => Selector::Id(id.clone()),
@@ -64,10 +85,37 @@ impl Input {
             (None, None) => Selector::Newest,
         };
         let repository = location.access.open(from, false)?;
-        let stored = repository.select(&selector, keyspace).await?;
+        let cluster = location.cluster.map(|id| id.to_string());
+        let filter = Filter { keyspace, cluster: cluster.as_deref() };
+        let Selection { backup: stored, mut notes, is_ambiguous } =
+            repository.select(&selector, filter, crate::wall_ms()).await?;
+        if !json {
+            notes.drain(..).for_each(|text| note(&text, None));
+        }
         let info = stored.info();
         let name = format!("backup {} in {repository}", info.id);
-        Ok(Input { name, bytes: info.bytes, storage: Storage::Repository(Box::new(stored)), identities })
+        Ok(Input {
+            name,
+            bytes: info.bytes,
+            notes,
+            is_ambiguous,
+            storage: Storage::Repository(Box::new(stored)),
+            identities,
+        })
+    }
+
+    /// Checks that a backup which is to replace a cluster's data is not another cluster's by chance.
+    ///
+    /// # Errors
+    /// If the backup was chosen among those of several clusters, and is not known to be from this cluster.
+    pub async fn check_cluster(&self, client: &Client) -> Result<(), Failure> {
+        let (Storage::Repository(stored), true) = (&self.storage, self.is_ambiguous) else { return Ok(()) };
+        let cluster = stored.info().summary.cluster;
+        if client.status().send().await.is_ok_and(|status| Some(&status.cluster) == cluster.as_ref()) {
+            return Ok(());
+        }
+        Err(Failure::usage(format!("nothing was changed: {} may be from another cluster", self.name))
+            .next("choose with --cluster or --id; `quorate repository list` shows both"))
     }
 
     /// Begins a pass. An earlier pass must have ended.

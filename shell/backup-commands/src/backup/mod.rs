@@ -4,6 +4,7 @@
 //! before the whole backup was verified. The format is in `core/backup`; the nodes produce and apply the sections.
 
 mod caveats;
+mod changes;
 mod check;
 mod cluster;
 mod file;
@@ -13,6 +14,7 @@ mod output;
 mod parts;
 mod prepare;
 mod restore;
+mod restrictions;
 mod save;
 mod stopped;
 mod target;
@@ -49,7 +51,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     if !args.check {
         return save::run(args, json).await;
     }
-    let input = input::Input::open(&args.location, args.connection.named_keyspace()).await?;
+    let input = input::Input::open(&args.location, args.connection.named_keyspace(), json).await?;
     check::print(&input, &check::verify(&input, json).await?, json);
     Ok(())
 }

@@ -10,18 +10,21 @@ use cli_support::{
     client::{Call, only},
     failure::{Exit, Failure},
     provisional::words::counted,
-    streams::{group_names, name_list, stream_names},
+    streams::{all_pages, group_names, name_list, stream_names},
     upgrade,
 };
-use quorate::{
-    Client,
-    api::access::{EVERY_KEYSPACE, Identity, Protection},
-};
+use quorate::{Client, Keyspace};
 use server::config::KEYSPACE_DEFAULT;
 use tokio::time::{sleep, timeout};
 use types::{Contract, ErrorCode, Feature, versions};
 
-use super::{check::KeyspaceDetails, keyspaces, target::Target};
+use super::{
+    changes::{self, Changes},
+    check::KeyspaceDetails,
+    keyspaces,
+    restrictions::Restrictions,
+    target::Target,
+};
 
 /// Time for the nodes to learn of a cluster version that was just raised.
 const LAG_PAUSE: Duration = Duration::from_secs(1);
@@ -49,14 +52,8 @@ struct KeyspacePlan<'a> {
     fixed_field: Option<String>,
     /// A description of the keyspace's streams and groups that stay.
     kept: Option<String>,
-}
-
-/// The caller's permissions, and the cluster's protections.
-#[derive(Default)]
-struct Restrictions {
-    /// The caller, unless it is `root` or has no name. The nodes check every request in any case.
-    user: Option<Identity>,
-    protections: Vec<Protection>,
+    /// A sentence about each contract that changes.
+    changes: Vec<String>,
 }
 
 /// Leaves each keyspace without keys, except those of an interrupted restore, and with its contract from the backup.
@@ -68,11 +65,12 @@ pub async fn prepare(
     target: &Target,
     wanted: &[KeyspaceRestore<'_>],
     cluster_state_version: Option<u32>,
+    restrictions: &Restrictions,
+    changes: &mut Changes,
 ) -> Result<Vec<String>, Failure> {
     let client = target.client();
     let (known, nodes) = keyspaces(client, false).await?;
     check_version(client, wanted, cluster_state_version).await?;
-    let restrictions = Restrictions::of(client).await?;
     let mut plans = Vec::new();
     for wanted in wanted {
         let contract = fitted(wanted.content, nodes);
@@ -86,6 +84,7 @@ pub async fn prepare(
             has_contract: old == Some(contract.resolved(nodes)),
             fixed_field: fixed.map(|(field, _)| field.to_string()),
             kept: None,
+            changes: changes::of_keyspace(wanted.name, old, wanted.content, contract.resolved(nodes)),
         };
         restrictions.check(&plan, target.replaces())?;
         if plan.exists {
@@ -99,12 +98,15 @@ pub async fn prepare(
             ..failure
         })?;
     }
-    plans.retain(|plan| target.replaces() || !plan.has_contract);
+    for plan in plans.extract_if(.., |plan| plan.has_contract && !target.replaces()) {
+        changes.add(plan.changes);
+    }
     // Only an attempt shows whether a keyspace can be deleted, so those that must be deleted come first.
     plans.sort_by_key(|plan| (plan.fixed_field.is_none(), plan.wanted.name != KEYSPACE_DEFAULT));
     let mut prepared = Vec::new();
     for plan in &plans {
         plan.carry_out(target, restrictions.allows("operate", None), &mut prepared).await?;
+        changes.add(plan.changes.clone());
     }
     let note = |plan: &KeyspacePlan<'_>| {
         let (name, kept) = (plan.wanted.name, plan.kept.as_ref()?);
@@ -119,13 +121,21 @@ impl<'a> KeyspacePlan<'a> {
         let KeyspaceRestore { details, name, .. } = self.wanted;
         let streams = stream_names(client, name).await?;
         let (common, streams): (Vec<_>, Vec<_>) =
-            streams.into_iter().partition(|it| details.streams.contains(it));
+            streams.into_iter().partition(|it| details.streams.contains_key(it));
         if !replaces && let Some(common) = listed("stream", &common) {
             let message = format!("nothing was restored: keyspace {name} already has {common} of the backup");
             let failure = coded(Exit::Conflict, ErrorCode::Conflict, message);
             return Err(
                 failure.next("restore under another name with --as, or replace the streams with --replace")
             );
+        }
+        if !common.is_empty() {
+            for old in all_pages(&client.keyspace(name), Keyspace::streams).await? {
+                let saved = details.streams.get(&old.name);
+                self.changes.extend(
+                    saved.and_then(|saved| changes::of_stream(name, &old.name, &old.contract, saved)),
+                );
+            }
         }
         let mut groups = group_names(client, name).await?;
         groups.retain(|group| !replaces || !details.groups.contains(group));
@@ -188,29 +198,6 @@ impl<'a> KeyspacePlan<'a> {
 }
 
 impl Restrictions {
-    async fn of(client: &Client) -> Result<Restrictions, Failure> {
-        let caller = match client.whoami().send().await.map_err(Failure::from) {
-            // Release 0.2.0 has neither users nor protections.
-            Err(failure) if failure.is_unsupported() => return Ok(Restrictions::default()),
-            caller => caller?.into_result(),
-        };
-        if caller.revision == 0 {
-            return Ok(Restrictions::default());
-        }
-        let protections = client.protections().send().await?.into_result().protections;
-        Ok(Restrictions {
-            user: Some(caller).filter(|caller| !caller.root && caller.user.is_some()),
-            protections,
-        })
-    }
-
-    fn allows(&self, action: &str, keyspace: Option<&str>) -> bool {
-        self.user.as_ref().is_none_or(|user| {
-            let mut grants = user.grants.iter().filter(|grant| grant.action == action);
-            grants.any(|grant| [keyspace, Some(EVERY_KEYSPACE)].contains(&grant.keyspace.as_deref()))
-        })
-    }
-
     /// Fails if the caller may not restore a keyspace, or if the restore would remove protected data.
     fn check(&self, plan: &KeyspacePlan<'_>, replaces: bool) -> Result<(), Failure> {
         let KeyspaceRestore { details, name, .. } = plan.wanted;
@@ -231,7 +218,7 @@ impl Restrictions {
         for protection in self.protections.iter().filter(|protection| protection.keyspace == name) {
             let (subject, command) = match &protection.stream {
                 None => (format!("keyspace {name}"), format!("keyspace unprotect {name}")),
-                Some(stream) if details.streams.contains(stream) => (
+                Some(stream) if details.streams.contains_key(stream) => (
                     format!("stream {stream} of keyspace {name}"),
                     format!("stream unprotect {stream} --keyspace {name}"),
                 ),
@@ -330,6 +317,7 @@ mod tests {
             contract: Contract { replicas: Some(replicas), ..Contract::default() },
             nodes,
             users: false,
+            origin: None,
             shards: Vec::new(),
         };
         for (replicas, nodes, new, expected) in

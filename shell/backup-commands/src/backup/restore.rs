@@ -16,10 +16,12 @@ use tokio::task::JoinSet;
 use super::{
     PATIENCE,
     caveats::{CLUSTER_STATE_NOUNS, Caveats},
+    changes::Changes,
     check::{self, VerifiedBackup},
     input::Input,
     interruption::Interruption,
     prepare::{KeyspaceRestore, prepare},
+    restrictions::{RestoredAccess, Restrictions},
     target::Target,
     withheld::{WithheldAmount, has_reconciled_spends},
 };
@@ -48,6 +50,8 @@ struct Transfer<'a> {
     withheld: Vec<WithheldAmount>,
     /// Sentences for the user.
     notes: Vec<String>,
+    changes: &'a mut Changes,
+    access: RestoredAccess,
     /// Whether the keyspaces have all their sections.
     is_ending: bool,
 }
@@ -58,8 +62,13 @@ struct Transfer<'a> {
 /// If the backup is not complete, a keyspace has other data, a value exceeds a limit, or the cluster does not
 /// respond. The error says what was restored.
 pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
+    let mut changes = Changes::new(json);
+    restore(args, json, &mut changes).await.map_err(|failure| changes.added_to(failure))
+}
+
+async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(), Failure> {
     let started = Instant::now();
-    let input = Input::open(&args.location, args.connection.named_keyspace()).await?;
+    let input = Input::open(&args.location, args.connection.named_keyspace(), json).await?;
     let verified = check::verify(&input, json).await?;
     let chosen = choose(&verified, &args)?;
     if args.dry_run {
@@ -69,9 +78,14 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
     let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
     let only = args.connection.named_keyspace();
     let id = verified.contents.start.as_ref().map(|start| start.id.clone()).unwrap_or_default();
+    if args.replace {
+        input.check_cluster(&client).await?;
+    }
+    let restrictions = Restrictions::of(&client).await?;
     let target = Target::new(client, &id, args.replace);
-    let mut notes =
-        prepare(&target, &chosen, verified.cluster_state_version.filter(|_| only.is_none())).await?;
+    let cluster_state_version = verified.cluster_state_version.filter(|_| only.is_none());
+    let mut notes = prepare(&target, &chosen, cluster_state_version, &restrictions, changes).await?;
+    notes.extend(input.notes.clone());
     if verified.cluster_state_version.is_some() && only.is_some() {
         notes.push(format!("{CLUSTER_STATE_NOUNS} were not restored, since --keyspace selects one keyspace"));
     }
@@ -88,14 +102,20 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         skipped: Vec::new(),
         withheld: Vec::new(),
         notes,
+        changes,
+        access: RestoredAccess::Nothing,
         is_ending: false,
     };
     let progress =
         Progress::of_bytes("restore", chosen.iter().map(|chosen| chosen.details.bytes).sum(), json);
     let sent = Interruption::listen()?.guard(transfer.send(&input, &progress)).await;
     progress.finish();
+    // After a failure too, since the keys are restored before the users.
+    for KeyspaceRestore { content, name, .. } in &chosen {
+        transfer.changes.add(restrictions.lost(content, verified.contents.cluster, name, transfer.access));
+    }
     sent.map_err(|failure| transfer.stopped(failure))?;
-    let Transfer { keys, skipped, withheld, mut notes, .. } = transfer;
+    let Transfer { keys, skipped, withheld, mut notes, changes, .. } = transfer;
     let keys: u64 = keys.iter().sum();
     notes.extend(chosen.iter().flat_map(|chosen| provisional_notes(chosen, &withheld)));
     if !skipped.is_empty() {
@@ -116,7 +136,7 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         let withheld: Vec<_> = withheld.iter().map(WithheldAmount::json).collect();
         let event = json!({
             "event": "restored", "keyspaces": names, "keys": keys, "streams": streams, "groups": groups,
-            "withheld": withheld, "notes": notes, "seconds": seconds,
+            "withheld": withheld, "notes": notes, "changes": changes.lines(), "seconds": seconds,
         });
         say!("{}", caveats.added_to(event));
     } else {
@@ -223,11 +243,17 @@ impl Transfer<'_> {
         } else if kind != Kind::Users {
             let skipped = self.target.section(name, shard, found.bytes).await?;
             self.notes.extend(skipped.iter().map(|data| format!("keyspace {name}: not restored: {data}")));
-        } else if self.args.name.is_some() {
-            let reason = "--as gives the keyspace another name";
-            self.notes.push(format!("the users of the etcd API were not restored, since {reason}"));
+        } else if self.args.name.is_some() || self.args.keep_users {
+            let reason = if self.args.keep_users {
+                "--keep-users is given"
+            } else {
+                "--as gives the keyspace another name"
+            };
+            self.notes.push(format!(
+"the users of the etcd API were not restored, since {reason}; they do not protect keyspace {name}"
+));
         } else {
-            self.notes.extend(self.target.etcd_users(name, found.bytes).await?);
+            self.notes.extend(self.target.etcd_users(name, found.bytes, self.changes).await?);
         }
         Ok(())
     }
@@ -235,13 +261,18 @@ impl Transfer<'_> {
     /// Sends the sections of the whole cluster. The users are last, since they may end the caller's credential.
     async fn send_cluster_state(&mut self, mut sections: Vec<(Kind, Bytes)>) -> Result<(), Failure> {
         sections.sort_by_key(|(kind, _)| *kind == Kind::Access);
-        for (_, bytes) in sections {
-            let Some(skipped) = self.target.cluster_section(bytes).await? else {
+        sections.retain(|(kind, _)| *kind == Kind::LostWrites || !self.args.keep_users);
+        for (kind, bytes) in sections {
+            let Some(skipped) = self.target.cluster_section(kind, bytes, self.changes).await? else {
                 self.notes.push(format!(
                     "{CLUSTER_STATE_NOUNS} were not restored, since only `root` restores them"
                 ));
                 break;
             };
+            if kind == Kind::Access {
+                self.access =
+                    if skipped.is_empty() { RestoredAccess::All } else { RestoredAccess::Protections };
+            }
             self.notes.extend(skipped.iter().map(|data| format!("not restored: {data}")));
         }
         Ok(())

@@ -1,9 +1,6 @@
 //! Takes a backup: copies a source to a destination, and reports the result.
 
-use std::{
-    collections::BTreeMap,
-    time::{Instant, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, time::Instant};
 
 use backup::{Contents, FORMAT, Kind, Section, Start};
 use cli_support::{
@@ -18,7 +15,7 @@ use serde_json::json;
 
 use super::{
     PATIENCE,
-    caveats::Caveats,
+    caveats::{self, Caveats},
     check::stream_total,
     cluster::ClusterSource,
     interruption::Interruption,
@@ -117,7 +114,7 @@ impl<'a> BackupJob<'a> {
     async fn open(args: &'a Backup) -> Result<BackupJob<'a>, Failure> {
         let recipients = Recipients::parse(&args.recipient)?;
         let destination = Destination::of(args)?;
-        let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let wall_ms = crate::wall_ms();
         let only = args.connection.named_keyspace();
         let (format, omissions, source) = if let Some(path) = &args.data_dir {
             let source = StoppedSource::open(path, only)?;
@@ -154,6 +151,11 @@ impl<'a> BackupJob<'a> {
             }
             let contents = output.contents().clone();
             let summary = Summary {
+                cluster: contents
+                    .keyspaces
+                    .iter()
+                    .find_map(|keyspace| Some(keyspace.origin.as_ref()?.cluster.clone())),
+                scope: Some(caveats::scope(&contents)),
                 keyspace: self.only.map(str::to_owned),
                 may_lack_writes: Caveats::of(&contents, None).may_lack_writes(),
                 keyspaces: contents.keyspaces.len() as u64,

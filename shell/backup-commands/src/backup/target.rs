@@ -6,9 +6,11 @@ use cli_support::{
     client::{BulkKeyspace, Call, CallError, for_long_requests},
     failure::Failure,
 };
-use quorate::{Client, Condition, api::backup::SectionRestored};
+use quorate::{Client, Condition, Response, api::backup::SectionRestored};
 use tokio::task::JoinSet;
 use types::{Contract, contract::Replication};
+
+use super::changes::Changes;
 
 /// Keys that are removed concurrently.
 const AT_ONCE: usize = 64;
@@ -58,8 +60,8 @@ impl Target {
         self.section(name, shard, head.encode().into()).await.map(drop)
     }
 
-    /// Deletes a keyspace's keys, and ends any unfinished restore into it. Continuing that restore would skip the keys
-    /// that it had restored, since they count as deleted by a client.
+    /// Deletes a keyspace's keys, and supersedes any unfinished restore into it. Continuing that restore would skip the
+    /// keys that it had restored, since they count as deleted by a client.
     ///
     /// # Errors
     /// If the cluster rejects a request, or does not respond.
@@ -67,13 +69,17 @@ impl Target {
         self.delete_keys(name).await?;
         // An end under the backup's own ID would publish the streams of the unfinished restore.
         let other = Target::new(self.client.clone(), &fastrand::u128(..).to_le_bytes(), self.replace);
-        other.begin(content, name).await?;
-        other.finish(name).await?;
-        if self.replace && content.contract.replication == Replication::Raft {
-            // Each shard learns of the replacement now, since a run without --replace may continue the restore.
-            for shard in &content.shards {
-                self.begin_shard(name, shard.shard, shard.revision).await?;
-            }
+        if !self.replace || content.contract.replication != Replication::Raft {
+            other.begin(content, name).await?;
+            return other.finish(name).await;
+        }
+        // A beginning with the same revision would count as a repetition, and an end would let retries run.
+        for shard in &content.shards {
+            other.begin_shard(name, shard.shard, shard.revision.checked_sub(1).unwrap_or(1)).await?;
+        }
+        // Each shard learns of the replacement now, since a run without --replace may continue the restore.
+        for shard in &content.shards {
+            self.begin_shard(name, shard.shard, shard.revision).await?;
         }
         Ok(())
     }
@@ -142,16 +148,22 @@ impl Target {
     /// # Errors
     /// If the cluster rejects the section, or does not respond.
     pub async fn section(&self, name: &str, shard: u32, bytes: Bytes) -> Result<Vec<String>, Failure> {
-        Ok(self.send(name, shard, bytes).await?.skipped)
+        Ok(self.send(name, shard, bytes).await?.into_result().skipped)
     }
 
     /// Sends the users of the etcd API. Returns a note if they were not restored.
     ///
     /// # Errors
     /// As for [`Target::section`].
-    pub async fn etcd_users(&self, name: &str, bytes: Bytes) -> Result<Option<String>, Failure> {
+    pub async fn etcd_users(
+        &self,
+        name: &str,
+        bytes: Bytes,
+        changes: &mut Changes,
+    ) -> Result<Option<String>, Failure> {
         let note = match self.send(name, 0, bytes).await {
             Ok(restored) => {
+                changes.add(changes_in(&restored));
                 return Ok(restored.skipped.first().map(|users| format!("not restored: {users}")));
             }
             Err(error) if error.code() == Some("CONFLICT") => {
@@ -171,10 +183,21 @@ impl Target {
     ///
     /// # Errors
     /// As for [`Target::section`].
-    pub async fn cluster_section(&self, bytes: Bytes) -> Result<Option<Vec<String>>, Failure> {
+    pub async fn cluster_section(
+        &self,
+        kind: Kind,
+        bytes: Bytes,
+        changes: &mut Changes,
+    ) -> Result<Option<Vec<String>>, Failure> {
         match self.sections.restore_cluster(self.replace, bytes).send().await {
             Err(error) if error.is_denial() && !error.maybe_applied => Ok(None),
-            restored => Ok(Some(restored?.into_result().skipped)),
+            restored => {
+                let restored = restored?;
+                if kind != Kind::LostWrites {
+                    changes.add(changes_in(&restored));
+                }
+                Ok(Some(restored.into_result().skipped))
+            }
         }
     }
 
@@ -195,8 +218,24 @@ impl Target {
         }
     }
 
-    async fn send(&self, name: &str, shard: u32, section: Bytes) -> Result<SectionRestored, CallError> {
+    async fn send(
+        &self,
+        name: &str,
+        shard: u32,
+        section: Bytes,
+    ) -> Result<Response<SectionRestored>, CallError> {
         let call = self.sections.keyspace(name).restore(&self.id, shard, self.replace, section);
-        Ok(call.send().await?.into_result())
+        call.send().await
+    }
+}
+
+/// The changes by a section with users. A node of release 0.3.0 lists none, and a repeated request finds none.
+fn changes_in(response: &Response<SectionRestored>) -> Vec<String> {
+    match serde_json::from_value::<Vec<String>>(response.json()["changes"].take()) {
+        Ok(changes) if !changes.is_empty() || response.attempts() == 1 => changes,
+        _ if !response.skipped.is_empty() => Vec::new(),
+        _ => vec![
+            "users, roles and enforcement are now as in the backup; no node listed the changes".to_owned(),
+        ],
     }
 }

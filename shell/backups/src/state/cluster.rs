@@ -1,20 +1,20 @@
 //! The state of the whole cluster: its users, and the list of lost writes.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use access::{Action, Need, Record};
 use backup::{
-    Kind, Section, SectionBuilder,
+    Kind, Origin, Section, SectionBuilder,
     state_records::{Access, KafkaUsers, LostWrite},
 };
 use futures_util::future::BoxFuture;
-use gateway::{NodeHandle, SavedUsers, unexpected};
+use gateway::{NodeHandle, RestoredUsers, SavedUsers, unexpected};
 use node::{
-    META_NAME, Op, Options, ReplyBody, Request,
+    Fact, META_NAME, Op, Options, ReplyBody, Request,
     lost_writes::{LostAnswer, LostItem, LostOp},
 };
-use quorate_api::backup::SectionRestored;
-use types::{Problem, contract::Read, limits::TXN_OPS_MAX};
+use quorate_api::backup::SectionReport;
+use types::{ClusterId, Problem, contract::Read, limits::TXN_OPS_MAX};
 
 use crate::restore::{all, damaged, inconsistent, invalid};
 
@@ -60,6 +60,22 @@ pub(crate) fn sections(
     Ok(sections)
 }
 
+/// The origin of a keyspace, from the facts of the meta group.
+pub(crate) fn origin(
+    cluster: ClusterId,
+    facts: &BTreeMap<String, Fact>,
+    keyspace: &str,
+) -> Result<Origin, Problem> {
+    let record = SavedUsers::of(facts)?.record.unwrap_or_default();
+    let protections = || record.protected.iter().filter(|protected| protected.keyspace == keyspace);
+    Ok(Origin {
+        cluster: cluster.to_string(),
+        is_enforced: record.is_enforced,
+        is_protected: protections().any(|protected| protected.stream.is_none()),
+        protected_streams: protections().filter_map(|protected| protected.stream.clone()).collect(),
+    })
+}
+
 async fn lost_items(node: &NodeHandle, read: Read, time_limit: Duration) -> Result<Vec<LostItem>, Problem> {
     let mut listed: Vec<LostItem> = Vec::new();
     loop {
@@ -83,10 +99,10 @@ pub fn restore_cluster<'a>(
     section: &'a Section,
     replace: bool,
     time_limit: Duration,
-) -> BoxFuture<'a, Result<SectionRestored, Problem>> {
+) -> BoxFuture<'a, Result<SectionReport, Problem>> {
     Box::pin(async move {
-        let (records, kept) = match section.kind() {
-            Kind::LostWrites => (restore_lost(node, section, time_limit).await?, None),
+        let (records, RestoredUsers { kept, changes }) = match section.kind() {
+            Kind::LostWrites => (restore_lost(node, section, time_limit).await?, RestoredUsers::default()),
             Kind::KafkaUsers => {
                 let KafkaUsers { value, .. } = section.record().map_err(damaged)?;
                 (1, node.restore_kafka_users(&value, replace).await?)
@@ -99,7 +115,7 @@ pub fn restore_cluster<'a>(
             _ => return Err(invalid("the section does not belong to the whole cluster".to_owned())),
         };
         let skipped: Vec<String> = kept.into_iter().map(str::to_owned).collect();
-        Ok(SectionRestored { records: if skipped.is_empty() { records } else { 0 }, skipped })
+        Ok(SectionReport { records: if skipped.is_empty() { records } else { 0 }, skipped, changes })
     })
 }
 

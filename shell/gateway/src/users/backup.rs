@@ -1,10 +1,7 @@
 //! The cluster's users and the Kafka API's own users in backups. A backup has the hashes of their credentials, and none
 //! of the cluster's secrets.
 
-use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use std::{collections::BTreeMap, sync::Mutex};
 
 use access::{Action, Need, Record, Secret};
 use kafka::sasl::Users;
@@ -14,6 +11,7 @@ use types::{ErrorCode, Problem};
 use crate::{
     access::{KAFKA_FACT, Policies, RECORD_FACT, entropy, kafka_users},
     handle::NodeHandle,
+    user_changes,
 };
 
 /// The action of a restore in the audit log.
@@ -25,6 +23,15 @@ pub struct SavedUsers {
     pub kafka: Option<Users>,
     /// The stored users, roles and protections, if the cluster has the record.
     pub record: Option<Record>,
+}
+
+/// The effect of a restore of users.
+#[derive(Default)]
+pub struct RestoredUsers {
+    /// The reason, if the cluster keeps its own users.
+    pub kept: Option<&'static str>,
+    /// A sentence about each change.
+    pub changes: Vec<String>,
 }
 
 impl SavedUsers {
@@ -64,59 +71,59 @@ impl NodeHandle {
         SavedUsers::of(&facts)
     }
 
-    /// Restores the users of the Kafka API's own scheme. Returns the reason if the cluster keeps its own users.
-    pub async fn restore_kafka_users(
-        &self,
-        value: &[u8],
-        replace: bool,
-    ) -> Result<Option<&'static str>, Problem> {
+    /// Restores the users of the Kafka API's own scheme.
+    pub async fn restore_kafka_users(&self, value: &[u8], replace: bool) -> Result<RestoredUsers, Problem> {
         let saved =
             || Users::decode(value).ok_or_else(|| rejected("the backup's Kafka users cannot be read"));
+        let kept = |reason| RestoredUsers { kept: Some(reason), changes: Vec::new() };
         let plain = saved()?.with_secret([0; 32]).encode();
         self.pass().check(RESTORE_ACTION, &[Need::Root]).await?;
         if self.running().access.is_enforced() {
-            return Ok(Some(
+            return Ok(kept(
                 "the Kafka API's users: this cluster enforces its own users; add them with `quorate user add`",
             ));
         }
         let edit = |fact: &Fact| -> Result<_, Problem> {
             let own = kafka_users(fact)?.with_secret([0; 32]);
             if own.encode() == plain {
-                return Ok((None, None));
+                return Ok((RestoredUsers::default(), None));
             }
             if own.names().next().is_some() && !replace {
                 return Ok((
-                    Some("the Kafka API's users: the cluster keeps its own, unless you pass --replace"),
+                    kept("the Kafka API's users: the cluster keeps its own, unless you pass --replace"),
                     None,
                 ));
             }
-            Ok((None, Some((saved()?.with_secret(entropy()?).encode(), true))))
+            let changes = user_changes::of_kafka(&own, &saved()?);
+            Ok((
+                RestoredUsers { kept: None, changes },
+                Some((saved()?.with_secret(entropy()?).encode(), true)),
+            ))
         };
         self.change_realm(KAFKA_FACT, Need::Root, "restore Kafka users", edit).await
     }
 
-    /// Restores users, roles, tokens, protections and the mode. Returns the reason if the cluster keeps its own users;
-    /// it then gets only the protections. The caller's own credential ends if the backup lacks it.
-    pub async fn restore_users(
-        &self,
-        saved: &Record,
-        replace: bool,
-    ) -> Result<Option<&'static str>, Problem> {
+    /// Restores users, roles, tokens, protections and the mode. A cluster that keeps its own users
+    /// gets only the protections. The caller's own credential ends if the backup lacks it.
+    pub async fn restore_users(&self, saved: &Record, replace: bool) -> Result<RestoredUsers, Problem> {
         self.pass().check(RESTORE_ACTION, &[Need::Root]).await?;
-        let keeps_own = AtomicBool::new(false);
+        let effect = Mutex::new(RestoredUsers::default());
         let edit = |policies: &Policies| {
             // The record may have changed since the check.
             if !policies.actor(self.caller(), self.running().access.now_ms())?.rights.is_root() {
                 return Err(access::denial(self.caller().user(), &Need::Root));
             }
             let (record, is_own) = restored(policies.record(), saved, replace)?;
-            keeps_own.store(is_own, Ordering::Relaxed);
+            let kept = is_own.then_some(
+                "the users, roles and tokens: the cluster keeps its own, unless you pass --replace",
+            );
+            let changes = user_changes::of_record(policies.record(), &record);
+            *effect.lock().expect("nothing panics while it is held") = RestoredUsers { kept, changes };
             let text = format!("{} users, {} protections", record.users.len(), record.protected.len());
             Ok((record, text))
         };
         self.commit(RESTORE_ACTION, &edit).await?;
-        let reason = "the users, roles and tokens: the cluster keeps its own, unless you pass --replace";
-        Ok(keeps_own.load(Ordering::Relaxed).then_some(reason))
+        Ok(effect.into_inner().expect("nothing panics while it is held"))
     }
 }
 

@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use kafka::sasl::Users;
 use types::Problem;
 
-pub use self::backup::SavedUsers;
+pub use self::backup::{RestoredUsers, SavedUsers};
 pub use recovery::{RootToken, request_root_token};
 
 use crate::{

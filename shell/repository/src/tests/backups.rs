@@ -27,7 +27,14 @@ fn files(directory: &TempDir, of: Folder) -> Vec<PathBuf> {
 
 fn identities(directory: &TempDir, key: &str) -> Identities {
     let path = directory.path().join("key");
-    fs::write(&path, format!("# a comment\n{key}\n")).expect("written");
+    fs::write(
+        &path,
+        format!("\u{feff}# a comment\r\n{key}\r\n")
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect::<Vec<_>>(),
+    )
+    .expect("written");
     Identities::read(&path).expect("a key")
 }
 
@@ -77,7 +84,11 @@ async fn a_backup_is_selected_by_time_and_never_replaced_by_an_older_backup() {
     let old = back_up(&repository, 1, &[]).await.expect("stored").id;
     let new = back_up(&repository, 3, &[]).await.expect("stored").id;
     let select = async |selector: Selector| {
-        repository.select(&selector, None).await.map(|found| found.info().id).map_err(|error| error.kind)
+        repository
+            .select(&selector, Filter::default(), 4 * DAY_MS)
+            .await
+            .map(|found| found.backup.info().id)
+            .map_err(|error| error.kind)
     };
     assert_eq!(select(Selector::Newest).await, Ok(new.clone()));
     assert_eq!(select(Selector::At(3 * DAY_MS)).await, Ok(new.clone()));

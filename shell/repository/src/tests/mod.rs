@@ -8,7 +8,7 @@ mod prunes;
 
 use backup::{Kind, Section, Sections, preamble};
 
-use crate::{BackupId, Error, Identities, Recipients, Repository, Selector, Summary, Writer};
+use crate::{BackupId, Error, Filter, Identities, Recipients, Repository, Selector, Summary, Writer};
 
 /// An X25519 key pair that protects nothing.
 const CLASSIC_IDENTITY: &str = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
@@ -79,7 +79,11 @@ async fn read(
     id: &BackupId,
     identities: &Identities,
 ) -> Result<Vec<Vec<u8>>, Error> {
-    let mut reader = repository.select(&Selector::Id(id.clone()), None).await?.reader(identities)?;
+    let mut reader = repository
+        .select(&Selector::Id(id.clone()), Filter::default(), 0)
+        .await?
+        .backup
+        .reader(identities)?;
     let (mut file, mut sections) = (Sections::of_file(), Vec::new());
     while let Some(bytes) = reader.next().await? {
         file.push(&bytes);

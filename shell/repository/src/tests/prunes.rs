@@ -2,7 +2,8 @@
 
 use super::{memory::Memory, *};
 use crate::{
-    ErrorKind, PruneOptions, PruneReport,
+    ErrorKind, PruneOptions, PruneReport, Scope,
+    manifest::Manifest,
     markers::{Activity, Marker},
     store::Folder,
 };
@@ -50,6 +51,87 @@ async fn a_lesser_backup_does_not_replace_the_last_complete_backup() {
     add(&memory, 5, Summary { keyspace: Some("orders".to_owned()), ..Summary::default() }).await;
     memory.contents().objects.remove(&(Folder::Pieces, format!("{damaged}-0"))).expect("a piece");
     assert_eq!(prune(&memory, keeping(Some(1), None)).await.expect("pruned").removed, [old]);
+}
+
+fn of(cluster: &str, keyspaces: &[(&str, bool)], is_partial: bool) -> Summary {
+    let keyspaces = keyspaces.iter().map(|&(name, is_complete)| (name.to_owned(), is_complete)).collect();
+    let scope = Scope { keyspaces, has_users: !is_partial, is_partial };
+    Summary { cluster: Some(cluster.to_owned()), scope: Some(scope), ..Summary::default() }
+}
+
+async fn chosen(memory: &Memory, selector: Selector, filter: Filter<'_>) -> (BackupId, String) {
+    let selection = memory.repository().select(&selector, filter, 10 * DAY_MS).await.expect("found");
+    (selection.backup.info().id, selection.notes.concat())
+}
+
+#[tokio::test]
+async fn every_keyspace_of_every_cluster_keeps_its_newest_complete_backup() {
+    let memory = Memory::default();
+    let old = add(&memory, 1, of("a", &[("shop", true), ("deleted", true)], false)).await;
+    let with_deleted = add(&memory, 2, of("a", &[("shop", true), ("deleted", true)], false)).await;
+    let complete = add(&memory, 3, of("a", &[("shop", true)], false)).await;
+    let whole = add(&memory, 4, of("a", &[("shop", false)], false)).await;
+    let partial = add(&memory, 5, of("a", &[("team", true)], true)).await;
+    let foreign = add(&memory, 6, of("b", &[("shop", true)], false)).await;
+    let report = prune(&memory, keeping(Some(1), None)).await.expect("pruned");
+    assert_eq!(report.removed, [old]);
+    assert_eq!(Vec::from_iter(report.sole_copies.iter().map(|copy| &copy.id)), [&with_deleted, &complete]);
+    for (cluster, keyspace, id, note) in [
+        (None, None, foreign, "several clusters"),
+        (Some("a"), None, whole, "lacks"),
+        (None, Some("team"), partial, "lacks"),
+        (None, Some("deleted"), with_deleted, "lacks"),
+    ] {
+        let found = chosen(&memory, Selector::Newest, Filter { keyspace, cluster }).await;
+        assert!(found.0 == id && found.1.contains(note), "{found:?}");
+        let remove = PruneOptions { remove: vec![id], is_dry_run: true, ..PruneOptions::default() };
+        assert_eq!(prune(&memory, remove).await.is_ok(), cluster.is_some());
+    }
+}
+
+#[tokio::test]
+async fn backups_keep_their_order_whatever_their_clocks_said() {
+    for clocks in 0..81 {
+        let (memory, mut ids) = (Memory::default(), Vec::new());
+        for place in [1, 3, 9, 27] {
+            ids.push(add(&memory, [0, 5, 400][clocks / place % 3], Summary::default()).await);
+        }
+        assert_eq!(chosen(&memory, Selector::Newest, Filter::default()).await.0, ids[3]);
+        for count in [3, 2, 1] {
+            assert_eq!(
+                prune(&memory, keeping(Some(count as u64), None)).await.expect("pruned").kept,
+                ids[4 - count..]
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_backup_is_no_older_than_its_predecessors() {
+    let (memory, mut ids) = (Memory::default(), Vec::new());
+    for day in [400, 2, 8, 0, 9] {
+        ids.push(add(&memory, day, Summary::default()).await);
+    }
+    let (id, note) = chosen(&memory, Selector::At(7 * DAY_MS), Filter::default()).await;
+    assert!(id == ids[1] && note.contains("clock"));
+    assert_eq!(prune(&memory, keeping(None, Some(3))).await.expect("pruned").removed, ids[1..2]);
+}
+
+#[tokio::test]
+async fn without_order_and_scope_no_doubtful_backup_replaces_another() {
+    let (memory, mut ids) = (Memory::default(), Vec::new());
+    for (day, keyspaces) in [(400, 2), (1, 2), (2, 2), (3, 1)] {
+        let id = add(&memory, day, Summary { keyspaces, ..Summary::default() }).await;
+        let key = (Folder::Backups, Manifest::object_name(&id));
+        let manifest = Manifest::decode(&id, &memory.contents().objects[&key].0).expect("valid");
+        memory
+            .contents()
+            .objects
+            .insert(key, (Manifest { follows: None, ..manifest }.encode().expect("small"), 0));
+        ids.push(id);
+    }
+    assert!(chosen(&memory, Selector::Newest, Filter::default()).await.1.contains("clock"));
+    assert_eq!(prune(&memory, keeping(Some(1), None)).await.expect("pruned").removed, ids[1..2]);
 }
 
 #[tokio::test]

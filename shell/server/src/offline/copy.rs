@@ -7,13 +7,14 @@ use backups::{Emit, ExportError, stopped};
 use host::disk::ReadOnlyDir;
 use node::{KeyspaceInfo, recovery::StoppedState};
 use storage::OverlayFiles;
-use types::{NodeId, SYSTEM_KEYSPACE};
+use types::{ClusterId, NodeId, SYSTEM_KEYSPACE};
 
 use super::{OfflineError, check_path, load};
 
 /// The data of a stopped node. All calls block. No server can start on the directory while this value exists.
 #[derive(Debug)]
 pub struct StoppedCopy {
+    cluster: ClusterId,
     state: StoppedState,
     keyspaces: Vec<KeyspaceInfo>,
 }
@@ -31,10 +32,11 @@ impl StoppedCopy {
             OfflineError::NotDataDir | OfflineError::NoMembers => error,
             error => unreadable(error),
         })?;
+        let cluster = node.identity.cluster;
         let state = StoppedState::of(node).map_err(unreadable)?;
         let keyspaces =
             state.keyspaces().iter().filter(|found| found.name != SYSTEM_KEYSPACE).cloned().collect();
-        Ok(StoppedCopy { state, keyspaces })
+        Ok(StoppedCopy { cluster, state, keyspaces })
     }
 
     /// The stopped node.
@@ -66,7 +68,7 @@ impl StoppedCopy {
     ) -> Result<(), OfflineError> {
         let copy = self.state.shard(keyspace, shard);
         let copy = copy.ok_or_else(|| OfflineError::NoCopy { keyspace: keyspace.to_owned(), shard })?;
-        export(emit, |emit| stopped::export_shard(keyspace, shard, copy, known, emit))
+        export(emit, |emit| stopped::export_shard(self.cluster, keyspace, shard, copy, known, emit))
     }
 
     /// Passes the sections of the whole cluster to `emit`, until it returns false.

@@ -72,3 +72,17 @@ fn the_pages_of_an_abandoned_restore_are_removed_before_the_next_begins() {
     assert!(steps().into_iter().all(|step| shard.restore(step)));
     assert_eq!(shard.live_pages(), ["saved", "saved"]);
 }
+
+#[test]
+fn a_replacing_restore_supersedes_another_without_ending_it() {
+    let (mut shard, replace) = (Shard::default(), Restore::Begin { revision: 2_000_000, replaces: true });
+    assert!([BEGIN, pages([7])].into_iter().all(|step| shard.restore(step)));
+    assert!(!shard.restore(replace.clone()), "the pages are not removed yet");
+    assert!(shard.restore(Restore::Once(Vec::new())), "a restore is still running");
+    assert!(!shard.restore(BEGIN), "the first restore has lost its pages");
+    assert!(shard.live_pages().is_empty());
+    for step in steps().into_iter().filter(|step| *step != BEGIN) {
+        assert!(shard.restore(replace.clone()) && shard.restore(step));
+    }
+    assert_eq!(shard.live_pages(), ["saved", "saved"]);
+}

@@ -1,0 +1,87 @@
+//! The access control of the cluster that a backup is restored into, as it is before the restore.
+
+use backup::{KeyspaceContent, state_records::ClusterCounts};
+use cli_support::{client::Call, failure::Failure};
+use quorate::{
+    Client,
+    api::access::{EVERY_KEYSPACE, Identity, Protection},
+};
+
+/// The caller's permissions, and the cluster's protections.
+#[derive(Default)]
+pub struct Restrictions {
+    /// The caller, unless it is `root` or has no name. The nodes check every request in any case.
+    user: Option<Identity>,
+    is_enforced: bool,
+    pub protections: Vec<Protection>,
+}
+
+/// The part of a backup's access control that the cluster has taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RestoredAccess {
+    Nothing,
+    Protections,
+    All,
+}
+
+impl Restrictions {
+    pub async fn of(client: &Client) -> Result<Restrictions, Failure> {
+        let caller = match client.whoami().send().await.map_err(Failure::from) {
+            // Release 0.2.0 has neither users nor protections.
+            Err(failure) if failure.is_unsupported() => return Ok(Restrictions::default()),
+            caller => caller?.into_result(),
+        };
+        if caller.revision == 0 {
+            return Ok(Restrictions::default());
+        }
+        Ok(Restrictions {
+            protections: client.protections().send().await?.into_result().protections,
+            is_enforced: caller.enforced,
+            user: Some(caller).filter(|caller| !caller.root && caller.user.is_some()),
+        })
+    }
+
+    pub fn allows(&self, action: &str, keyspace: Option<&str>) -> bool {
+        self.user.as_ref().is_none_or(|user| {
+            let mut grants = user.grants.iter().filter(|grant| grant.action == action);
+            grants.any(|grant| [keyspace, Some(EVERY_KEYSPACE)].contains(&grant.keyspace.as_deref()))
+        })
+    }
+
+    /// A sentence for each protection that a keyspace had in its backup, and lacks here under this name.
+    pub fn lost(
+        &self,
+        saved: &KeyspaceContent,
+        cluster: ClusterCounts,
+        name: &str,
+        restored: RestoredAccess,
+    ) -> Vec<String> {
+        let mut lines = Vec::new();
+        let was_enforced = saved.origin.as_ref().map_or(cluster.is_enforced, |origin| origin.is_enforced);
+        if was_enforced && !self.is_enforced && restored != RestoredAccess::All {
+            lines.push(format!(
+                "keyspace {name} loses its access control, which this cluster does not enforce; see `quorate access \
+                 status`"
+            ));
+        }
+        let has = |stream: Option<&String>| {
+            self.protections.iter().any(|own| own.keyspace == name && own.stream.as_ref() == stream)
+        };
+        if restored != RestoredAccess::Nothing || has(None) {
+            return lines;
+        }
+        let advice = format!("`quorate keyspace protect {name}` protects it");
+        let Some(origin) = &saved.origin else {
+            lines.extend(
+                (cluster.protections > 0).then(|| format!("keyspace {name} may lose a protection; {advice}")),
+            );
+            return lines;
+        };
+        lines.extend(origin.is_protected.then(|| format!("keyspace {name} loses its protection; {advice}")));
+        for stream in origin.protected_streams.iter().filter(|stream| !has(Some(stream))) {
+            let command = format!("quorate stream protect {stream} --keyspace {name}");
+            lines.push(format!("stream {stream} loses its protection; `{command}` protects it"));
+        }
+        lines
+    }
+}

@@ -1,0 +1,139 @@
+//! The choice of the backup that a restore reads.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    BackupId, BackupInfo, Error, ErrorKind, Listing, Repository, StoredBackup, Summary, catalog::Loaded,
+    order,
+};
+
+/// The choice of a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Selector {
+    /// The backup that started last.
+    Newest,
+    /// The backup with this ID.
+    Id(BackupId),
+    /// The newest backup that started at or before this time, in milliseconds since the Unix epoch.
+    At(u64),
+}
+
+/// The backups among which a choice by time is made.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Filter<'a> {
+    /// A keyspace that the backup must have. By default, the backup must be of the whole cluster.
+    pub keyspace: Option<&'a str>,
+    /// The ID of the backup's cluster.
+    pub cluster: Option<&'a str>,
+}
+
+/// A chosen backup.
+pub struct Selection {
+    /// The backup.
+    pub backup: StoredBackup,
+    /// The reasons why the user may have expected another backup.
+    pub notes: Vec<String>,
+    /// Whether the choice was among the backups of several clusters.
+    pub is_ambiguous: bool,
+}
+
+impl Filter<'_> {
+    fn admits(&self, summary: &Summary) -> bool {
+        let has_data = match (self.keyspace, &summary.scope) {
+            (Some(name), Some(scope)) => scope.keyspaces.contains_key(name),
+            _ => summary.keyspace.is_none() || summary.keyspace.as_deref() == self.keyspace,
+        };
+        has_data && (self.cluster.is_none() || summary.cluster.as_deref() == self.cluster)
+    }
+}
+
+impl Repository {
+    /// Finds a backup. `wall_ms` is the present.
+    ///
+    /// # Errors
+    /// If no backup matches, or its manifest is unreadable. An older backup never takes its place.
+    pub async fn select(
+        &self,
+        selector: &Selector,
+        filter: Filter<'_>,
+        wall_ms: u64,
+    ) -> Result<Selection, Error> {
+        let until_ms = match selector {
+            Selector::Id(id) => {
+                return Ok(Selection {
+                    backup: self.stored(id).await?,
+                    notes: Vec::new(),
+                    is_ambiguous: false,
+                });
+            }
+            Selector::Newest => u64::MAX,
+            Selector::At(until_ms) => *until_ms,
+        };
+        let Listing { backups, unreadable } = self.list().await?;
+        let timed = order::with_times(&backups, wall_ms).into_iter().rev();
+        let in_time: Vec<_> =
+            timed.filter_map(|(backup, time_ms)| (time_ms <= until_ms).then_some(backup)).collect();
+        let fitting = || in_time.iter().copied().filter(|backup| filter.admits(&backup.summary));
+        let chosen = fitting().min_by_key(|backup| filter.keyspace.is_none() && backup.summary.is_partial());
+        let is_newer = |id: &BackupId| {
+            chosen.is_none_or(|chosen| *id > chosen.id && chosen.overtaken().all(|earlier| earlier != id))
+        };
+        if let Some(newer) = unreadable.iter().rfind(|it| it.id.is_at_or_before(until_ms) && is_newer(&it.id))
+        {
+            return Err(Error::damaged(&newer.reason));
+        }
+        let chosen = chosen.ok_or_else(|| match (backups.first(), in_time.first()) {
+            (None, _) => self.has_no("backups"),
+            (Some(oldest), None) => {
+                self.has_no(&format!("backup at or before that time; the oldest is from {}", oldest.time))
+            }
+            (_, Some(other)) => self.has_only(other, selector, filter),
+        })?;
+        let clusters: BTreeSet<_> = fitting().filter_map(|backup| backup.summary.cluster.as_ref()).collect();
+        let mut newer = in_time.iter().take_while(|backup| backup.id != chosen.id);
+        let skips_newer = newer.any(|backup| Filter { keyspace: None, ..filter }.admits(&backup.summary));
+        let has_wrong_clock = chosen.is_from_future(wall_ms)
+            || backups.iter().any(|backup| {
+                backup.overtaken().next().is_some()
+                    && (backup.id == chosen.id || *selector != Selector::Newest)
+            });
+        let doubts = [
+            (clusters.len() > 1, "the repository has backups of several clusters, which --cluster selects"),
+            (skips_newer, "a newer backup lacks some of the data"),
+            (has_wrong_clock, "some backups were taken with a wrong clock"),
+        ];
+        let notes = doubts
+            .iter()
+            .filter(|(holds, _)| *holds)
+            .map(|(_, doubt)| format!("backup {} was chosen; {doubt}", chosen.id));
+        Ok(Selection {
+            notes: notes.collect(),
+            is_ambiguous: clusters.len() > 1,
+            backup: self.stored(&chosen.id).await?,
+        })
+    }
+
+    async fn stored(&self, id: &BackupId) -> Result<StoredBackup, Error> {
+        match self.manifest(id.clone()).await? {
+            Loaded::Valid(manifest) => Ok(StoredBackup::new(self.clone(), manifest)),
+            Loaded::Unreadable(backup) => Err(Error::damaged(backup.reason)),
+            Loaded::Removed => Err(self.has_no(&format!("backup {id}"))),
+        }
+    }
+
+    /// The error if the filter admits no backup.
+    fn has_only(&self, other: &BackupInfo, selector: &Selector, filter: Filter<'_>) -> Error {
+        let scope =
+            filter.keyspace.map_or("the whole cluster".to_owned(), |name| format!("keyspace {name:?}"));
+        let cluster = filter.cluster.map(|id| format!(" from cluster {id}")).unwrap_or_default();
+        let time = if *selector == Selector::Newest { "" } else { " at or before that time" };
+        let message = format!("the repository {self} has no backup of {scope}{cluster}{time}");
+        let option =
+            other.summary.keyspace.as_ref().map(|name| format!("--keyspace {name}, or ")).unwrap_or_default();
+        Error::new(
+            ErrorKind::NotFound,
+            message,
+            format!("use {option}an --id from `quorate repository list`"),
+        )
+    }
+}
