@@ -87,6 +87,7 @@ step_packages() {
     local usr=$logs/unpacked/usr
     dpkg-deb --extract target/dist/*.deb "$logs/unpacked"
     dpkg-deb --field target/dist/*.deb Recommends | grep libfaketime
+    dpkg-deb --field target/dist/*.deb Depends | grep ca-certificates
     "$usr/bin/quorate" version
     ls "$usr"/lib/systemd/system/quorate-backup.{service,timer} \
         "$usr"/share/quorate/{backup.env,monitoring/{alerts.yml,dashboard.json}}

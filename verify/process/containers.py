@@ -146,6 +146,8 @@ def compose(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         processes = {name: start(name) for name in nodes}
         wait_healthy()
         machines.output(nodes[0], ["quorate", "put", "greeting", "hello"], image.environment)
+        copy = "quorate backup - | quorate restore - --keyspace default --as copy"
+        machines.output(nodes[0], [*as_user(*image.user), "sh", "-c", copy], image.environment)
         # As after `down` and `up`, the volumes stay, and every name gets another address.
         for name, process in processes.items():
             process.terminate()

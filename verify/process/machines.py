@@ -70,11 +70,10 @@ class Machines:
         assert self._used < self._network.nodes, f"no address is left for {machine}"
         place, self._used = self._used, self._used + 1
         self.create_files(machine)
-        own = [(self.path(machine, path), path, False) for path in ("/var/lib", "/mnt", "/etc")]
+        own = [(self.path(machine, path), path, False) for path in ("/var/lib", "/mnt", "/etc", "/root")]
         lines = ["set -e", f"hostname {machine}"]
         for source, target, is_read_only in [(self.programs, "/usr/local/bin", True), *own, *mounts]:
             lines.append(shlex.join(["mount", "-n", "-o", "bind,ro" if is_read_only else "bind", str(source), target]))
-        lines += [shlex.join(["mount", "-n", "--bind", str(self.path(machine, "/root")), "/root"])]
         lines += ["cd /root", 'exec "$@"']
         enter = ["nsenter", f"--net=/run/netns/{self._network.name(place)}", "unshare", "--mount", "--uts"]
         script = self.path(machine, "enter")

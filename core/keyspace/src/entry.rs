@@ -101,7 +101,7 @@ pub struct Terms {
     pub values: Option<Values>,
     /// Minimum of the keyspace's counters. Written from cluster version 3 on.
     pub at_least: Option<u64>,
-    /// The leader's clocks at the proposal, for commands on streams. Written from cluster version 4 on.
+    /// The leader's clocks at the proposal, for streams and rewinds. Written from cluster version 4 on.
     pub now: Option<Now>,
     /// Number above which the command chooses IDs of leases and streams, and fencing tokens of streams. Deleted
     /// keyspaces have used lower numbers. Written from cluster version 5 on.

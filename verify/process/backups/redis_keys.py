@@ -165,14 +165,22 @@ def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupCluster(options.binary, folder, "cluster") as cluster:
         since = time.monotonic()
         send(cluster, "RPUSH list a", *(f"SET {key} 1 PX {HOUR_MS}" for key in ("counter", "session")))
+        send(cluster, "SET brief 1 PX 3000")
+        brief_until = time.monotonic() + 3
         command = f"rewind --prefix '' --to-revision {cluster.client().keyspace().put('mark', 'x').revision} --json"
-        send(cluster, "INCR counter", "DEL list session")
-        events = [json.loads(line) for line in cluster.cli.run(f"{command} --yes")[0].splitlines()]
+        send(cluster, "INCR counter", "DEL brief list session")
+        wait_until("the deleted key's time has passed", lambda: time.monotonic() > brief_until)
+        events = [json.loads(line) for line in cluster.cli.run(f"{command} --yes", code=1)[0].splitlines()]
         reasons = {event["key"]: event["reason"] for event in events if event["event"] == "difference"}
-        equal(reasons, {"counter": None, "list": "paged", "session": "lease_ended"})
-        equal(send(cluster, "GET counter", "EXISTS list session"), [b"1", 0])
-        has_remaining_time(cluster, "counter", since)
-    return "a rewind keeps a deadline, and names the keys whose pages or deadlines are gone"
+        equal(reasons, {"brief": "lease_ended", "counter": None, "list": "paged", "session": None})
+        equal(
+            (events[-1]["stranded"], send(cluster, "MGET counter session brief list")), (1, [[b"1"] * 2 + [None] * 2])
+        )
+        for key in "counter", "session":
+            has_remaining_time(cluster, key, since)
+        cluster.cli.fails(command, "1 live key")
+        cluster.cli.run(command.replace("''", "brief"))
+    return "a rewind brings back the deadlines that are ahead, and fails if a list stays behind"
 
 
 def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:

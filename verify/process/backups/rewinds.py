@@ -89,4 +89,22 @@ def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return f"a rewind that is killed after {done} of {KEYS} keys continues, and keeps a newer write"
 
 
-PARTS: dict[str, harness.Part] = {"rewind": rewind, "rewind-killed": interrupted}
+def protected(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        cli = cluster.cli
+        cli.run("keyspace create wide --shards 3")
+        for name, empty in ("default", "0"), ("wide", "0,0,0"):
+            for path in "keys/a", "keys/b", "keys/c", "protection":
+                cluster.admin("PUT", f"/v1/keyspaces/{name}/{path}")
+            cli.fails(f"{ALL} --keyspace {name} --to-revision {empty} --yes", "unprotect", "nothing was changed")
+            cli.run(f"rewind --prefix c --keyspace {name} --to-revision {empty} --yes")
+            equal(list(cluster.keys(name)), ["a", "b"])
+        request = {"to": 0, "from": 4, "keys": ["a", "b"]}
+        equal(cluster.http(None, "POST", "/v1/keyspaces/default/rewind", request).json()["code"], "PROTECTED")
+        cli.run("delete a")
+        cli.run(f"{ALL} --to-revision 1 --yes")
+        equal(list(cluster.keys()), ["a"])
+    return "a rewind repairs a protected keyspace, and does not empty it"
+
+
+PARTS: dict[str, harness.Part] = {"rewind": rewind, "rewind-killed": interrupted, "rewind-protected": protected}

@@ -6,7 +6,10 @@ import re
 import secrets
 import socket
 import subprocess
+import threading
 from collections.abc import Iterator
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Self
 
@@ -32,6 +35,7 @@ class S3Server:
         self._refusing = socket.socket()
         self._refusing.bind(("127.0.0.1", 0))
         self._link = relay_to(self._refusing.getsockname())
+        self.port: int = self._link.port
 
     def __enter__(self) -> Self:
         self.start()
@@ -59,7 +63,7 @@ class S3Server:
         self._process.wait()
 
     def given_to(self, cli: Cli, has_keys: bool = True) -> Cli:
-        return cli.using(AWS_ENDPOINT_URL=f"http://127.0.0.1:{self._link.port}", **(self._keys if has_keys else {}))
+        return cli.using(AWS_ENDPOINT_URL=f"http://127.0.0.1:{self.port}", **(self._keys if has_keys else {}))
 
     def objects(self, folder: str) -> set[Path]:
         """The files in a folder of `REPOSITORY`."""
@@ -74,3 +78,42 @@ class S3Server:
             assert process.poll() is None, f"{line} has ended: {process.communicate()}"
             yield process
         self._link.delay_s = 0
+
+
+class RefusingProxy(ThreadingHTTPServer):
+    """Demands a checksum as a bucket with Object Lock does, and answers the next uploads of pieces with `refusals`."""
+
+    def __init__(self, s3: S3Server) -> None:
+        super().__init__(("127.0.0.1", 0), _Forwarder)
+        self.s3, self.url = s3, f"http://127.0.0.1:{self.server_port}"
+        self.refusals: list[tuple[int, str]] = []
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def __exit__(self, *_: object) -> None:
+        self.shutdown()
+        self.server_close()
+
+
+class _Forwarder(BaseHTTPRequestHandler):
+    server: RefusingProxy
+
+    def forward(self) -> None:
+        sent, headers = self.rfile.read(int(self.headers.get("Content-Length", 0))), []
+        if self.command == "PUT" and "x-amz-checksum-sha256" not in self.headers:
+            status, body = 400, b"<Error><Message>Content-MD5 is missing</Message></Error>"
+        elif sent and "/pieces/" in self.path and self.server.refusals:
+            status, code = self.server.refusals.pop(0)
+            body = f"<Error><Code>{code}</Code></Error>".encode()
+        else:
+            with contextlib.closing(HTTPConnection("127.0.0.1", self.server.s3.port, timeout=WAIT_S)) as upstream:
+                upstream.request(self.command, self.path, sent, dict(self.headers))
+                response = upstream.getresponse()
+                status, body = response.status, response.read()
+                headers = [pair for pair in response.getheaders() if pair[0].lower() in ("etag", "last-modified")]
+        self.send_response_only(status)
+        for name, value in [*headers, ("Content-Length", str(len(body)))]:
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_GET = do_PUT = do_DELETE = forward  # noqa: N815 (the names that the base class calls)

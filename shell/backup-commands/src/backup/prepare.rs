@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use backup::KeyspaceContent;
 use cli_support::{
-    client::{Call, only},
+    client::only,
     failure::{Exit, Failure},
     provisional::words::counted,
     streams::{all_pages, group_names, name_list, stream_names},

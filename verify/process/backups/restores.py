@@ -1,0 +1,122 @@
+"""Parts of backups.py: a restore names its changes, chooses among clusters, and continues in several shards."""
+
+import argparse
+import secrets
+from random import Random
+
+import harness
+from backup_cluster import BackupCluster, relay_to
+from cluster import wait_until
+from parts import WAIT_S, equal
+
+
+def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "old") as old:
+        old.root = old.add_user("admin", roles=["root"])
+        old.admin("POST", "/v1/access/enable", {"reject_unknown": True})
+        cli, ann = old.cli.using(QUORATE_TOKEN_FILE=old.token_file(old.root)), old.add_user("ann")
+        for line in "stream create orders", "keyspace create narrow --shards 2", "backup all.qbk", "user remove ann":
+            cli.run(line)
+        bea = old.add_user("bea")
+        cli.run("token create --user admin")
+        cli.run("stream alter orders --partitions 3")
+
+        def logins() -> list[int]:
+            return [old.http(login, "GET", "/v1/whoami").status for login in (ann, bea)]
+
+        stream = "stream orders of keyspace default gets the backup's contract: partitions: 3 -> 1"
+        equal((cli.json("restore all.qbk --replace --keep-users")["changes"], logins()), ([stream], [401, 200]))
+        users = ['the user "ann" was added', 'the user "bea" was removed', 'the user "admin" was changed: tokens']
+        equal((cli.json("restore all.qbk --replace")["changes"], logins()), (users, [200, 401]))
+        equal(cli.json("restore all.qbk --replace")["changes"], [])
+        cli.run("keyspace create wide --shards 4")
+        cli.fails("restore all.qbk --keyspace narrow --as wide", "shards: 4 -> 2", code=0)
+        for line in "keyspace protect default", "stream protect orders", "backup one.qbk --keyspace default":
+            cli.run(line)
+        cli.run("backup all.qbk")
+
+    with BackupCluster(options.binary, folder, "new") as new:
+        for line in "restore one.qbk", "restore all.qbk --replace --keep-users":
+            lost = "default loses its access control", "keyspace protect default", "stream protect orders"
+            new.cli.fails(line, *lost, code=0)
+        said = "".join(new.cli.json("restore all.qbk --replace")["changes"])
+        assert "now enforced" in said and "now protected" in said and "loses" not in said, said
+    return "changes to users and contracts, and lost protections, are named; --keep-users leaves the users alone"
+
+
+def own_schemes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        cluster.etcdctl("user", "add", f"root:{secrets.token_hex(8)}")
+        cluster.etcdctl("user", "grant-role", "root", "root")
+        cluster.admin("PUT", "/v1/kafka/users/app", {"password": secrets.token_hex(8)})
+        cluster.cli.run("backup all.qbk")
+        cluster.admin("PUT", "/v1/kafka/users/app", {"password": secrets.token_hex(8)})
+        cluster.etcdctl("auth", "enable")
+        equal(cluster.cli.json("restore all.qbk --replace --keep-users")["changes"], [])
+        said = "authentication is now disabled", 'Kafka user "app" was changed: password'
+        cluster.cli.fails("restore all.qbk --replace", *said, code=0)
+    return "changes to the own users of the etcd and Kafka APIs are named"
+
+
+def origins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "first") as first:
+        first.cli.run("put day monday")
+        whole, own = (
+            first.cli.json("backup --to vault")["repository"]["id"],
+            first.admin("GET", "/v1/status")["cluster"],
+        )
+        first.root = first.add_user("admin", roles=["root"])
+        first.admin("POST", "/v1/access/enable", {"reject_unknown": True})
+        first.admin("PUT", "/v1/keyspaces/team")
+        member = first.add_user("member", [{"action": "admin", "keyspace": "team"}])
+        first.cli.using(QUORATE_TOKEN_FILE=first.token_file(member)).run("backup --to vault")
+        with BackupCluster(options.binary, folder, "second") as second:
+            second.cli.run("backup --to vault")
+            second.cli.fails("restore --from vault --replace", "several clusters", code=0)
+        cli = first.cli.using(QUORATE_TOKEN_FILE=first.token_file(first.root))
+        equal(cli.json("repository prune vault --keep-last 1")["removed"], [])
+        cli.fails("restore --from vault --replace", "--cluster", code=2)
+        cli.run("put day tuesday")
+        cli.fails(f"restore --from vault --replace --cluster {own}", whole, code=0)
+        equal(cli.run("get day")[0], "monday")
+    return "neither a partial backup nor another cluster's backup takes the place of a whole backup"
+
+
+def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The Redis API's configuration names the keyspace, so that `--replace` only empties it."""
+    with BackupCluster(options.binary, folder, "cluster", databases=["default", "wide"]) as cluster:
+        cli, link = cluster.cli, relay_to(cluster.http_address(0))
+        cli.run("keyspace create wide --shards 4")
+        wide = cluster.client().keyspace("wide")
+
+        def put_all(name: str) -> dict[str, bytes]:
+            keys = [f"{name}/{number}" for number in range(24)]
+            for key in keys:
+                wide.put(key, "first", idempotency_key=key)
+            return dict.fromkeys(keys, b"first")
+
+        for key in put_all("saved"):
+            wide.put(key, "second")
+        saved = cluster.keys("wide")
+        cli.run("backup wide.qbk --keyspace wide")
+        link.delay_s = 0.2
+        for again in "", "--replace":
+            later = put_all("later")
+            with cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").started("restore wide.qbk --replace"):
+                wait_until("the keyspace is empty", lambda: not list(wide.scan("")), WAIT_S)
+                wait_until("the first shard is back", lambda: list(wide.scan("")), WAIT_S)
+            assert len(cluster.keys("wide")) < len(saved), "the restore was not interrupted"
+            cli.run(f"restore wide.qbk {again}")
+            put_all("saved")
+            equal(cluster.keys("wide"), saved)
+            put_all("later")
+            equal(cluster.keys("wide"), saved | later)
+    return "a killed restore of four shards continues, and retries repeat only the writes that it has removed"
+
+
+PARTS: dict[str, harness.Part] = {
+    "changes": changes,
+    "own-schemes": own_schemes,
+    "origins": origins,
+    "resumed-shards": resumed_shards,
+}
