@@ -34,6 +34,19 @@ spec:
     - { name: http, port: 7400, targetPort: http }
     - { name: etcd, port: 2379, targetPort: etcd }
 ---
+# For clients of keyspaces that work without a majority. A pod that is cut off is not ready, but still serves them.
+apiVersion: v1
+kind: Service
+metadata:
+  name: quorate-all
+  namespace: quorate
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: quorate
+  ports:
+    - { name: http, port: 7400, targetPort: http }
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -97,6 +97,8 @@ def manifests(_options: argparse.Namespace, folder: str, _dice: Random) -> str:
             selector = ",".join(map("=".join, service["spec"]["selector"].items()))
             assert len(plane.kubectl("get", "pods", "--selector", selector, "--output", "name").split()) == 3, name
         version = json.loads(plane.kubectl("get", "--raw", "/version"))["gitVersion"]
+        kept = plane.objects("services")["Service", "quorate-all"]["spec"].get("publishNotReadyAddresses")
+        assert kept, "no client reaches a pod that is cut off"
     return f"docker-compose accepts {len(services)} services, and kube-apiserver {version} admits three pods"
 
 

@@ -103,6 +103,8 @@ pub struct GroupStatus {
     pub term: u64,
     /// The leader it knows.
     pub leader: Option<NodeId>,
+    /// Time for which it has known no leader, in milliseconds.
+    pub no_leader_ms: Option<u64>,
     /// Highest index known committed.
     pub commit_index: u64,
     /// Highest index applied here.

@@ -69,7 +69,7 @@ async fn healthz(state: RequestState) -> Response {
     (code, Json(Health { alive, reasons })).into_response()
 }
 
-/// `GET /readyz`: all keyspaces have a leader, or the named keyspace can be served. Other parameters are ignored,
+/// `GET /readyz`: the node is [ready](not_ready), or the named keyspace can be served. Other parameters are ignored,
 /// since some probes add their own.
 async fn readyz(state: RequestState, uri: Uri) -> Response {
     let keyspace = params::Query::of(&uri).ok().and_then(|mut query| query.bytes("keyspace"));

@@ -156,6 +156,7 @@ pub(super) fn group(status: GroupStatus) -> api::GroupStatus {
         outgoing_voters,
         learners,
         is_new: _,
+        no_leader_ms: _,
         redis: _,
     } = status;
     api::GroupStatus {

@@ -59,7 +59,9 @@ async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
 /// This node's status, for clients and for peers.
 pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let state = &http.gateway;
-    let (ready, mut warnings) = (not_ready(state, &status).is_empty(), warnings(state, Some(&status)));
+    let has_leaders = status.groups.iter().all(|group| group.leader.is_some());
+    let ready = has_leaders && not_ready(state, &status).is_empty();
+    let mut warnings = warnings(state, Some(&status));
     // The probes leave these warnings out, since they would tell anybody which API is open.
     warnings.extend(state.access_warnings());
     warnings.extend(state.shards_warning());
@@ -265,9 +267,20 @@ pub(super) fn not_serving(state: &RequestState, status: &NodeStatus, keyspace: &
     reasons
 }
 
-/// Reasons why the node cannot serve every keyspace now; empty if it can.
+/// Reasons why the node cannot serve every keyspace, or another node must not stop yet; empty if it is ready.
 pub(super) fn not_ready(state: &Gateway, status: &NodeStatus) -> Vec<String> {
-    let mut reasons: Vec<String> = status.groups.iter().filter_map(no_leader).collect();
+    let members = state.known_members();
+    let not_caught_up = members.and_then(|members| members.not_caught_up());
+    // Requests wait for an election. If the probe failed meanwhile, one leader's failure would take out all nodes.
+    let is_failing_over = |group: &GroupStatus| {
+        let is_brief = group.no_leader_ms.is_none_or(|ms| ms < status.timing.refused_within_ms());
+        not_caught_up.is_none() && group.commit_index > 0 && is_brief
+    };
+    let mut reasons: Vec<String> =
+        status.groups.iter().filter(|group| !is_failing_over(group)).filter_map(no_leader).collect();
+    reasons.extend(members.and_then(|members| members.no_quorum_contact(status)));
+    // A full disk cannot catch up, and clients must reach its node to delete data.
+    reasons.extend(not_caught_up.filter(|_| status.disk_has_space));
     reasons.extend(status.groups.iter().filter_map(differs));
     reasons.extend(status.groups.iter().filter_map(incomplete).chain(outside(state)));
     let started = status.groups.len() - 1 + status.leaderless.len() + status.paxos.len();

@@ -44,6 +44,7 @@ impl Engines {
             role: raft.role,
             term: raft.term,
             leader: raft.leader,
+            no_leader_ms: group.no_leader_ms(now),
             commit_index: raft.commit,
             applied_index: state.applied_index,
             last_index: raft.last_index,

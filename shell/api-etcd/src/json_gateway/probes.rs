@@ -176,7 +176,7 @@ impl Check {
                 Err(failed) => Err(failed),
             },
             Check::SerializableRead => read(gateway, true).await,
-            Check::LinearizableRead => read(gateway, false).await,
+            Check::LinearizableRead => read(gateway, false).await.and(has_caught_up(gateway).await),
             Check::NonLearner if gateway.api.is_learner() => {
                 return Err("this member is a learner".to_owned());
             }
@@ -194,4 +194,13 @@ async fn read(gateway: &JsonGateway, serializable: bool) -> Result<(), Status> {
     let (api, level) = (&gateway.api, serializable.then_some(Read::Eventual));
     let read = api.gateway().probe_read(api.keyspace(), level, TIME_LIMIT_DEFAULT).await;
     read.map_err(|problem| status(&problem))
+}
+
+/// A linearizable read of etcd waits for the member's own replica, whereas this node may forward the read.
+async fn has_caught_up(gateway: &JsonGateway) -> Result<(), Status> {
+    let members = gateway.api.gateway().known_members();
+    let Some(reason) = members.and_then(|members| members.not_caught_up()) else { return Ok(()) };
+    let (known, replica) = node_status(gateway).await?;
+    let must_catch_up = replica.replication == Replication::Raft && known.disk_has_space;
+    if must_catch_up { Err(Status::unavailable(reason)) } else { Ok(()) }
 }

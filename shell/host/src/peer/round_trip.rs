@@ -28,6 +28,8 @@ pub struct RoundTrip {
     heard: Mutex<Option<(u64, Instant)>>,
     /// The last measured time, or 0.
     last_us: AtomicU64,
+    /// Time for which the peer had received no heartbeat of this node, when it sent its last heartbeat.
+    unheard_us: AtomicU64,
     /// The measured times.
     pub seconds: Histogram,
 }
@@ -39,6 +41,7 @@ impl Default for RoundTrip {
             first_us: fastrand::u64(1..1 << 62),
             heard: Mutex::default(),
             last_us: AtomicU64::new(0),
+            unheard_us: AtomicU64::new(0),
             seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 16)),
         }
     }
@@ -60,6 +63,7 @@ impl RoundTrip {
         let (sent_us, echo_us) = (mem::take(&mut heartbeat.sent_us), mem::take(&mut heartbeat.echo_us));
         let held_us = mem::take(&mut heartbeat.echo_held_us);
         if sent_us > 0 {
+            self.unheard_us.store(held_us, Ordering::Relaxed);
             *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some((sent_us, Instant::now()));
         }
         let took_us = now_us.checked_sub(echo_us).and_then(|took_us| took_us.checked_sub(held_us));
@@ -73,6 +77,11 @@ impl RoundTrip {
     /// The last measured time in microseconds; `None` before the first measurement.
     pub fn last_us(&self) -> Option<u64> {
         Some(self.last_us.load(Ordering::Relaxed)).filter(|took_us| *took_us > 0)
+    }
+
+    /// Time for which the peer has received no heartbeat of this node, by its last report.
+    pub fn unheard(&self) -> Duration {
+        Duration::from_micros(self.unheard_us.load(Ordering::Relaxed))
     }
 
     fn now_us(&self) -> u64 {

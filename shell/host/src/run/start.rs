@@ -150,6 +150,7 @@ impl Host {
         members.connect(link.clone(), peers);
         let mut tasks = JoinSet::new();
         tasks.spawn(members.clone().follow(link.view().clone()));
+        tasks.spawn(members.clone().catch_up(link.clone()));
         let threads = [node_thread, log_thread, store_thread].into_iter().chain(block_thread).collect();
         Host { link, members, transport, inbox, threads, _tasks: tasks }
     }

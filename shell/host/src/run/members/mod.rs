@@ -7,6 +7,7 @@
 //! again.
 
 mod messages;
+mod readiness;
 mod topology;
 
 use std::{
@@ -55,6 +56,8 @@ pub struct Members {
     numbers: AtomicU64,
     answering: Arc<Semaphore>,
     replacing: tokio::sync::Mutex<()>,
+    /// The step of catching up that this node waits for; `None` once it has caught up.
+    catching_up: Mutex<Option<String>>,
 }
 
 struct Links {
@@ -119,6 +122,7 @@ impl Members {
             numbers: AtomicU64::new(1),
             answering: Arc::new(Semaphore::new(ANSWERING_MAX)),
             replacing: tokio::sync::Mutex::default(),
+            catching_up: Mutex::new(Some("it has just started".to_owned())),
         }
     }
 
