@@ -16,6 +16,7 @@ use super::{
     backoff::Backoff,
     handshake::{self, Connection},
     links::Link,
+    resolver::Resolver,
     sender::Sender,
     until_stopped,
 };
@@ -26,14 +27,16 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Keeps a connection to the peer until `stopped`. Each attempt tries the peer's addresses in turn.
 pub async fn run(shared: Arc<Shared>, peer: NodeId, link: Arc<Link>, mut stopped: watch::Receiver<bool>) {
     let mut dialer = Dialer { shared: &shared, peer, link: &link, logged: BTreeMap::new() };
-    let mut backoff = Backoff::default();
+    let (mut backoff, mut resolvers) = (Backoff::default(), BTreeMap::<String, Resolver>::new());
     let timeouts = &shared.options.timeouts;
     loop {
         let addresses = shared.contacts().remove(&peer).unwrap_or_default();
         dialer.logged.retain(|address, _| addresses.contains(address));
+        resolvers.retain(|address, _| addresses.contains(address));
         for address in addresses {
+            let resolver = resolvers.entry(address.clone()).or_default();
             let connection = tokio::select! {
-                connection = dialer.dial(&address) => connection,
+                connection = dialer.dial(&address, resolver) => connection,
                 () = until_stopped(&mut stopped) => return,
             };
             match connection {
@@ -60,9 +63,10 @@ pub async fn run(shared: Arc<Shared>, peer: NodeId, link: Arc<Link>, mut stopped
 pub async fn seek(shared: Arc<Shared>, address: String, mut stopped: watch::Receiver<bool>) {
     let timeouts = &shared.options.timeouts;
     let search = async {
-        let (mut backoff, mut logged) = (Backoff::default(), String::new());
+        let (mut backoff, mut logged, mut resolver) =
+            (Backoff::default(), String::new(), Resolver::default());
         while shared.options.disks.read(Roster::is_new) {
-            match identify(&shared, &address).await {
+            match identify(&shared, &address, &mut resolver).await {
                 Ok(peer) if peer == shared.options.node => return,
                 Ok(peer) => {
                     shared.addresses().insert(peer, address.clone());
@@ -83,20 +87,19 @@ pub async fn seek(shared: Arc<Shared>, address: String, mut stopped: watch::Rece
     }
 }
 
-async fn identify(shared: &Shared, address: &str) -> Result<NodeId, DialError> {
+async fn identify(shared: &Shared, address: &str, resolver: &mut Resolver) -> Result<NodeId, DialError> {
     let timeouts = &shared.options.timeouts;
-    let stream = connect(address, timeouts.connect).await?;
+    let stream = connect(address, resolver, timeouts.connect).await?;
     let identified = timeout(timeouts.handshake, handshake::identify(shared, stream)).await;
     Ok(identified.map_err(|_| Refusal::Timeout)??)
 }
 
 /// Connects to the first of the host name's addresses that responds.
-async fn connect(address: &str, within: Duration) -> Result<TcpStream, DialError> {
+async fn connect(address: &str, resolver: &mut Resolver, within: Duration) -> Result<TcpStream, DialError> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
-    let addresses = match timeout(within, lookup_host(address)).await.map_err(timed_out) {
-        Ok(Ok(addresses)) => addresses,
-        Ok(Err(error)) | Err(error) => return Err(DialError::Resolve(error)),
-    };
+    let address = address.to_owned();
+    let lookup = async move { Ok(lookup_host(address).await?.collect()) };
+    let addresses = resolver.resolve(lookup, within).await.map_err(DialError::Resolve)?;
     let mut failure = DialError::Resolve(io::Error::other("the host name has no address"));
     for address in addresses {
         match timeout(within, TcpStream::connect(address)).await.map_err(timed_out) {
@@ -149,11 +152,12 @@ impl Dialer<'_> {
     async fn dial(
         &self,
         address: &str,
+        resolver: &mut Resolver,
     ) -> Result<Connection<impl AsyncRead + AsyncWrite + Send + use<>>, DialError> {
         let timeouts = &self.shared.options.timeouts;
         let stream = loop {
             tokio::select! {
-                stream = connect(address, timeouts.connect) => break stream?,
+                stream = connect(address, resolver, timeouts.connect) => break stream?,
                 // The peer is reachable again. A new attempt is faster than waiting until TCP repeats the packets
                 // that were lost before.
                 () = self.link.reached_us.notified() => {}

@@ -21,6 +21,7 @@ mod links;
 mod metrics;
 mod notices;
 mod queue;
+mod resolver;
 mod round_trip;
 mod sender;
 
@@ -82,7 +83,7 @@ pub struct PeerOptions {
 /// Time limits and retry intervals of the transport.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerTimeouts {
-    /// Time limit for resolving a host name, and for connecting to each of its addresses.
+    /// Time for which an attempt waits for the lookup of a host name, and for a connection to each of its addresses.
     pub connect: Duration,
     /// Time limit for TLS and both hellos, from the first byte.
     pub handshake: Duration,
