@@ -8,11 +8,12 @@ import argparse
 import os
 import shutil
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from random import Random
 
 import harness
 from clock_jump import HOUR_S, FakeClock
-from servers import wait_until
+from servers import key_path, wait_until
 from topology_cluster import FOUNDERS, WAIT_S, ChangingCluster
 
 
@@ -104,10 +105,53 @@ def two_operators(options: argparse.Namespace, folder: str, _dice: Random) -> st
     return "two concurrent invitations both hold, and exactly one of three concurrent removals is refused"
 
 
+def weaker_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    tokens = Path(folder, "tokens")
+    tokens.parent.mkdir(exist_ok=True)
+    tokens.write_text("a-token-of-this-test\n")
+    login = ("--token-file", str(tokens))
+    with ChangingCluster(options.binary, folder, f'http_tokens_file = "{tokens}"') as cluster:
+
+        def configure_without(node: int, setting: str) -> str:
+            cluster.configure(node, FOUNDERS if node in FOUNDERS else ())
+            path = Path(folder, f"node-{node}.toml")
+            path.write_text(path.read_text().replace(f"\n{setting}", f"\n# {setting}"))
+            return str(path)
+
+        def status_says(words: str) -> bool:
+            ran = cluster.run("status", *login)
+            return words in ran.stdout + ran.stderr
+
+        cluster.cli("put", "salary", "100", *login)
+        invited = cluster.run("node", "add", "3", *cluster.invitation_flags(3), *login)
+        assert "[kafka], [redis], etcd, http_tokens_file" in invited.stderr, invited.stderr
+        cluster.token_path(3).write_text(invited.stdout)
+        configure_without(3, "http_tokens_file")
+        cluster.exits_with(3, "set `http_tokens_file`")
+        checked = cluster.run("server", "--check", "--config", configure_without(3, "redis.listen"))
+        assert checked.returncode == 0 and "lacks: [redis]" in checked.stderr, checked
+        cluster.start(3).wait_ready([3])
+        lacks = "node 3: other nodes have settings that this node lacks: [redis]"
+        wait_until("the status names the missing API", lambda: status_says(lacks), WAIT_S)
+
+        # A founder's new disk has no token that could name the settings.
+        cluster.kill(2)
+        shutil.rmtree(cluster.data_dir(2))
+        configure_without(2, "http_tokens_file")
+        cluster.start(2).cli("node", "replace", "2", "--new-disk", "--wait", *login, at=[0])
+        wait_until("the status names the missing protection", lambda: status_says("set `http_tokens_file`"), WAIT_S)
+        for path in ("/readyz", key_path("salary"), key_path("salary") + "?read=eventual"):
+            assert (answer := cluster.ask(2, "GET", path))[0] == 503, (path, answer)
+        cluster.kill(2)
+        cluster.configure(2, FOUNDERS)
+        assert cluster.start(2).wait_ready([2]).cli("get", "salary", *login, at=[2]).strip() == "100"
+    return "a new node or disk without the cluster's tokens serves nobody, and a missing API is named"
+
+
 def arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--old", help="the binary of release 0.2.0")
 
 
 if __name__ == "__main__":
-    PARTS = (removed_directory, token_used_twice, expired_token, older_release, two_operators)
+    PARTS = (removed_directory, token_used_twice, expired_token, older_release, two_operators, weaker_node)
     harness.main_of_parts("topology_refusals", __doc__, {part.__name__: part for part in PARTS}, arguments)

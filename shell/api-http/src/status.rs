@@ -63,6 +63,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let ready = has_leaders && not_ready(state, &status).is_empty();
     let mut warnings = warnings(state, Some(&status));
     // The probes leave these warnings out, since they would tell anybody which API is open.
+    warnings.extend(state.setup_warning());
     warnings.extend(state.access_warnings());
     warnings.extend(state.shards_warning());
     warnings.extend(costly_collections(state, &status));
@@ -283,6 +284,7 @@ pub(super) fn not_ready(state: &Gateway, status: &NodeStatus) -> Vec<String> {
     reasons.extend(not_caught_up.filter(|_| status.disk_has_space));
     reasons.extend(status.groups.iter().filter_map(differs));
     reasons.extend(status.groups.iter().filter_map(incomplete).chain(outside(state)));
+    reasons.extend(state.not_admitting());
     let started = status.groups.len() - 1 + status.leaderless.len() + status.paxos.len();
     if started == 0 && reasons.is_empty() {
         reasons.push("no keyspace has started yet".to_owned());

@@ -9,6 +9,8 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, NodeId, Timing};
 
+use crate::access::ClusterSetup;
+
 const PREFIX: &str = "quorate-join-1.";
 /// Longest token, in bytes.
 const TOKEN_BYTES_MAX: usize = 256 * 1024;
@@ -31,6 +33,12 @@ pub struct JoinToken {
     pub peers: BTreeMap<NodeId, String>,
     /// The cluster's timing.
     pub timing: Timing,
+    /// The APIs of the members at the time of the invitation.
+    #[serde(default)]
+    pub setup: ClusterSetup,
+    /// The end of the invitation, in milliseconds since the Unix epoch; 0 in a token of release 0.3.0.
+    #[serde(default)]
+    pub ends_ms: u64,
     /// The certificates of the cluster's authorities, as PEM.
     pub authority: String,
     /// The new node's certificate, as PEM.
@@ -118,6 +126,8 @@ mod tests {
             revision: 9,
             peers: [(NodeId(0), "a:7500".to_owned()), (NodeId(3), "[::1]:7503".to_owned())].into(),
             timing: Timing::default(),
+            setup: ClusterSetup::default(),
+            ends_ms: 1,
             authority: "authority".to_owned(),
             certificate: Some("certificate".to_owned()),
             key: Some("the private key".to_owned()),

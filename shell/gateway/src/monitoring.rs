@@ -49,6 +49,17 @@ impl Gateway {
         })
     }
 
+    /// The settings of other nodes that this node lacks.
+    pub fn setup_warning(&self) -> Option<String> {
+        self.access().setup_warning()
+    }
+
+    /// The reason why this node, which has joined, admits no clients yet.
+    pub fn not_admitting(&self) -> Option<String> {
+        let waits = || "this new node has not confirmed the cluster's users and settings yet".to_owned();
+        self.access().is_newcomer().then(|| self.setup_warning().unwrap_or_else(waits))
+    }
+
     /// The requests for data that this node has answered for its clients.
     pub fn traffic(&self) -> Traffic {
         self.running().map(|node| node.traffic.read()).unwrap_or_default()

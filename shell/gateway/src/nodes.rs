@@ -89,6 +89,7 @@ impl Gateway {
                     format!("node {node} is invited, but {} cannot be read: {error}", path.display());
                 Problem::unknown(ErrorCode::Unavailable, message, "repeat the command at another node")
             })?;
+            self.access().ask_for_setups().await;
             let members =
                 topology.node_ids().map(|member| (member, running.addresses(topology, member).peer));
             let peers = members.chain([(node, invitation.addresses.peer.clone())]);
@@ -99,6 +100,8 @@ impl Gateway {
                 revision: topology.revision,
                 peers: peers.filter_map(|(node, address)| Some((node, address?))).collect(),
                 timing: self.options().timing,
+                setup: self.access().cluster_setup(),
+                ends_ms: invitation.ends_ms,
                 authority: certificates_in(&String::from_utf8_lossy(&file.bytes)),
                 certificate: None,
                 key: None,

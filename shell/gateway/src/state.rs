@@ -106,6 +106,7 @@ impl Gateway {
     /// Admits requests to this host's node from now on. Returns the handle for the server's own work.
     pub fn open(&self, host: &Host) -> NodeHandle {
         self.0.audit.open(host.link().clone());
+        self.0.access.peer_setups.members.get_or_init(|| host.members().clone());
         self.0.access.open(host.link().clone(), host.transport().map(PeerTransport::handle));
         let memory = FreeMemory::watch(self.0.options.memory_reserve_bytes);
         let node = Arc::new(RunningNode::new(

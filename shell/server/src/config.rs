@@ -389,6 +389,7 @@ impl ServerConfig {
             );
             return Err(value("etcd_progress_ms", reason));
         }
+        self.check_protection()?;
         self.limits.check()?;
         self.timing.check()
     }

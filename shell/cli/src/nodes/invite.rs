@@ -159,7 +159,16 @@ fn invitation(change: &NodeChange) -> String {
         (false, _) => format!("node {node} has joined already, and needs no token"),
         (true, true) => format!("node {node} would be invited"),
         (true, false) => {
-            format!("node {node} is invited; start it with `quorate server --data-dir DIR --join-token FILE`")
+            let token = change.token.as_ref().and_then(|token| token.0.parse::<JoinToken>().ok());
+            let settings =
+                Vec::from_iter(token.into_iter().flat_map(|token| token.setup.settings)).join(", ");
+            let start = format!(
+                "node {node} is invited; start it with `quorate server --data-dir DIR --join-token FILE`"
+            );
+            match settings.is_empty() {
+                true => start,
+                false => format!("{start}, and a --config with the other nodes' settings: {settings}"),
+            }
         }
     }
 }

@@ -6,6 +6,7 @@ mod facts;
 mod logins;
 mod metrics;
 mod outcomes;
+mod parity;
 mod passwords;
 mod peers;
 mod policies;
@@ -23,6 +24,7 @@ pub(crate) use facts::{KAFKA_FACT, RECORD_FACT, etcd_fact, etcd_store, kafka_use
 pub use logins::SentCredential;
 pub(crate) use metrics::AccessCollector;
 pub use outcomes::{Changed, EnableOptions, Enabled};
+pub use parity::ClusterSetup;
 pub(crate) use policies::Policies;
 pub(crate) use proofs::Strictness;
 pub(crate) use setup::title;

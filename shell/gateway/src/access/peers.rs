@@ -16,6 +16,9 @@ use crate::peers::{Answers, Question};
 pub(crate) struct Report {
     pub(crate) setup: ApiSetup,
     pub(crate) clients: Vec<UnknownClient>,
+    /// Whether the node has joined, and admits no clients yet.
+    #[serde(default)]
+    pub(crate) is_newcomer: bool,
 }
 
 impl AccessState {
@@ -36,6 +39,7 @@ impl AccessState {
         Report {
             setup: policies.setup().clone(),
             clients: policies.unknown().recent(self.node, self.now_ms()),
+            is_newcomer: self.is_newcomer(),
         }
     }
 

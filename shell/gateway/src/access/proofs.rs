@@ -232,6 +232,7 @@ impl AccessState {
         names.extend((is_separate && setup.has_etcd).then(|| etcd_fact(&setup.etcd_keyspace)));
         names.extend((is_separate && setup.kafka.is_some()).then(|| KAFKA_FACT.to_owned()));
         try_join_all(names.iter().map(|name| self.catch_up(name))).await?;
+        self.check_protection().await?;
         self.update_deadlines(|freshness| freshness.proven(began.mono_ms));
         let policies = self.policies();
         self.proofs.proven.send_replace(Some(StoredProof {

@@ -1,6 +1,6 @@
 //! The settings by which each API admits clients besides the stored users.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
 use access::Api;
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,9 @@ pub struct ApiSetup {
     pub redis: Option<RedisSetup>,
     /// The Kafka API, if it is on.
     pub kafka: Option<KafkaSetup>,
+    /// The settings that all nodes should share, as far as they differ from the defaults. Release 0.3.0 sends none.
+    #[serde(default)]
+    pub settings: BTreeSet<String>,
 }
 
 /// The Redis API of a node.

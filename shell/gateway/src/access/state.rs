@@ -23,8 +23,8 @@ use tokio::{
 use types::{ErrorCode, NodeId, Problem, versions};
 
 use super::{
-    AccessOptions, Policies, Strictness, audit::Audit, facts, metrics::AccessCounters, passwords::Passwords,
-    policies::revoked, proof_file::StoredProof, proofs::Proofs, sessions::SessionUses,
+    AccessOptions, Policies, Strictness, audit::Audit, facts, metrics::AccessCounters, parity::PeerSetups,
+    passwords::Passwords, policies::revoked, proof_file::StoredProof, proofs::Proofs, sessions::SessionUses,
 };
 use crate::{
     caller::Caller,
@@ -55,6 +55,7 @@ pub(crate) struct AccessState {
     pub(super) remembered: Option<StoredProof>,
     pub(super) proofs: Proofs,
     pub(crate) peers: Peers,
+    pub(crate) peer_setups: PeerSetups,
     pub(super) http_tokens: Option<Secrets>,
     pub(super) redis_password: Option<Secrets>,
     pub(super) passwords: Passwords,
@@ -84,6 +85,7 @@ impl AccessState {
             remembered: StoredProof::load(data_dir),
             proofs: Proofs::default(),
             peers: Peers::new(),
+            peer_setups: PeerSetups::default(),
             http_tokens,
             redis_password,
             passwords: Passwords::new(),
@@ -113,7 +115,7 @@ impl AccessState {
             }
         };
         let answer = self.peers.serve(|question| self.answer_peer(question));
-        tokio::join!(follow, self.prove_forever(), self.store_proofs(), answer);
+        tokio::join!(follow, self.prove_forever(), self.store_proofs(), self.follow_setups(), answer);
     }
 
     pub(crate) fn peer_inbox(&self) -> PeerInbox {

@@ -1,8 +1,10 @@
 //! The settings by which each API admits clients besides the stored users.
 
+use std::collections::BTreeSet;
+
 use gateway::access::{ApiSetup, KafkaSetup, RedisSetup};
 
-use super::{DoorCertificates, ServerConfig};
+use super::{DoorCertificates, KEYSPACE_DEFAULT, ServerConfig};
 
 impl ServerConfig {
     pub(crate) fn api_setup(&self) -> ApiSetup {
@@ -27,6 +29,7 @@ impl ServerConfig {
                 allows_anonymous: kafka.allow_anonymous,
                 requires_certificates: is_required(&kafka.tls),
             }),
+            settings: self.shared_settings(),
         }
     }
 
@@ -35,9 +38,61 @@ impl ServerConfig {
         self.api_setup().shards_warning(|keyspace| crate::shard_counts::recorded(&self.data_dir, keyspace))
     }
 
+    /// The settings that decide which clients a node serves, and with which data. Defaults are left out, and so are
+    /// addresses and paths, which differ between machines.
+    fn shared_settings(&self) -> BTreeSet<String> {
+        let (redis, kafka) = (self.redis.as_ref(), self.kafka.as_ref());
+        let switches = [
+            ("http_tokens_file", self.http_tokens_file.is_some()),
+            ("allowed_hosts", self.allowed_hosts.is_some()),
+            ("console = false", !self.console),
+            ("etcd", self.etcd.is_some()),
+            ("etcd_member_changes = true", self.etcd_member_changes),
+            ("[redis]", redis.is_some()),
+            ("redis.password_file", redis.is_some_and(|redis| redis.password_file.is_some())),
+            ("redis.login_required = true", redis.is_some_and(|redis| redis.login_required)),
+            ("redis.scripts = false", redis.is_some_and(|redis| !redis.scripts)),
+            ("redis.provisional = true", redis.is_some_and(|redis| redis.provisional)),
+            ("redis.expiry_leases = true", redis.is_some_and(|redis| redis.expiry_leases)),
+            ("[kafka]", kafka.is_some()),
+            ("kafka.sasl = true", kafka.is_some_and(|kafka| kafka.sasl)),
+            ("kafka.allow_anonymous = true", kafka.is_some_and(|kafka| kafka.allow_anonymous)),
+            ("kafka.auto_create_topics = true", kafka.is_some_and(|kafka| kafka.auto_create_topics)),
+        ];
+        let mut settings: BTreeSet<String> =
+            switches.into_iter().filter(|(_, is_set)| *is_set).map(|(text, _)| text.to_owned()).collect();
+        let tables = [
+            ("http_tls", self.http_tls.as_ref()),
+            ("etcd_tls", self.etcd_tls.as_ref()),
+            ("redis.tls", redis.and_then(|redis| redis.tls.as_ref())),
+            ("kafka.tls", kafka.and_then(|kafka| kafka.tls.as_ref())),
+        ];
+        for (table, tls) in tables.into_iter().filter_map(|(table, tls)| Some((table, tls?))) {
+            settings.insert(format!("[{table}]"));
+            settings.extend(tls.client_authority.as_ref().map(|_| format!("{table}.client_authority")));
+            settings.extend(
+                tls.requires_certificates().then(|| format!("{table}.client_certificates = \"required\"")),
+            );
+        }
+        let keyspaces =
+            [("etcd_keyspace", Some(&self.etcd_keyspace)), ("kafka.keyspace", kafka.map(|it| &it.keyspace))];
+        for (key, name) in keyspaces {
+            settings.extend(
+                name.filter(|name| *name != KEYSPACE_DEFAULT).map(|name| format!("{key} = {name:?}")),
+            );
+        }
+        let databases = redis.into_iter().flat_map(|redis| &redis.databases);
+        let chosen = databases.filter(|(number, name)| *number != "0" || *name != KEYSPACE_DEFAULT);
+        settings.extend(chosen.map(|(number, name)| format!("redis.databases.{number} = {name:?}")));
+        settings
+    }
+
     /// A sentence for each API that leaves open what another API protects. There are none if the node's data directory
-    /// shows that access control is enforced.
+    /// shows that access control is enforced. Before a node joins, a further sentence names the settings that it lacks.
     pub fn access_warnings(&self) -> Vec<String> {
-        self.api_setup().warnings_before_start(&self.data_dir)
+        let setup = self.api_setup();
+        let mut warnings = setup.warnings_before_start(&self.data_dir);
+        warnings.extend(self.inviting_cluster().and_then(|cluster| cluster.missing_in(&setup)));
+        warnings
     }
 }

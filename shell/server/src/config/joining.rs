@@ -6,9 +6,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use gateway::JoinToken;
+use gateway::{JoinToken, access::ClusterSetup};
 use host::{
     disk::{JOIN_TOKEN_FILE, PEER_AUTHORITY_FILE, PEER_CERTIFICATE_FILE, PEER_KEY_FILE},
+    run::Clock,
     tls::{TlsError, write_file},
 };
 use types::topology::NodeAddresses;
@@ -36,6 +37,20 @@ impl ServerConfig {
     /// The token with which this node joins or has joined.
     pub(crate) fn join_token(&self) -> Result<Option<JoinToken>, ConfigError> {
         find_token(self.join_token_file.as_deref(), Some(&self.data_dir))
+    }
+
+    /// The members' APIs, if this node is about to join. An expired token only serves a new disk, and may be outdated.
+    pub(super) fn inviting_cluster(&self) -> Option<ClusterSetup> {
+        let token = self.join_token().ok()??;
+        let is_new =
+            !self.data_dir.join(JOIN_TOKEN_FILE).exists() && Clock::start().now().wall_ms < token.ends_ms;
+        is_new.then_some(token.setup)
+    }
+
+    /// Checks that a node that is about to join opens no API that the members protect.
+    pub(super) fn check_protection(&self) -> Result<(), ConfigError> {
+        let opened = self.inviting_cluster().and_then(|cluster| cluster.opened_by(&self.api_setup()));
+        opened.map_or(Ok(()), |reason| Err(value(KEY, format!("{reason}; the token stays valid"))))
     }
 
     /// Adds the token's settings where the configuration has none.

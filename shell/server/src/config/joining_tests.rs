@@ -25,6 +25,8 @@ fn token() -> JoinToken {
         revision: 9,
         peers: [(NodeId(0), "a:7500".to_owned()), (NodeId(3), "d:7500".to_owned())].into(),
         timing: Timing { tick_ms: 7, ..Timing::default() },
+        setup: Default::default(),
+        ends_ms: u64::MAX,
         authority: "authority".to_owned(),
         certificate: Some("certificate".to_owned()),
         key: Some("key".to_owned()),

@@ -64,6 +64,14 @@ impl Members {
         })
     }
 
+    /// Whether this node founded the cluster on its present disk.
+    pub fn is_founder(&self) -> bool {
+        self.disks.read(|roster| {
+            let own = Replica { node: self.node, id: roster.replica() };
+            roster.topology().stages[0].replicas.contains(&own)
+        })
+    }
+
     /// Whether this node has a port for peers.
     pub fn has_peer_port(&self) -> bool {
         self.reach.get().is_some_and(|reach| reach.peers.is_some())
