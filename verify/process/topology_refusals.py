@@ -33,8 +33,10 @@ def removed_directory(options: argparse.Namespace, folder: str, _dice: Random) -
         cluster.start(0).wait_ready([0, 1, 2, 3])
         wait_until("all nodes are reachable", lambda: cluster.run("node", "remove", "0", "--dry-run").returncode == 0)
         cluster.cli("node", "remove", "0", "--wait")
-        cluster.wait_exit(0)
+        assert cluster.wait_exit(0) == 0, "a supervisor would restart the node"
         cluster.exits_with(0, "node 0 was removed from the cluster")
+        unit = Path(__file__).parents[2].joinpath("packaging/quorate.service").read_text()
+        assert f"RestartPreventExitStatus={cluster.wait_exit(0)}\n" in unit, "systemd would restart the node"
         # The copy does not know of the removal, and must learn of it from the members.
         shutil.rmtree(directory)
         shutil.move(copy, directory)

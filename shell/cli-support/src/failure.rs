@@ -24,6 +24,8 @@ pub enum Exit {
     Unavailable = 5,
     /// The write is provisional, and has no final outcome yet. Code 6 belongs to `quorate lock`.
     Provisional = 7,
+    /// The server's data directory was removed from its cluster, so a restart is useless (`EX_CONFIG` of sysexits).
+    Removed = 78,
 }
 
 /// An option that has no effect on its command.

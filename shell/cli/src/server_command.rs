@@ -21,7 +21,7 @@ use types::ClusterId;
 
 use crate::{
     args::Server,
-    failure::{Failure, note},
+    failure::{Exit, Failure, note},
     output::say,
 };
 
@@ -90,11 +90,21 @@ async fn serve(args: Server) -> Result<(), Failure> {
             let _ = writeln!(io::stdout(), "{event}");
         }
     };
-    let served = server::run(config, shutdown, ready).await;
-    if ready_json && matches!(served, Err(ServerError::Rejected(Mismatch::Removed { .. }))) {
+    let ended = match server::run(config, shutdown, ready).await {
+        Ok(()) => return Ok(()),
+        Err(ServerError::Left(reason)) => {
+            server::stderr::write_line(&format!("quorate: {reason}"));
+            Ok(())
+        }
+        Err(ServerError::Rejected(reason @ Mismatch::Removed { .. })) => {
+            Err(Failure::new(Exit::Removed, reason.to_string()))
+        }
+        Err(error) => return Err(Failure::error(error.to_string())),
+    };
+    if ready_json {
         let _ = writeln!(io::stdout(), "{}", json!({ "event": "removed", "node": node }));
     }
-    served.map_err(|error| Failure::error(error.to_string()))
+    ended
 }
 
 /// Runs `quorate server --check`.

@@ -60,6 +60,9 @@ pub enum ServerError {
     /// The node was removed from its cluster, or cannot join it.
     #[error(transparent)]
     Rejected(#[from] node::Mismatch),
+    /// The running node has left its cluster on request. This is no failure of the process.
+    #[error(transparent)]
+    Left(node::Mismatch),
     /// Certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),

@@ -68,7 +68,7 @@ pub struct Ready {
 ///
 /// # Errors
 /// If the server cannot start. Each error names the next step. A node that is removed from its cluster, or cannot
-/// join it, stops in order and returns [`ServerError::Rejected`].
+/// join it, stops in order and returns [`ServerError::Left`] or [`ServerError::Rejected`].
 pub fn run(
     config: ServerConfig,
     shutdown: impl Future<Output = ()> + Send + 'static,
@@ -201,7 +201,12 @@ async fn serve(
         () = shutdown => None,
         reason = host.members().until_rejected() => Some(reason),
     };
+    let rejection = rejection.map(|reason| match reason {
+        node::Mismatch::Removed { .. } if host.members().leaves_in_order() => ServerError::Left(reason),
+        _ => reason.into(),
+    });
     match &rejection {
+        Some(ServerError::Left(reason)) => tracing::info!(%reason, "shutting down"),
         Some(reason) => tracing::error!(%reason, "shutting down"),
         None => {
             tracing::info!("shutting down");
@@ -213,7 +218,7 @@ async fn serve(
     }
     gateway.close_audit_log().await;
     host.stop().await;
-    rejection.map_or(Ok(()), |reason| Err(reason.into()))
+    rejection.map_or(Ok(()), Err)
 }
 
 /// Switches on the deliberate bug that the environment names. Only a build for tests has such bugs.

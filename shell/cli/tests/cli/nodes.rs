@@ -70,7 +70,7 @@ async fn a_node_joins_with_one_token_replaces_another_and_leaves() {
     );
 
     cluster.run(0, &format!("node remove 3 --below-three --wait --endpoints http://{http}")).await;
-    third.wait().await.unwrap();
+    assert_eq!(third.wait().await.unwrap().code(), Some(0));
     assert!(fs::read_to_string(cluster.path("third.log")).unwrap().contains("was removed from the cluster"));
     assert_eq!(cluster.json(0, "node remove 3").await["changed"], false);
 }

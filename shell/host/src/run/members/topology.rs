@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use node::Mismatch;
 use tokio::{task::spawn_blocking, time::timeout};
-use types::{Replica, ReplicaId};
+use types::{Replica, ReplicaId, topology::NodeState};
 
 use super::Members;
 use crate::run::NodeView;
@@ -69,6 +69,15 @@ impl Members {
         self.disks.read(|roster| {
             let own = Replica { node: self.node, id: roster.replica() };
             roster.topology().stages[0].replicas.contains(&own)
+        })
+    }
+
+    /// Whether this node's own topology shows that it was asked to leave, and was not declared lost.
+    pub fn leaves_in_order(&self) -> bool {
+        self.disks.read(|roster| {
+            let (own, topology) = (Replica { node: self.node, id: roster.replica() }, roster.topology());
+            topology.state_of(own) == Some(NodeState::Leaving)
+                || (topology.is_removed(own) && !topology.is_lost(own))
         })
     }
 
