@@ -14,7 +14,7 @@ import threading
 from concurrent.futures import Future
 from random import Random
 
-from confluent_kafka import KafkaException, Producer
+from confluent_kafka import KafkaException, Producer, TopicPartition
 
 import harness
 import programs
@@ -191,10 +191,42 @@ def kafka_transactions(options: argparse.Namespace, folder: str, _dice: Random) 
     return f"{sum(map(bool, committed))} of 11 transactions commit while their coordinator leaves; each is read once"
 
 
+def kafka_offsets(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with ChangingCluster(options.binary, folder) as cluster:
+        cluster.invite(3)
+        voters = [0, 1, 2, 3]
+        cluster.start(3).wait_voters(voters)
+        kafka = kafka_of(cluster, voters)
+        topic, producer = kafka.create("orders"), kafka.transactional("billing")
+        with kafka.consumer("billing") as consumer:
+            group = consumer.consumer_group_metadata()
+
+        def commit_offset(offset: int) -> None:
+            producer.begin_transaction()
+            producer.send_offsets_to_transaction([TopicPartition(topic, 0, offset)], group, WAIT_S)
+            assert commit(producer)
+
+        commit_offset(1)
+        coordinator = cluster.wait_leader(voters)
+        voters.remove(coordinator)
+        cluster.cli("node", "remove", str(coordinator), "--wait", at=voters)
+        cluster.wait_exit(coordinator)
+        # The idle producer learns of the new brokers while its cache still has the old coordinator.
+        producer.list_topics(timeout=WAIT_S)
+        committing = threading.Thread(target=commit_offset, args=(2,), daemon=True)
+        committing.start()
+        committing.join(WAIT_S)
+        later = kafka_of(cluster, voters)
+        assert later.committed("billing", topic) == 2, "the producer hangs"
+        listed = later.admin.list_consumer_groups(request_timeout=WAIT_S).result()
+        assert ([found.group_id for found in listed.valid], listed.errors) == (["billing"], []), listed.errors
+    return "a producer commits offsets after its coordinator was removed, and all listed brokers answer"
+
+
 def arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--etcdctl", default="etcdctl")
 
 
 if __name__ == "__main__":
-    PARTS = (etcdctl_member, go_sync, kafka_brokers, kafka_transactions)
+    PARTS = (etcdctl_member, go_sync, kafka_brokers, kafka_transactions, kafka_offsets)
     harness.main_of_parts("topology_apis", __doc__, {part.__name__: part for part in PARTS}, arguments)

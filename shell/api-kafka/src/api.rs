@@ -18,8 +18,8 @@ use tokio::{sync::Semaphore, time::timeout};
 use types::{NodeId, topology::NodeState, versions};
 
 use super::{
-    Close, Leader, call::Session, connection, frames::Frames, groups::Coordinator, keyspace::Keyspace,
-    workers::Workers,
+    Close, Leader, call::Session, connection, departed::Departures, frames::Frames, groups::Coordinator,
+    keyspace::Keyspace, workers::Workers,
 };
 use crate::{config::KafkaDoor, metrics::KafkaMetrics};
 
@@ -50,6 +50,7 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
             verifiers: Workers::new(available_parallelism().map_or(1, usize::from).min(VERIFIERS_MAX)),
             memory: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),
             connections: AtomicU64::new(1),
+            departures: Departures::default(),
             closes_logged: LogLimit::default(),
             unserved_logged: LogLimit::default(),
             gateway,
@@ -73,6 +74,7 @@ struct SharedState {
     verifiers: Workers,
     memory: Arc<Semaphore>,
     connections: AtomicU64,
+    departures: Departures,
     closes_logged: LogLimit,
     /// The limit for requests that are not served. Their clients get no error, so other lines must not displace these.
     unserved_logged: LogLimit,
@@ -116,6 +118,12 @@ impl KafkaApi {
         let members = self.gateway().members();
         let announced = members.iter().filter(|member| is_announced(NodeId(member.node)));
         announced.filter_map(|member| self.config().broker(member, self.shared.port_number)).collect()
+    }
+
+    /// The IDs of the brokers that have left recently.
+    pub(super) fn departed_brokers(&self) -> Vec<i32> {
+        let Ok(view) = self.gateway().view() else { return Vec::new() };
+        self.shared.departures.recent(&view.topology().borrow(), Instant::now())
     }
 
     /// Number of replicas of each partition. A node that waits to be admitted knows only itself.

@@ -105,8 +105,8 @@ pub(super) struct Session {
     number: u64,
     /// The term in which the connection was accepted.
     term: Option<u64>,
-    /// Whether the client has introduced itself as librdkafka.
-    is_librdkafka: Arc<OnceLock<bool>>,
+    /// The library's release, if the client has introduced itself as librdkafka.
+    librdkafka: Arc<OnceLock<Option<[u32; 2]>>>,
 }
 
 impl Session {
@@ -116,7 +116,7 @@ impl Session {
             kafka_api,
             host,
             number,
-            is_librdkafka: Arc::default(),
+            librdkafka: Arc::default(),
         }
     }
 
@@ -163,8 +163,8 @@ impl Call {
         self.session.host
     }
 
-    pub(super) fn is_librdkafka(&self) -> bool {
-        self.session.is_librdkafka.get() == Some(&true)
+    pub(super) fn librdkafka_release(&self) -> Option<[u32; 2]> {
+        *self.session.librdkafka.get()?
     }
 
     /// Answers ApiVersions, and notes the client's software.
@@ -172,7 +172,7 @@ impl Call {
         if self.request.is_served()
             && let Ok(request) = self.decode::<ApiVersionsRequest>()
         {
-            self.session.is_librdkafka.get_or_init(|| request.is_librdkafka());
+            self.session.librdkafka.get_or_init(|| request.librdkafka_release());
         }
         self.respond(&ApiVersionsResponse::to(self.version()))
     }

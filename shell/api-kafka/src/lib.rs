@@ -8,6 +8,7 @@ mod call;
 mod config;
 mod configs;
 mod connection;
+mod departed;
 mod fetch;
 mod frames;
 mod groups;

@@ -13,12 +13,13 @@ use kafka::{
         PartitionMetadata, TopicMetadata, WantedTopic,
     },
 };
-use stream::{Change, Stream, validate_name};
+use stream::{Answer, Change, Query, Stream, validate_name};
 use types::{NodeId, contract::Read};
 
 use super::{
     Call, Close, Response,
     api::KafkaApi,
+    departed,
     leader::epoch_of,
     permissions::{MANAGE, Permissions},
 };
@@ -71,7 +72,11 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
         }
     };
     // librdkafka 2.16 blocks forever in a transaction if the coordinator in its cache has left the list.
-    let brokers = if call.is_librdkafka() { view.replicas } else { view.brokers };
+    let brokers = match call.librdkafka_release() {
+        Some(release) if release >= departed::LIBRDKAFKA_FROM => view.with_departed(kafka_api).await,
+        Some(_) => view.replicas,
+        None => view.brokers,
+    };
     Ok(call.respond(&MetadataResponse {
         controller_id: view.partition.leader_id,
         brokers: brokers.into_iter().map(Into::into).collect(),
@@ -223,6 +228,22 @@ impl View {
             offline_replicas: ids(&offline),
         };
         View { topics, leader, brokers, replicas, partition }
+    }
+
+    /// All brokers, with stand-ins for the departed brokers unless the keyspace has no transactional producers.
+    async fn with_departed(&self, kafka_api: &KafkaApi) -> Vec<Broker> {
+        let (mut brokers, ids) = (self.replicas.clone(), kafka_api.departed_brokers());
+        if ids.is_empty() {
+            return brokers;
+        }
+        let known =
+            kafka_api.keyspace().query_prechecked(Query::Transactions { after: None }, Read::Eventual).await;
+        if !matches!(known, Ok(Answer::Transactions { transactions, more: false }) if transactions.is_empty())
+        {
+            let followers = self.brokers.iter().filter(|broker| Some(*broker) != self.leader.as_ref());
+            departed::add_stand_ins(&mut brokers, ids, followers.min_by_key(|broker| broker.node_id));
+        }
+        brokers
     }
 
     fn name_of<'a>(&'a self, wanted: &'a WantedTopic) -> Option<&'a str> {

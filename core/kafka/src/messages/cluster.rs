@@ -135,9 +135,15 @@ messages! {
 }
 
 impl ApiVersionsRequest {
-    /// Whether the client is librdkafka, or one of its bindings.
-    pub fn is_librdkafka(&self) -> bool {
-        ["rdkafka", "confluent-kafka"].iter().any(|name| self.client_software_name.contains(name))
+    /// The major and minor release of librdkafka, if the client is that library or one of its bindings. A binding may
+    /// put its own release first, as in `1.2.0-librdkafka-2.10.0`. An unreadable number is 0.
+    pub fn librdkafka_release(&self) -> Option<[u32; 2]> {
+        let is_library =
+            ["rdkafka", "confluent-kafka"].iter().any(|name| self.client_software_name.contains(name));
+        let mut numbers =
+            self.client_software_version.rsplit("rdkafka-").next()?.trim_start_matches('v').split('.');
+        is_library
+            .then(|| [(); 2].map(|()| numbers.next().and_then(|number| number.parse().ok()).unwrap_or(0)))
     }
 }
 
