@@ -145,6 +145,11 @@ def test_a_consumer_that_lost_its_lease_is_fenced(keyspace: Keyspace) -> None:
         slow.commit(delivery)
 
 
+def test_a_delivery_counts_the_records_that_were_removed_before_it(keyspace: Keyspace) -> None:
+    jobs(keyspace, "a", "b", "c").trim(partition=0, before=2)
+    assert delivered(worker(keyspace), "c").skipped == 2
+
+
 def test_a_failing_record_becomes_a_dead_letter(keyspace: Keyspace) -> None:
     failed, ann = keyspace.stream("failed"), worker(keyspace)
     failed.create()

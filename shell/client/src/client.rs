@@ -29,6 +29,8 @@ use crate::{
 const SESSION_HEADER: HeaderName = HeaderName::from_static("quorate-session");
 const TRACE_HEADER: HeaderName = HeaderName::from_static("traceparent");
 const NAME_HEADER: HeaderName = HeaderName::from_static("quorate-client");
+/// Marks a change of which an earlier attempt may have been applied.
+const REPEATED_HEADER: HeaderName = HeaderName::from_static("quorate-repeated");
 const ZONE_HEADER: HeaderName = HeaderName::from_static("quorate-zone");
 
 /// Headers of one request, besides those that all attempts share.
@@ -373,7 +375,11 @@ impl Client {
             }
             let until = match step {
                 Step::Send(attempt) => {
-                    let sent = send(attempt, self.headers(trace));
+                    let mut headers = self.headers(trace);
+                    if maybe_applied && outgoing.repeat() != Repeat::Read {
+                        headers.push((REPEATED_HEADER, HeaderValue::from_static("true")));
+                    }
+                    let sent = send(attempt, headers);
                     attempts.push(async move { (attempt, sent.await) });
                     continue;
                 }

@@ -95,6 +95,8 @@ class Delivery:
     receipt: Receipt
     stream_id: int | None = None
     """The stream's ID; None if the cluster's version does not check it in commits."""
+    skipped: int = 0
+    """Number of offsets that the poll passed because retention or a trim had removed them before their commit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +202,7 @@ def record_page(answer: Answer) -> RecordPage:
 
 def polled(answer: Answer) -> tuple[Delivery | None, bool]:
     """Parses the response to a poll. The flag is set if the poll stopped before it had examined all partitions."""
-    said = {"stream_id": None, **answer.json}
+    said = {"stream_id": None, "skipped": 0, **answer.json}
     records = tuple(map(_record, said["records"]))
     delivery = _parse(Delivery, said, records=records, receipt=_receipt(said)) if records else None
     return delivery, said.get("more", False)

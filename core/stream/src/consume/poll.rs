@@ -8,8 +8,8 @@ use super::read::read_within;
 use super::{Page, PageLimits, Streams, mismatch};
 use crate::batch::Record;
 use crate::{
-    Answer, Change, ChangeResult, Contract, Delivery, Fetch, FetchPart, NewRecord, Offer, Partition, Purpose,
-    Query, Refusal,
+    Answer, Change, ChangeResult, Cleanup, Contract, Delivery, Fetch, FetchPart, NewRecord, Offer, Partition,
+    Purpose, Query, Refusal, encoded_bytes, limits::COMMAND_BYTES_MAX,
 };
 
 /// Most offers of one poll that end without a delivery: lost to another member, skipped, or dead letters.
@@ -18,6 +18,8 @@ const OFFERS_MAX: usize = 64;
 const BUSY_WAIT_MS: u64 = 100;
 /// Longest wait otherwise, in milliseconds. New partitions and reset offsets wake no fetch either.
 const IDLE_WAIT_MS: u64 = 2_000;
+/// Largest encoded dead letter, in bytes. The rest of its command has the names of the group and the stream.
+const DEAD_LETTER_BYTES_MAX: usize = COMMAND_BYTES_MAX - 2 * 1024;
 
 /// A member's request for records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +34,9 @@ pub struct Poll {
     pub lease_ms: u64,
     /// Limits of the page.
     pub wanted: PageLimits,
+    /// Whether the member missed the response to its previous poll. That poll may have used a record's last attempt, so
+    /// this poll makes no dead letter.
+    pub is_repeated: bool,
 }
 
 /// The result of a poll.
@@ -43,6 +48,8 @@ pub struct PollResult {
     pub claim: Option<Claim>,
     /// Whether the poll ended without records at its limit of offers, so that the next poll may find some.
     pub more: bool,
+    /// Number of offsets that the poll passed because retention or a trim had removed them before their commit.
+    pub skipped: u64,
 }
 
 /// Records of one partition that a member has claimed.
@@ -65,20 +72,20 @@ pub async fn poll<S: Streams>(streams: &S, poll: &Poll) -> Result<PollResult, S:
     let until_ms = streams.now_ms().saturating_add(poll.wanted.wait_ms);
     let query =
         Query::Offer { group: poll.group.clone(), stream: poll.stream.clone(), member: poll.member.clone() };
-    let mut offers = 0;
+    let (mut offers, mut skipped) = (0, 0);
     loop {
         let Answer::Offer { contract, offer, idle } = streams.query(query.clone()).await? else {
             return Err(mismatch());
         };
         let left_ms = until_ms.saturating_sub(streams.now_ms());
         if let Some(offer) = offer {
-            let claim = claim(streams, poll, &contract, offer).await?;
+            let claim = claim(streams, poll, &contract, offer, &mut skipped).await?;
             offers += 1;
             if claim.is_some() || offers == OFFERS_MAX {
-                return Ok(PollResult { delivery: contract.delivery, more: claim.is_none(), claim });
+                return Ok(PollResult { delivery: contract.delivery, more: claim.is_none(), claim, skipped });
             }
         } else if left_ms == 0 {
-            return Ok(PollResult { delivery: contract.delivery, claim: None, more: false });
+            return Ok(PollResult { delivery: contract.delivery, claim: None, more: false, skipped });
         } else {
             let wait_ms = if idle.len() < contract.partitions as usize { BUSY_WAIT_MS } else { IDLE_WAIT_MS };
             // The next offer reports any refusal.
@@ -104,6 +111,7 @@ async fn claim<S: Streams>(
     poll: &Poll,
     contract: &Contract,
     offer: Offer,
+    skipped: &mut u64,
 ) -> Result<Option<Claim>, S::Error> {
     let Offer { partition, token, committed, from, until, attempts } = offer;
     let at = Partition::new(&poll.stream, partition);
@@ -113,28 +121,32 @@ async fn claim<S: Streams>(
     let records = if is_single { 1 } else { poll.wanted.records };
     let wanted = PageLimits { records, wait_ms: 0, ..poll.wanted };
     let Some(page) = read_offered(streams, &at, from..until, wanted).await? else { return Ok(None) };
-    let mut is_dead = contract.attempts_max.is_some_and(|max| attempts >= max);
+    let mut is_dead = !poll.is_repeated && contract.attempts_max.is_some_and(|max| attempts >= max);
     if is_dead && page.next < until {
         // A whole batch may have used up its attempts before the stream had a limit. These attempts do not show which
         // record fails, so only a single offered record becomes a dead letter.
         let Some(rest) = read_offered(streams, &at, page.next..until, wanted).await? else { return Ok(None) };
         is_dead = rest.records.is_empty() && rest.next >= until;
     }
-    let purpose = match page.records.first() {
-        None => Purpose::Skip,
-        Some(record) if is_dead => Purpose::DeadLetter(Box::new(dead_letter(record.clone(), poll, &offer))),
-        Some(_) => Purpose::Deliver { member: poll.member.clone(), lease_ms: poll.lease_ms },
+    let dead = page.records.first().filter(|_| is_dead);
+    let purpose = match dead.and_then(|record| dead_letter(record.clone(), poll, contract, &offer)) {
+        Some(letter) => Purpose::DeadLetter(Box::new(letter)),
+        None if page.records.is_empty() => Purpose::Skip,
+        None => Purpose::Deliver { member: poll.member.clone(), lease_ms: poll.lease_ms },
     };
     let delivers = matches!(purpose, Purpose::Deliver { .. });
     let change = Change::Claim { group: poll.group.clone(), at, token, until: page.next, purpose };
     match streams.command(change.into()).await? {
-        Ok(ChangeResult::Claimed { token }) => Ok(delivers.then_some(Claim {
-            partition,
-            token,
-            attempt: attempts.saturating_add(1),
-            committed,
-            page,
-        })),
+        Ok(ChangeResult::Claimed { token }) => {
+            *skipped += from.saturating_sub(committed);
+            Ok(delivers.then_some(Claim {
+                partition,
+                token,
+                attempt: attempts.saturating_add(1),
+                committed,
+                page,
+            }))
+        }
         Ok(_) => Err(mismatch()),
         Err(Refusal::Taken) => Ok(None),
         Err(refusal) => Err(refusal.into()),
@@ -154,9 +166,11 @@ async fn read_offered<S: Streams>(
     }
 }
 
-/// The record with headers that name its origin.
-fn dead_letter(record: Record, poll: &Poll, offer: &Offer) -> NewRecord {
-    let Record { offset, timestamp_ms, key, value, mut headers } = record;
+/// The record with headers that name its origin. A record that a producer compressed may not fit into a command. Its
+/// dead letter then only refers to it, and a header names the omitted parts. `None` if the commit would remove such a
+/// record, which therefore needs further deliveries.
+fn dead_letter(record: Record, poll: &Poll, contract: &Contract, offer: &Offer) -> Option<NewRecord> {
+    let Record { offset, timestamp_ms, key, value, headers } = record;
     let origin = [
         ("quorate-stream", poll.stream.clone()),
         ("quorate-partition", offer.partition.to_string()),
@@ -164,6 +178,19 @@ fn dead_letter(record: Record, poll: &Poll, offer: &Offer) -> NewRecord {
         ("quorate-group", poll.group.clone()),
         ("quorate-attempts", offer.attempts.to_string()),
     ];
-    headers.extend(origin.map(|(name, value)| (Bytes::from(name), Some(Bytes::from(value)))));
-    NewRecord { key, value, headers, timestamp_ms: timestamp_ms.try_into().ok(), ..NewRecord::default() }
+    let origin = origin.map(|(name, value)| (Bytes::from(name), Some(Bytes::from(value))));
+    let letter = |key, value, mut headers: Vec<_>, omitted: Option<&'static str>| {
+        headers.extend(origin.clone());
+        headers.extend(omitted.map(|parts| (Bytes::from("quorate-omitted"), Some(Bytes::from(parts)))));
+        let timestamp_ms = timestamp_ms.try_into().ok();
+        let letter = NewRecord { key, value, headers, timestamp_ms, ..NewRecord::default() };
+        (encoded_bytes(&letter) <= DEAD_LETTER_BYTES_MAX).then_some(letter)
+    };
+    let whole = letter(key.clone(), value, headers.clone(), None);
+    if whole.is_some() || contract.cleanup.contains(&Cleanup::Consumed) {
+        return whole;
+    }
+    // The value is empty, since a record without a value would be a tombstone.
+    letter(key, Some(Bytes::new()), headers, Some("value"))
+        .or_else(|| letter(None, Some(Bytes::new()), Vec::new(), Some("key,value,headers")))
 }

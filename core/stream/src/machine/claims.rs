@@ -27,6 +27,12 @@ fn offer_of(log: &Log, progress: &Progress) -> Offer {
     Offer { partition, token, committed: progress.next(), from, until, attempts }
 }
 
+/// Whether the last delivery says nothing against the record at `offset`: it ended before that record, or also had
+/// earlier records, which were committed.
+fn is_untried(progress: &Progress, offset: u64) -> bool {
+    progress.claim.is_some_and(|(token, until)| until <= offset || progress.settled == Some((token, offset)))
+}
+
 impl Rows<'_> {
     pub fn offer(&self, group: &str, stream: &str, member: &str) -> Step<Answer> {
         let stream = self.stream(stream)?;
@@ -35,7 +41,11 @@ impl Rows<'_> {
         for partition in 0..stream.contract.partitions {
             let progress = self.progress(group, (stream.id, partition))?;
             let log = self.log(progress.place)?;
-            let offer = offer_of(&log, &progress);
+            let mut offer = offer_of(&log, &progress);
+            // A batch may have used up the attempts before the limit was set or lowered. Each record keeps one.
+            if let Some(max) = stream.contract.attempts_max.filter(|_| is_untried(&progress, offer.from)) {
+                offer.attempts = offer.attempts.min(max.saturating_sub(1));
+            }
             match progress.lease {
                 Some(lease) if lease.member.as_deref() != Some(member) => {}
                 // A fetch beyond the end would be refused instead of waiting.

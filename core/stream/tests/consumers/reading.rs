@@ -1,8 +1,8 @@
 //! Pages, searches by time, and polls.
 
-use stream::batch::Codec;
+use stream::batch::{Codec, Record};
 use stream::consume::{self, Page, PageLimits, Poll, PollResult, Streams};
-use stream::{Change, Contract, NewRecord, Partition};
+use stream::{Change, Cleanup, Contract, NewRecord, Partition};
 
 use crate::replica::{ALL, Replica, at, done, record};
 
@@ -48,8 +48,7 @@ fn a_poll_skips_aborted_records_and_waits_for_the_end_of_a_lease() {
     let (replica, _) = Replica::with(Contract::default());
     let poll = |member: &str, wait_ms| {
         let wanted = PageLimits { wait_ms, ..ALL };
-        let poll =
-            Poll { group: "g".into(), stream: at().stream, member: member.into(), lease_ms: 500, wanted };
+        let poll = Poll { member: member.into(), wanted, ..request() };
         let claim = done(consume::poll(&replica, &poll)).unwrap().claim;
         claim.map(|claim| (claim.committed, claim.attempt, offsets(claim.page)))
     };
@@ -62,10 +61,19 @@ fn a_poll_skips_aborted_records_and_waits_for_the_end_of_a_lease() {
     assert!(replica.now_ms() <= 5_600);
 }
 
+fn request() -> Poll {
+    Poll {
+        group: "g".into(),
+        stream: at().stream,
+        member: "a".into(),
+        lease_ms: 500,
+        wanted: ALL,
+        is_repeated: false,
+    }
+}
+
 fn poll_at_once(replica: &Replica) -> PollResult {
-    let poll =
-        Poll { group: "g".into(), stream: at().stream, member: "a".into(), lease_ms: 500, wanted: ALL };
-    done(consume::poll(replica, &poll)).unwrap()
+    done(consume::poll(replica, &request())).unwrap()
 }
 
 /// A contract that moves a record to the stream `dead` after one attempt. It creates that stream.
@@ -83,6 +91,64 @@ fn a_new_limit_of_attempts_tries_the_records_of_a_failed_batch_alone() {
     let contract = one_attempt(&replica).into();
     replica.change(Change::Alter { stream: stream.name, id: stream.id, version: stream.version, contract });
     assert_eq!([delivered(), delivered()], [Some(vec![0]), Some(vec![1])]);
+    assert_eq!([delivered(), delivered()], [Some(vec![2]), None]);
+    assert_eq!(dead_letters(&replica).len(), 3);
+}
+
+fn dead_letters(replica: &Replica) -> Vec<Record> {
+    done(consume::read(replica, &Partition::new("dead", 0), 0, ALL)).unwrap().records
+}
+
+/// A stream with one attempt, which this record has used.
+fn after_last_attempt(record: NewRecord, change: impl FnOnce(&mut Contract)) -> Replica {
+    let replica = Replica::empty(0);
+    let mut contract = one_attempt(&replica);
+    change(&mut contract);
+    replica.change(Change::Create { stream: at().stream, contract: contract.into() });
+    replica.append(&[record], Codec::Zstd);
+    assert!(poll_at_once(&replica).claim.is_some());
+    replica
+}
+
+#[test]
+fn a_poll_after_a_lost_response_gets_the_record_again() {
+    let replica = after_last_attempt(record("k", None), |_| ());
+    let repeated = done(consume::poll(&replica, &Poll { is_repeated: true, ..request() })).unwrap();
+    assert_eq!(offsets(repeated.claim.unwrap().page).0, [0]);
+    assert_eq!((poll_at_once(&replica).claim, dead_letters(&replica).len()), (None, 1));
+}
+
+#[test]
+fn a_large_record_leaves_a_dead_letter_that_refers_to_it() {
+    let large = "x".repeat(5 << 20);
+    for (large, omitted) in
+        [(record("k", Some(&large)), "value"), (record(&large, None), "key,value,headers")]
+    {
+        let replica = after_last_attempt(large, |_| ());
+        replica.append(&[record("next", None)], Codec::None);
+        assert_eq!(offsets(poll_at_once(&replica).claim.unwrap().page).0, [1]);
+        let headers = dead_letters(&replica).remove(0).headers;
+        for (name, value) in [("quorate-offset", "0"), ("quorate-omitted", omitted)] {
+            assert!(headers.contains(&(name.into(), Some(value.into()))), "{headers:?}");
+        }
+    }
+}
+
+#[test]
+fn a_large_record_that_its_commit_would_remove_is_delivered_again() {
+    let replica = after_last_attempt(record("k", Some(&"x".repeat(5 << 20))), |contract| {
+        (contract.cleanup, contract.groups) = (vec![Cleanup::Consumed], vec!["g".into()]);
+    });
+    assert_eq!((poll_at_once(&replica).claim.unwrap().attempt, dead_letters(&replica).len()), (2, 0));
+}
+
+#[test]
+fn a_poll_counts_the_records_that_were_removed_before_their_commit() {
+    let (replica, _) = Replica::with(Contract::default());
+    replica.append(&vec![record("k", None); 3], Codec::None);
+    assert_eq!(poll_at_once(&replica).skipped, 0);
+    replica.change(Change::Trim { at: at(), before: Some(2) });
+    assert_eq!(poll_at_once(&replica).skipped, 2);
 }
 
 #[test]

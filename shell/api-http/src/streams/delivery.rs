@@ -20,10 +20,18 @@ use super::{
     read,
 };
 use crate::route::{
-    Content, Route, WRITE_ERRORS,
+    Content, Parameter, Route, WRITE_ERRORS,
     parameters::{ACK, DEADLINE, KEYSPACE, SESSION},
 };
 use crate::{HttpProblem, idempotency, txn::invalid_field};
+
+const REPEATED_HEADER: &str = "Quorate-Repeated";
+const REPEATED: Parameter = Parameter::header(
+    REPEATED_HEADER,
+    || serde_json::json!({"type": "string", "example": "true"}),
+    "Send `true` if the outcome of the previous poll is unknown. This poll then makes no dead letter, so a record \
+     whose last delivery was lost is delivered again.",
+);
 
 pub(super) fn routes() -> Vec<Route> {
     let path = "/v1/keyspaces/{keyspace}/groups/{group}/poll";
@@ -35,7 +43,7 @@ pub(super) fn routes() -> Vec<Route> {
         these records for redelivery. The request can also renew the consumer's lease on the partition";
     let commit = Route::new(Method::POST, path, commit, "commitGroup", summary);
     vec![
-        poll.parameters(&[KEYSPACE, GROUP, ACK, SESSION, DEADLINE])
+        poll.parameters(&[KEYSPACE, GROUP, ACK, SESSION, DEADLINE, REPEATED])
             .body(Content::json::<PollRequest>(""))
             .response(200, Content::json::<PollResponse>(polled))
             .errors(WRITE_ERRORS)
@@ -61,9 +69,11 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
         return Err(invalid_field("lease_ms", format!("it must be within 1 to {LEASE_MS_MAX}")));
     };
     let accepts_id = call.cluster_version()?.has(Feature::CommitStreamIds);
+    let is_repeated = call.headers().get(REPEATED_HEADER).is_some_and(|value| value == "true");
     let call = call.strong().waiting(wanted.wait_ms);
-    let (access, poll) = (call.streams()?, Poll { group: call.name(), stream, member, lease_ms, wanted });
-    let PollResult { delivery, claim, more } = tokio::select! {
+    let (access, poll) =
+        (call.streams()?, Poll { group: call.name(), stream, member, lease_ms, wanted, is_repeated });
+    let PollResult { delivery, claim, more, skipped } = tokio::select! {
         polled = consume::poll(&access, &poll) => polled?,
         // The poll may already have proposed a claim, so its outcome is unknown.
         problem = call.stopped(), if wanted.wait_ms > 0 => {
@@ -94,6 +104,7 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
     Ok(respond_at(position, &access.receipt()?, |receipt| PollResponse {
         answer: answer(receipt),
         stream_id,
+        skipped: (skipped > 0).then_some(skipped),
     }))
 }
 

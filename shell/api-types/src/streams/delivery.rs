@@ -48,6 +48,10 @@ pub struct PollResponse {
     /// cluster's version does not accept it yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_id: Option<u64>,
+    /// Number of offsets that the poll passed because retention or a trim had removed them before the group committed
+    /// them. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<u64>,
 }
 
 /// The part of a poll's result that every release sends.

@@ -77,13 +77,15 @@ pub struct Polled {
     pub batch: Option<Batch>,
     /// Whether a poll without records stopped before it had examined all partitions. Poll again at once then.
     pub more: bool,
+    /// Number of offsets that the poll passed because retention or a trim had removed them before their commit.
+    pub skipped: u64,
     /// Guarantees of the response.
     pub receipt: Receipt,
 }
 
 impl Polled {
     fn parse(answer: &Answer) -> Result<Polled, String> {
-        let PollResponse { answer, stream_id, .. } = answers::json(answer)?;
+        let PollResponse { answer, stream_id, skipped, .. } = answers::json(answer)?;
         let PollAnswer {
             stream,
             delivery,
@@ -111,7 +113,7 @@ impl Polled {
             }),
             _ => return Err("records without their lease".to_owned()),
         };
-        Ok(Polled { batch, more, receipt })
+        Ok(Polled { batch, more, skipped: skipped.unwrap_or(0), receipt })
     }
 }
 

@@ -102,6 +102,15 @@ impl Member {
         let mut left = args.limit.unwrap_or(u64::MAX);
         while left > 0 {
             let polled = self.remote.change(poll.clone().max(left.min(POLL_RECORDS_MAX) as u32)).await?;
+            if polled.skipped > 0 {
+                note(
+                    &format!(
+                        "skipped {}, removed before the group's commit",
+                        counted(polled.skipped, "offset")
+                    ),
+                    None,
+                );
+            }
             match polled.batch {
                 Some(batch) if args.no_commit => return Ok(self.format.print(&batch.records)?),
                 Some(batch) => {

@@ -201,6 +201,8 @@ class AsyncClient:
                 return understood(request, replace(answer, idempotency_key=key, earlier=call.outcome))
             with self._lock:
                 pause_s = call.on_failure(answer, time.monotonic())
+            if call.outcome != "not_applied":
+                headers["quorate-repeated"] = "true"
             await async_pause(pause_s)
 
     async def _send(

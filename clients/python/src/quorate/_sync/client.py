@@ -201,6 +201,8 @@ class Client:
                 return understood(request, replace(answer, idempotency_key=key, earlier=call.outcome))
             with self._lock:
                 pause_s = call.on_failure(answer, time.monotonic())
+            if call.outcome != "not_applied":
+                headers["quorate-repeated"] = "true"
             pause(pause_s)
 
     def _send(self, request: Request[T], headers: Mapping[str, str], attempt: Attempt, loan: Loan) -> Answer | Problem:

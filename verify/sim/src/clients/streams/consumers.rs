@@ -112,6 +112,7 @@ pub async fn work(client: &Client, member: &str) -> Result<bool, RequestError> {
         member: member.into(),
         lease_ms: LEASE_MS,
         wanted,
+        is_repeated: false,
     };
     let polled = consume::poll(client, &poll).await?;
     let Some(Claim { partition, token, committed, page, .. }) = polled.claim else { return Ok(false) };
