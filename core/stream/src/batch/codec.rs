@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io::{self, BufWriter, Chain, Read, Write};
 use std::mem;
 
-use flate2::{bufread::GzDecoder, write::GzEncoder};
+use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
 use super::{BatchError, UNPACKED_BYTES_MAX};
@@ -31,17 +31,32 @@ pub enum Codec {
     Zstd = 4,
 }
 
+/// The work that a compressor spends. Snappy and LZ4 have only one level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effort {
+    Usual,
+    /// Zstandard also finds distant repetitions, within the largest window that decoders accept by default.
+    High,
+    Highest,
+}
+
 impl Codec {
     /// All codecs, by number.
     pub const ALL: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
     /// Compresses the bytes that `write` writes. It fails if the result exceeds [`UNPACKED_BYTES_MAX`].
-    pub(super) fn pack(self, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<Vec<u8>> {
+    pub(super) fn pack(
+        self,
+        effort: Effort,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<Vec<u8>> {
         let mut packed = BoundedBuffer::default();
         match self {
             Codec::None => write(&mut packed)?,
             Codec::Gzip => {
-                let mut encoder = BufWriter::new(GzEncoder::new(&mut packed, flate2::Compression::default()));
+                let level =
+                    if effort == Effort::Usual { Compression::default() } else { Compression::best() };
+                let mut encoder = BufWriter::new(GzEncoder::new(&mut packed, level));
                 write(&mut encoder)?;
                 encoder.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?;
             }
@@ -62,7 +77,12 @@ impl Codec {
                 encoder.finish()?;
             }
             Codec::Zstd => {
-                let mut encoder = zstd::Encoder::new(&mut packed, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+                let level = if effort == Effort::Highest { 19 } else { zstd::DEFAULT_COMPRESSION_LEVEL };
+                let mut encoder = zstd::Encoder::new(&mut packed, level)?;
+                if effort != Effort::Usual {
+                    encoder.long_distance_matching(true)?;
+                    encoder.window_log(27)?;
+                }
                 write(&mut encoder)?;
                 encoder.finish()?;
             }

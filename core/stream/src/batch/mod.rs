@@ -19,7 +19,7 @@ pub(crate) use header::is_sealed;
 pub use header::{HEADER_BYTES, Header, set_append_time, set_position};
 pub use message_sets::{MessageFormat, from_message_set};
 pub use partitioner::partition_of;
-pub use records::{Record, RecordReader, RecordRef, aborts, repack};
+pub use records::{Record, RecordReader, RecordRef, aborts, repack, repack_within};
 pub use verify::{BatchRules, InvalidRecord, RecordFault, TimestampLimit, verify};
 
 /// Largest size of a batch's records after decompression, in bytes. It bounds the time to read a batch.

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::codec::Unpacker;
+use super::codec::{Effort, Unpacker};
 use super::encode::NO_TIMESTAMP;
 use super::header::{APPEND_TIME, CODEC};
 use super::{BatchError, Codec, HEADER_BYTES, Header, UNPACKED_BYTES_MAX};
@@ -113,12 +113,39 @@ pub fn aborts(batch: &[u8]) -> Result<bool, BatchError> {
 pub fn repack(
     batch: &[u8],
     codec: Codec,
+    keep: impl FnMut(&RecordRef<'_>) -> bool,
+) -> Result<Vec<u8>, BatchError> {
+    repack_with(batch, (codec, Effort::Usual), keep)
+}
+
+/// Like [`repack`] with the batch's own codec. A producer may have compressed better than that, so stronger
+/// compressors follow until the result has at most `bytes_max` bytes.
+pub fn repack_within(
+    batch: &[u8],
+    bytes_max: usize,
+    keep: impl Fn(&RecordRef<'_>) -> bool,
+) -> Result<Vec<u8>, BatchError> {
+    let own = Header::parse(batch)?.codec()?;
+    // Every client reads gzip, so it precedes a change to Zstandard.
+    let gzip = (own != Codec::Zstd).then_some((Codec::Gzip, Effort::Highest));
+    let zstd = [Effort::High, Effort::Highest].map(|effort| (Codec::Zstd, effort));
+    let mut compressors = [(own, Effort::Usual)].into_iter().chain(gzip).chain(zstd);
+    compressors
+        .find_map(|compressor| {
+            repack_with(batch, compressor, &keep).ok().filter(|new| new.len() <= bytes_max)
+        })
+        .ok_or(BatchError::Invalid("no compressor fits its remaining records into a log entry"))
+}
+
+fn repack_with(
+    batch: &[u8],
+    (codec, effort): (Codec, Effort),
     mut keep: impl FnMut(&RecordRef<'_>) -> bool,
 ) -> Result<Vec<u8>, BatchError> {
     let mut reader = RecordReader::new(batch)?;
     let attributes = (reader.header.attributes & !CODEC) | codec as u16;
     let mut header = Header { attributes, records: 0, max_timestamp: NO_TIMESTAMP, ..reader.header };
-    let body = codec.pack(|out| {
+    let body = codec.pack(effort, |out| {
         while let Some(record) = reader.read().map_err(io::Error::other)? {
             if keep(&record) {
                 header.records += 1;

@@ -86,7 +86,8 @@ fn timestamps_are_clamped_corrected_and_replaced() {
 fn invalid_batches_get_kafkas_codes() {
     let [plain, gzip, .., zstd] = foreign();
     let with_byte = |at: usize, byte| Bytes::from([&plain[..at], &[byte], &plain[at + 1..]].concat());
-    let pack = |plain: &[u8]| Codec::Zstd.pack(|out| out.write_all(plain)).unwrap();
+    let pack =
+        |plain: &[u8]| Codec::Zstd.pack(super::codec::Effort::Usual, |out| out.write_all(plain)).unwrap();
     // The length of a record with 128 MiB, and its first 65 MiB.
     let long_record = [pack(&[0x80, 0x80, 0x80, 0x80, 1]), pack(&vec![0; 1 << 20]).repeat(65)].concat();
     let cases = [

@@ -8,6 +8,10 @@ use bytes::Bytes;
 use super::keys::Keys;
 use crate::batch::{self, BatchError, RecordReader, RecordRef};
 use crate::consume::scan::StoredBatch;
+use crate::limits::COMMAND_BYTES_MAX;
+
+/// Largest batch that fits into a command, beside the name of its stream.
+const REPACKED_BYTES_MAX: usize = COMMAND_BYTES_MAX - 1024;
 
 /// The effect that a rewrite would have on a segment.
 #[derive(Clone, Copy, Default)]
@@ -61,9 +65,9 @@ impl Sieve {
             0 => None,
             // A copy, since a slice would keep its whole fetch in memory.
             all if all == batch.header.records => Some(Bytes::copy_from_slice(&batch.bytes)),
-            _ => {
-                Some(batch::repack(&batch.bytes, batch.header.codec()?, |record| self.keeps(record))?.into())
-            }
+            _ => Some(
+                batch::repack_within(&batch.bytes, REPACKED_BYTES_MAX, |record| self.keeps(record))?.into(),
+            ),
         })
     }
 

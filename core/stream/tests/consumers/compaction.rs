@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use stream::batch::{Codec, HEADER_BYTES, Record};
+use stream::batch::{self, Codec, HEADER_BYTES, Record};
 use stream::compact::{KEYS_MAX, compact};
 use stream::consume::Streams;
-use stream::{Answer, Cleanup, Contract, Query, Refusal, SegmentInfo, Stream};
+use stream::{Answer, Cleanup, Contract, NewRecord, Query, Refusal, SegmentInfo, Stream};
 
 use crate::replica::{Replica, at, done, record};
 
@@ -124,4 +124,23 @@ fn merges_postpone_no_retention() {
         done(compact(&replica, &stream, 0, KEYS_MAX)).unwrap();
     }
     assert!(segments(&replica)[0].start > 0);
+}
+
+#[test]
+fn a_batch_that_its_producer_compressed_better_is_compacted() {
+    let (replica, stream) = compacted();
+    // Only a large window finds these repetitions.
+    let mut value = vec![0; 3 << 20];
+    fastrand::Rng::with_seed(1).fill(&mut value[..900_000]);
+    let value = Bytes::from(value);
+    let records = ["a", "b", "c", "d", "e", "a"]
+        .map(|key| NewRecord { value: Some(value.clone()), ..record(key, None) });
+    let usual = batch::repack(&batch::encode(&records.each_ref(), 0), Codec::Zstd, |_| true).unwrap();
+    assert!(usual.len() / 6 * 5 > stream::limits::COMMAND_BYTES_MAX);
+    replica.produce(at(), batch::repack_within(&usual, 1 << 20, |_| true).unwrap());
+    replica.pass(1_000);
+    assert_eq!(done(compact(&replica, &stream, 0, KEYS_MAX)), Ok(true));
+    let kept = replica.records();
+    assert_eq!(Vec::from_iter(kept.iter().map(|record| record.offset)), [1, 2, 3, 4, 5]);
+    assert!(kept.iter().all(|record| record.value.as_ref() == Some(&value)));
 }

@@ -104,7 +104,7 @@ impl Replica {
         self.change(Change::End { by, commit, bumps: true });
     }
 
-    fn produce(&self, at: Partition, batch: Vec<u8>) {
+    pub fn produce(&self, at: Partition, batch: Vec<u8>) {
         let produced = self.change(Change::Produce { batches: vec![(at, batch.into())], joins: true });
         assert!(matches!(&produced, ChangeResult::Produced(each) if each[0].is_ok()), "{produced:?}");
     }
