@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use cli_support::status;
+use cli_support::{provisional::words, status};
 use comfy_table::{Table, presets};
 use quorate::{
     Applied, Client, Condition, Read, ReadCall, Receipt, Response, WriteCall,
@@ -178,11 +178,25 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
 }
 
 async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {
+    let keyspace = args.connection.client()?.keyspace(&args.name);
+    // A user may have the right to delete but not to read.
+    if keyspace
+        .describe()
+        .read(Read::Eventual)
+        .await
+        .is_ok_and(|found| found.keyspace.contract.on_partition.as_deref() == Some("degrade"))
+        && let Ok(found) = keyspace.differences_limited(None, 1).await
+    {
+        let undecided = found.pending + found.held;
+        let known = (undecided > 0).then(|| format!("provisional writes without an outcome: {undecided}"));
+        for loss in known.into_iter().chain(found.absent.iter().map(words::absent)) {
+            note(&format!("{loss}; the deletion drops them"), None);
+        }
+    }
     if !args.yes {
         confirm("keyspace", &args.name, "data")?;
     }
-    let found =
-        change(args.connection.client()?.keyspace(&args.name).delete_keyspace(), args.if_version).await?;
+    let found = change(keyspace.delete_keyspace(), args.if_version).await?;
     say_result!(json, found.json(), "deleted keyspace {} with all its data", args.name);
     Ok(())
 }

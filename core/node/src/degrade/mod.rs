@@ -91,6 +91,9 @@ pub(crate) struct Fallback {
     totals: Totals,
     /// Time since which writes have been pending with a known leader, and none was reconciled.
     stalled_since_ms: Option<u64>,
+    /// Time until which spends wait for a leader after the start. Only a peer can tell that this disk is an old copy,
+    /// which has forgotten spends.
+    unconfirmed_until_ms: u64,
 }
 
 impl Fallback {
@@ -119,6 +122,7 @@ impl Fallback {
             highest_index: 0,
             totals: Totals::default(),
             stalled_since_ms: None,
+            unconfirmed_until_ms: context.now.mono_ms + requests::WAIT_MS,
         })
     }
 

@@ -137,6 +137,11 @@ impl Fallback {
                 ReplyBody::Lookup(Box::new(answer)),
                 self.facts(replica, Guarantee::Eventual, false),
             );
+        } else if replica.leader.is_none()
+            && context.now.mono_ms < self.unconfirmed_until_ms
+            && self.may_wait(context, id, deadline_ms)
+        {
+            // The first connections may still refuse this disk.
         } else {
             return self.accept(context, replica, (id, deadline_ms), request);
         }

@@ -59,6 +59,24 @@ fn a_reservation_is_not_spent_again_while_a_snapshot_is_installed() {
     assert_eq!(last.as_deref(), Some("DEADLINE_EXCEEDED NotApplied"));
 }
 
+/// The node cannot tell by itself that it runs on an old copy of its disk, which has forgotten spends.
+#[test]
+fn a_spend_at_the_start_waits_for_the_peers_to_refuse_the_disk() {
+    let (mut shop, at) = (Shop::new(Limits::default()), NodeId(3));
+    let steps = r#"0 create {"on_partition":"degrade","values":"counter"}; lead 0; 0 on n increment 9; 3 reserve n 4;
+        checkpoint; links 0124; restart 3"#;
+    steps.split(';').for_each(|line| drop(shop.step(&line.split_whitespace().collect::<Vec<_>>())));
+    let spend = shop.op(&["spend", "n", "4"]);
+    let cluster = &mut shop.cluster;
+    let token = cluster.ask_keyspace(at, "shop", spend, 5_000);
+    cluster.run_ms(400);
+    assert!(cluster.answer(at, token).is_none());
+    let refusal = node::Input::Standing(node::Participation::Refused);
+    cluster.machines.get_mut(&at).unwrap().node.handle(cluster.now, refusal).unwrap();
+    cluster.run_ms(1_000);
+    assert_eq!(cluster.answer(at, token).unwrap().as_ref().unwrap_err().applied, types::Applied::NotApplied);
+}
+
 struct Shop {
     cluster: Cluster,
     ids: Vec<ProvisionalId>,

@@ -92,6 +92,10 @@ async fn commands_on_the_minority(cluster: &Cluster) -> String {
         cluster.run(5, &format!("{bulk} --keyspace orders --timeout-ms 500")).await;
     }
     cluster.until("keyspace show orders --timeout-ms 500", "node 2 has 1 pending write;").await;
+    let unconfirmed = cluster.run(2, "keyspace delete orders").await;
+    for loss in ["without an outcome: 1; the deletion drops them", "node 0 has been unreachable"] {
+        assert!(unconfirmed.contains(loss), "{unconfirmed}");
+    }
     cluster.until("provisional list --keyspace orders", id).await;
     assert_eq!(
         cluster.json(0, "value spend lamps --node 2 --amount 3 --keyspace stock").await["remaining"],
