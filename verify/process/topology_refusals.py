@@ -109,7 +109,6 @@ def two_operators(options: argparse.Namespace, folder: str, _dice: Random) -> st
 
 def weaker_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     tokens = Path(folder, "tokens")
-    tokens.parent.mkdir(exist_ok=True)
     tokens.write_text("a-token-of-this-test\n")
     login = ("--token-file", str(tokens))
     with ChangingCluster(options.binary, folder, f'http_tokens_file = "{tokens}"') as cluster:

@@ -123,6 +123,19 @@ def test_a_write_whose_answer_was_lost_happens_once(cluster: Cluster, keyspace: 
     assert keyspace.get("early").text == "x", "unknown it was, and it did happen"
 
 
+def test_a_poll_whose_answer_was_lost_makes_no_dead_letter(cluster: Cluster, keyspace: Keyspace) -> None:
+    failed, jobs = keyspace.stream("failed"), keyspace.stream("jobs")
+    failed.create()
+    jobs.create({"attempts_max": 1, "dead_letter": "failed"})
+    jobs.append_many(["innocent"])
+    relay = Relay(cluster.base, lose=1)
+    with Client(relay.endpoint) as client:
+        delivery = client.keyspace(keyspace.name).group("workers").consumer("jobs").poll(wait_s=0)
+    relay.close()
+    assert delivery is not None
+    assert (delivery.records[0].text, delivery.attempt, list(failed.scan())) == ("innocent", 2, [])
+
+
 def test_a_conflict_with_the_calls_own_write_has_an_unknown_outcome(cluster: Cluster, keyspace: Keyspace) -> None:
     relay = Relay(cluster.base, lose=1)
     with Client(relay.endpoint) as client, pytest.raises(ConflictError) as conflict:
