@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use keyspace::{Command, Effect, Outcome, Pending, TxnOutcome, codec::encode_command, program::ProgramEntry};
-use redis::{COMMANDS, Context, Program};
+use redis::{COMMANDS, Context, Program, ProgramLimits};
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
 use types::{GroupId, LogPosition};
 
@@ -58,6 +58,8 @@ fn run(shard: &mut Pending, commands: Vec<Vec<Bytes>>) {
         seed: index,
         pages_all: true,
         lease_left_ms: &|_| None,
+        limits: ProgramLimits::with_work_us(250_000),
+        time: None,
     };
     let changes = redis::run(&program, context, None).expect("the store has no faults").changes;
     if !changes.is_empty() {

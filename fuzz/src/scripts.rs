@@ -8,7 +8,7 @@ use redis::{Protocol, Reply, Script, ScriptCall, Scripts};
 
 thread_local! {
     static ENGINE: RefCell<Engine> =
-        RefCell::new(Engine::new(Limits { instructions: 200_000, cpu_time: None, ..Limits::default() }));
+        RefCell::new(Engine::new(Limits { instructions: 200_000, cpu_time: None, ..Limits::with_cpu_ms(100) }));
 }
 
 /// Returns the script's reply, or `None` if a limit stopped it. An error of the script, such as a failed `assert`, is a

@@ -12,6 +12,7 @@ pub mod codec;
 pub mod command;
 mod counts;
 pub mod entry;
+mod entry_size;
 mod frontier;
 pub mod history;
 pub mod lease;
@@ -40,6 +41,7 @@ pub use codec::DecodeError;
 pub use command::{Command, Expect, Item, KeyRange, Outcome, Query, QueryAnswer};
 pub use counts::{COUNT_UNLIMITED, KeyCounts, count_limit};
 pub use entry::{EarlyAck, IdempotencyKey, IdempotencyTerms, LogCommand, Terms};
+pub use entry_size::changes_more_than;
 pub use frontier::frontier;
 pub use lease::{
     Fence, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockHolder, LockWait,

@@ -92,6 +92,9 @@ impl Command {
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => Feature::LargeCommands,
             Command::Lease(LeaseCommand::Enter { leaves_gap: true, .. }) => Feature::TokenGaps,
             Command::Lease(LeaseCommand::RevokeWithin { .. }) => Feature::RevokeWithin,
+            Command::Program(entry) if entry.changes.len() > types::limits::OLD_PROGRAM_CHANGES_MAX => {
+                Feature::LargePrograms
+            }
             Command::Program(_) => Feature::RedisPrograms,
             Command::Restore { restore: crate::Restore::Pages(_) | crate::Restore::Keys(_), .. }
             | Command::ReclaimPages { .. } => Feature::Pages,

@@ -10,6 +10,7 @@
 //!      sync.
 //!    - [`Output::Checkpoint`], [`Output::Install`], [`Output::Reclaim`] and [`Output::Shrink`]: run the jobs one after
 //!      the other on another thread, and report the result of each.
+//!    - [`Output::LongJob`]: run the job on any other thread, and report its result.
 //!    - [`Output::SendBlock`]: load the block on another thread, in order, and send it.
 //!    - [`Output::Send`], [`Output::Reply`], [`Output::Watch`]: send at once. The node holds back outputs that depend
 //!      on a write that is not on disk yet.
@@ -82,7 +83,8 @@ pub mod watch;
 pub use api::{
     CLIENT_BYTES_MAX, Fatal, Input, NodeConfig, NodeEvent, Op, Options, Output, Reply, ReplyBody, Request,
     locks::{Acquire, HeldLock, LockLease},
-    redis::{RedisAnswer, RedisOp, ScriptOp, ScriptsFactory, Ticket},
+    long_jobs::{LongJob, LongJobDone, LongJobKind},
+    redis::{RedisAnswer, RedisOp, ScriptOp, ScriptsFactory, Ticket, TimeSource},
     space_level::SpaceLevel,
 };
 pub use catalog::{

@@ -41,8 +41,8 @@ pub use failure::{Failure, refused};
 pub use needs::{all_keys, channel_need, pattern_need};
 pub use number::shortest;
 pub use program::{
-    Context, Program, ProgramOutcome, ProgramResult, Script, ScriptCall, ScriptCommands, ScriptContext,
-    ScriptRights, Scripts, Stopped, Wait, run,
+    AbsentKeys, Context, Program, ProgramLimits, ProgramOutcome, ProgramResult, Script, ScriptCall,
+    ScriptCommands, ScriptContext, ScriptRights, Scripts, Stopped, TimeSource, Wait, run,
 };
 pub use reading::{KEYS_MAX, KeyRead, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, reading, rows, unchanged};
 pub use refused::why_refused;
@@ -52,7 +52,7 @@ pub use request::{
 };
 pub use tree::exercise_pages;
 pub use value::is_head;
-pub use view::{Changes, ENTRY_BYTES_MAX, Expiry, KeySnapshot, View, reported_ms};
+pub use view::{Changes, Expiry, KeySnapshot, View, encoded_bytes, reported_ms};
 
 use value::Value;
 

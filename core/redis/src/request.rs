@@ -4,7 +4,7 @@
 //! received bytes only, never for an announced length.
 
 use bytes::{Buf, Bytes, BytesMut};
-use types::limits::VALUE_BYTES_MAX;
+use types::limits::{PROGRAM_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// Free space in the buffer for received data.
 const ROOM_BYTES: usize = 8 * 1024;
@@ -14,7 +14,7 @@ const KEPT_BYTES: usize = 64 * 1024;
 /// Longest argument, in bytes. It exceeds the longest value, so that the keyspace itself reports its limit.
 pub const ARGUMENT_BYTES_MAX: usize = VALUE_BYTES_MAX + 512 * 1024;
 /// Largest total size of a request's arguments, in bytes.
-pub const REQUEST_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const REQUEST_BYTES_MAX: usize = PROGRAM_BYTES_MAX;
 /// Most arguments of a request, including the command's name, as in Redis.
 pub const ARGUMENTS_MAX: usize = 1024 * 1024;
 /// Longest argument that is read and discarded so that the connection survives, as in Redis (`proto-max-bulk-len`).
@@ -358,7 +358,7 @@ mod tests {
         let most = vec![0; ARGUMENT_BYTES_MAX];
         let large = [
             vec![vec![0; ARGUMENT_BYTES_MAX + 1], b"x".to_vec()],
-            vec![most.clone(), most.clone(), vec![0; 8]],
+            vec![most; REQUEST_BYTES_MAX / ARGUMENT_BYTES_MAX + 1],
         ];
         for request in large {
             let bytes = request.iter().map(Vec::len).sum();

@@ -34,8 +34,13 @@ pub const TXN_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Most bytes of values that one transaction replaces or deletes, since they are moved to the history through
 /// memory.
 pub const TXN_SUPERSEDED_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// Most changes of keys and pages in the log entry of one Redis program.
-pub const PROGRAM_CHANGES_MAX: usize = 100_000;
+/// Most changes of keys and pages in the log entry of one Redis program. More would not fit into the entry.
+pub const PROGRAM_CHANGES_MAX: usize = 500_000;
+/// The same limit without [`crate::Feature::LargePrograms`].
+pub const OLD_PROGRAM_CHANGES_MAX: usize = 100_000;
+/// Largest Redis program, and its largest log entry, in bytes. The rest of a peer frame is for the other fields.
+pub const PROGRAM_BYTES_MAX: usize = 7_936 * 1024;
+const _: () = assert!(PROGRAM_BYTES_MAX < FRAME_BYTES_MAX);
 /// Largest page of a Redis collection, in bytes. A page is the value of a row.
 pub const PAGE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// Most bytes of previous values that one revision sends to its watchers. Further ones are omitted, and can be read
@@ -216,6 +221,11 @@ pub struct Limits {
     /// the remaining copies verified at the same rate. A higher rate shortens these changes, but takes more of the
     /// disks and the network from clients.
     pub move_bytes_per_s: u64,
+    /// CPU time after which a leader stops a Lua script of the Redis API, from 100 to 30000 milliseconds. The writes
+    /// of the script's shard wait while it runs.
+    pub script_cpu_ms: u64,
+    /// Most changes of a log entry that the event loop applies. A job applies a larger entry.
+    pub loop_changes_max: usize,
     /// Leases that a new leader reads in one poll, before it measures their time.
     pub leases_per_poll: usize,
     /// Size of the rows in one chunk of a sent snapshot, in bytes; at most [`SNAPSHOT_CHUNK_BYTES`].
@@ -245,6 +255,8 @@ impl Default for Limits {
             watchers_max: 65_536,
             stream_share_percent: 30,
             move_bytes_per_s: 50 * MIB,
+            script_cpu_ms: 5_000,
+            loop_changes_max: 4_096,
             leases_per_poll: 8_192,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
             handoff_bytes_max: 16 * MIB as usize,

@@ -110,6 +110,7 @@ features! {
         else "a shard remembers 100,000 keys, and a restore keeps the keys of the writes that it removes";
     9 RewindDeadlines: "rewinds that bring back the expiries of Redis keys",
         else "a rewind skips a key whose expiry has changed, and exits with code 1";
+    9 LargePrograms: "Redis API: scripts and transactions that change more than 100,000 keys", else "rejected";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

@@ -25,8 +25,11 @@ impl RedisApi {
 }
 
 /// `TIME`.
-pub(super) fn time() -> Reply {
-    let now = since_epoch();
+pub(super) fn time(api: &RedisApi) -> Reply {
+    let now = api
+        .gateway()
+        .view()
+        .map_or_else(|_| since_epoch(), |view| Duration::from_micros(view.unique_wall_us()));
     let parts = [now.as_secs(), u64::from(now.subsec_micros())];
     Reply::Array(parts.map(|part| Reply::text(part.to_string())).into())
 }

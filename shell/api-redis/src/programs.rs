@@ -1,7 +1,7 @@
 //! Sends commands to the node as programs. A program runs once, so this module never repeats a program that may have
 //! had an effect.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use gateway::unexpected;
@@ -18,6 +18,11 @@ use super::{
     transaction::WatchedKeys,
     turns::Turns,
 };
+
+/// Time limit of scripts, and of programs above [`SHORT_BYTES_MAX`]. On a busy machine, they take several times their
+/// CPU time.
+const LONG_TIME_LIMIT: Duration = Duration::from_secs(60);
+const SHORT_BYTES_MAX: usize = 64 * 1024;
 
 impl RedisApi {
     /// Runs commands in order, in as few programs as their shards and the limits of a program allow.
@@ -41,7 +46,8 @@ impl RedisApi {
                 }
                 Err(problem) => {
                     let retried =
-                        Box::pin(self.run_refused(session, part, &WatchedKeys::new(), turns, problem)).await;
+                        Box::pin(self.run_refused(session, part, &WatchedKeys::default(), turns, problem))
+                            .await;
                     let retried = retried.and_then(|results| results.ok_or_else(unexpected));
                     done.append(retried.unwrap_or_else(|problem| failed(part, &problem)));
                 }
@@ -81,8 +87,9 @@ impl RedisApi {
         commands: &[ParsedCommand],
         watched: &WatchedKeys,
     ) -> Result<Option<CommandResults>, Problem> {
-        let watched = watched.iter().map(|(key, revision)| (key.clone(), *revision)).collect();
-        let program = Program { is_atomic: true, watched, ..program(commands, protocol) };
+        let absent = watched.absent.clone();
+        let watched = watched.revisions.iter().map(|(key, revision)| (key.clone(), *revision)).collect();
+        let program = Program { is_atomic: true, watched, absent, ..program(commands, protocol) };
         match self.send_program(session, program, None).await? {
             (RedisAnswer::Ran(result), _) if result.watch_failed => Ok(None),
             (RedisAnswer::Ran(result), receipt) if result.replies.len() == commands.len() => {
@@ -99,7 +106,9 @@ impl RedisApi {
         ticket: Option<Ticket>,
     ) -> Result<(RedisAnswer, Receipt), Problem> {
         let bytes = if program.may_write() || !program.scripts.is_empty() { program.bytes() } else { 0 };
-        let (op, deadline) = (Op::Redis(RedisOp::Run { program, ticket }), Instant::now() + TIME_LIMIT);
+        let time_limit =
+            if program.scripts.is_empty() && bytes <= SHORT_BYTES_MAX { TIME_LIMIT } else { LONG_TIME_LIMIT };
+        let (op, deadline) = (Op::Redis(RedisOp::Run { program, ticket }), Instant::now() + time_limit);
         let reply = self.ask_with_room(session.keyspace, op, session.token, deadline, bytes).await?;
         let ReplyBody::Redis(answer) = reply.body else { return Err(unexpected()) };
         Ok((answer, reply.receipt))

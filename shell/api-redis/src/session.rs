@@ -215,7 +215,7 @@ impl Session {
             ServerCommand::Script => Box::pin(self.api.script(session.keyspace, arguments)).await,
             ServerCommand::Select => self.select(&arguments[1]),
             ServerCommand::Subscribe => self.subscribe(SubscriptionKind::Name, command, arguments),
-            ServerCommand::Time => Ok(info::time()),
+            ServerCommand::Time => Ok(info::time(&self.api)),
             ServerCommand::Unsubscribe => self.listener.remove(SubscriptionKind::Name, &arguments[1..]),
             ServerCommand::Unwatch => self.transaction.unwatch(),
             ServerCommand::Wait => self.api.wait(session.keyspace, session.token, arguments).await,

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, mem};
 
 use bytes::Bytes;
 use node::Options;
-use redis::{Answer, Failure, KEYS_MAX, KeyRead, ParsedCommand, Protocol, Reply};
+use redis::{AbsentKeys, Answer, Failure, KEYS_MAX, KeyRead, ParsedCommand, Protocol, Reply};
 use tokio::time::Instant;
-use types::{Problem, Receipt, SessionToken, limits::TXN_BYTES_MAX};
+use types::{Problem, Receipt, SessionToken, limits::PROGRAM_BYTES_MAX};
 
 use super::{
     RedisApi,
@@ -15,9 +15,9 @@ use super::{
     batch::{Batch, BatchLimits},
 };
 
-/// Maximum number and size of queued commands: the limits of one transaction of the keyspace.
+/// Maximum number and size of queued commands.
 const QUEUED_MAX: usize = KEYS_MAX;
-const QUEUED_BYTES_MAX: usize = TXN_BYTES_MAX;
+const QUEUED_BYTES_MAX: usize = PROGRAM_BYTES_MAX;
 /// Maximum number of watched keys.
 const WATCHED_MAX: usize = 16_384;
 
@@ -25,8 +25,19 @@ const WITHOUT_LEADER: &str = "EXECABORT quorate: nothing was carried out: a lead
      transactions, since another node may change the same keys at the same time; send the commands without MULTI, or \
      use a keyspace with replication = raft";
 
-/// Watched keys with their revisions, 0 for keys that did not exist.
-pub(super) type WatchedKeys = BTreeMap<Bytes, u64>;
+/// The keys that a connection watches.
+#[derive(Debug, Default)]
+pub(super) struct WatchedKeys {
+    /// The revision of each key, 0 for keys that did not exist.
+    pub(super) revisions: BTreeMap<Bytes, u64>,
+    pub(super) absent: Vec<AbsentKeys>,
+}
+
+impl WatchedKeys {
+    pub(super) fn is_empty(&self) -> bool {
+        self.revisions.is_empty()
+    }
+}
 
 /// State of a connection's next transaction.
 #[derive(Debug, Default)]
@@ -95,7 +106,7 @@ let fits = queue.batch.has_room(&parsed, &limits);
 
     /// `UNWATCH`.
     pub(super) fn unwatch(&mut self) -> Answer {
-        self.watched.clear();
+        self.watched = WatchedKeys::default();
         Ok(Reply::OK)
     }
 
@@ -118,7 +129,7 @@ let fits = queue.batch.has_room(&parsed, &limits);
         if api.leaderless_contract(keyspace).is_some() {
             return Err(Failure::known(WITHOUT_LEADER));
         }
-        if self.watched.len() + keys.len() > WATCHED_MAX {
+        if self.watched.revisions.len() + keys.len() > WATCHED_MAX {
             return Err(Failure::new(format!("ERR quorate: at most {WATCHED_MAX} keys can be watched")));
         }
         let wanted: Vec<KeyRead> =
@@ -127,9 +138,17 @@ let fits = queue.batch.has_room(&parsed, &limits);
         let read = api.read(keyspace, &wanted, options, Instant::now() + TIME_LIMIT).await;
         let read = read.map_err(|problem| Failure::from(&problem))?;
         self.watched_in = keyspace.to_owned();
+        let mut missing = Vec::new();
         for (key, row) in keys.iter().zip(read.rows) {
             // A key that is already watched keeps its first revision.
-            self.watched.entry(key.clone()).or_insert(row.map_or(0, |row| row.mod_revision));
+            self.watched.revisions.entry(key.clone()).or_insert_with(|| {
+                missing.extend(row.is_none().then(|| key.clone()));
+                row.map_or(0, |row| row.mod_revision)
+            });
+        }
+        if let Some(revision) = read.receipt.revision.filter(|_| !missing.is_empty()) {
+            let indexes = read.receipt.session.iter().map(|(group, index)| (group.0, index)).collect();
+            self.watched.absent.push(AbsentKeys { keys: missing, revision, indexes });
         }
         Ok(Reply::OK)
     }

@@ -20,9 +20,9 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// Most instructions between two checks of the limits.
 const PERIOD_MAX: u32 = 100;
-/// Most bytes that the instructions of one period can pass, unless the period is 1.
-const PERIOD_BYTES: usize = 24 << 20;
-/// Copied bytes that count as one instruction. The instruction limit thus also bounds buffers outside Lua's memory.
+/// Most bytes that the instructions of one period can pass for each 100 ms of the time limit, unless the period is 1.
+const PERIOD_BYTES: u64 = 24 << 20;
+/// Copied bytes that count as one instruction.
 const BYTES_PER_INSTRUCTION: usize = 8;
 /// Instructions that count for a value which enters or leaves Lua.
 const VALUE_INSTRUCTIONS: u64 = 16;
@@ -33,19 +33,20 @@ const INSTRUCTIONS_PER_MICROSECOND: u64 = 200;
 pub struct Limits {
     /// Lua's instructions, and the equivalent work of library functions.
     pub instructions: u64,
-    /// CPU time of the thread, including the script's commands. A script that has used a tenth of it is also stopped
-    /// after twice as much real time. With `None`, no clock is read.
+    /// CPU time of the thread, including the script's commands. With `None`, no clock is read.
     pub cpu_time: Option<Duration>,
-    /// Growth of Lua's memory.
+    /// Growth of Lua's memory, and the size of the reply or of one command.
     pub memory_bytes: usize,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
+impl Limits {
+    /// The limits for this CPU time. They allow as many instructions as a fast processor runs in that time, and more
+    /// memory if there is time to fill it.
+    pub fn with_cpu_ms(cpu_ms: u64) -> Limits {
         Limits {
-            instructions: 10_000_000,
-            cpu_time: Some(Duration::from_millis(100)),
-            memory_bytes: 32 << 20,
+            instructions: cpu_ms.saturating_mul(400_000),
+            cpu_time: Some(Duration::from_millis(cpu_ms)),
+            memory_bytes: if cpu_ms < 1_000 { 32 << 20 } else { 128 << 20 },
         }
     }
 }
@@ -58,6 +59,8 @@ pub(crate) struct Budget {
     check_at: AtomicU64,
     /// Instructions between two calls of the hook.
     period: AtomicU32,
+    /// Size of the command or reply that is being copied out of Lua's memory.
+    copied_bytes: AtomicU64,
     marks: Mutex<Marks>,
     /// Never reset, because the state of a stopped script is discarded.
     stopped: OnceLock<Failure>,
@@ -77,13 +80,6 @@ impl Marks {
     fn cpu_time_above(&self, threshold: Duration) -> Option<Duration> {
         let (_, before) = self.started.filter(|(started, _)| started.elapsed() > threshold)?;
         Some(cpu_time().saturating_sub(before)).filter(|time| *time > threshold)
-    }
-
-    /// Whether a long run has blocked its thread for twice the limit of CPU time. A short run is exempt, since its
-    /// thread was merely paused.
-    fn is_starved(&self, limit: Duration) -> bool {
-        self.started.is_some_and(|(started, _)| started.elapsed() > 2 * limit)
-            && self.cpu_time_above(limit / 10).is_some()
     }
 }
 
@@ -105,8 +101,8 @@ pub(crate) fn stop_failure(reason: &str) -> Failure {
 
 impl Budget {
     pub(crate) fn new(limits: Limits) -> Arc<Budget> {
-        let (spent, check_at, period, marks, stopped) = Default::default();
-        Arc::new(Budget { limits, spent, check_at, period, marks, stopped })
+        let (spent, check_at, period, copied_bytes, marks, stopped) = Default::default();
+        Arc::new(Budget { limits, spent, check_at, period, copied_bytes, marks, stopped })
     }
 
     /// Stops the script, and returns the error that unwinds it. The first reason stays.
@@ -126,9 +122,7 @@ impl Budget {
     /// The run's work in microseconds: estimated from its instructions, or measured if the run was long.
     pub(crate) fn work(&self) -> u64 {
         let estimate = self.spent.load(Relaxed).min(self.limits.instructions) / INSTRUCTIONS_PER_MICROSECOND;
-        let marks = lock(&self.marks);
-        let starved = self.limits.cpu_time.filter(|limit| marks.is_starved(*limit));
-        let measured = marks.cpu_time_above(Duration::from_millis(1)).max(starved);
+        let measured = lock(&self.marks).cpu_time_above(Duration::from_millis(1));
         measured.map_or(estimate, |time| time.as_micros() as u64)
     }
 }
@@ -156,8 +150,9 @@ impl Vm<'_> {
 
     /// The period for the present memory. Without a limit of time, it does not depend on the memory's varying size.
     fn period(self) -> u32 {
-        let used = self.budget.limits.cpu_time.map_or(1, |_| self.lua.used_memory().max(1));
-        (PERIOD_BYTES / used).clamp(1, PERIOD_MAX as usize) as u32
+        let Some(limit) = self.budget.limits.cpu_time else { return PERIOD_MAX };
+        let bytes = PERIOD_BYTES.saturating_mul((limit.as_millis() as u64).div_ceil(100));
+        (bytes / self.lua.used_memory().max(1) as u64).clamp(1, PERIOD_MAX.into()) as u32
     }
 
     /// Makes the next instruction check the limits, and set the running coroutine's period. The collector calls this
@@ -211,12 +206,27 @@ impl Vm<'_> {
         self.charge(VALUE_INSTRUCTIONS)
     }
 
+    /// Checks the size of a buffer outside Lua's memory.
+    pub(crate) fn check_buffer(self, bytes: usize) -> Result<()> {
+        if bytes > self.budget.limits.memory_bytes { Err(self.budget.stop_for_memory()) } else { Ok(()) }
+    }
+
     /// Counts bytes that are about to be copied or searched.
     pub(crate) fn charge_bytes(self, bytes: usize) -> Result<()> {
-        if bytes > self.budget.limits.memory_bytes {
-            return Err(self.budget.stop_for_memory());
-        }
+        self.check_buffer(bytes)?;
         self.charge(bytes.div_ceil(BYTES_PER_INSTRUCTION) as u64)
+    }
+
+    /// Begins to copy a command or a reply out of Lua's memory.
+    pub(crate) fn begin_copy(self) {
+        self.budget.copied_bytes.store(0, Relaxed);
+    }
+
+    /// Counts the memory of that copy, which can repeat one string or table many times.
+    pub(crate) fn count_copied(self, bytes: usize) -> Result<()> {
+        let copied = self.budget.copied_bytes.load(Relaxed) + bytes as u64;
+        self.budget.copied_bytes.store(copied, Relaxed);
+        self.check_buffer(copied as usize)
     }
 
     /// Creates a string, and charges it.
@@ -228,9 +238,7 @@ impl Vm<'_> {
 
     /// Appends bytes to a buffer, and charges them.
     pub(crate) fn append(self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
-        if out.len() + bytes.len() > self.budget.limits.memory_bytes {
-            return Err(self.budget.stop_for_memory());
-        }
+        self.check_buffer(out.len() + bytes.len())?;
         self.charge_bytes(bytes.len())?;
         out.extend_from_slice(bytes);
         Ok(())
@@ -255,10 +263,6 @@ impl Vm<'_> {
             let reason = format!("it needs more than {} ms of CPU time", limit.as_millis());
             return Err(budget.stop(stop_failure(&reason)));
         }
-        if let Some(limit) = limits.cpu_time.filter(|limit| marks.is_starved(*limit)) {
-            let reason = format!("it ran for more than {} ms on a busy node", (2 * limit).as_millis());
-            return Err(budget.stop(stop_failure(&reason)));
-        }
         let mut used = self.lua.used_memory();
         // The collector of Lua 5.1 waits until the memory has doubled, and does not run when an allocation fails.
         if used > marks.collected_bytes + limits.memory_bytes / 4 {
@@ -274,19 +278,5 @@ impl Vm<'_> {
         }
         budget.check_at.store(spent.saturating_add(4 * u64::from(PERIOD_MAX)), Relaxed);
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_long_run_is_stopped_for_its_real_time() {
-        let marks =
-            |ago, cpu_before| Marks { started: Some((Instant::now() - ago, cpu_before)), ..Marks::default() };
-        let (second, used) = (Duration::from_secs(1), cpu_time());
-        assert!(marks(5 * used, Duration::ZERO).is_starved(2 * used));
-        assert!(!marks(3 * second, used).is_starved(second));
     }
 }

@@ -44,6 +44,7 @@ impl<'a, 'b> Commands<'a, 'b> {
     fn reply(&self, values: MultiValue) -> Result<Reply> {
         let refused = |text: &'static str| Ok(Reply::Error(text.into()));
         let mut arguments = Vec::with_capacity(values.len());
+        self.vm.begin_copy();
         for value in values {
             self.vm.charge_value()?;
             arguments.push(match (&value, as_number(&value)) {

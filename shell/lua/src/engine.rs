@@ -1,4 +1,4 @@
-//! The engine of one lane: a Lua state, and the scripts that it has compiled.
+//! The engine of one lane or job: a Lua state, and the scripts that it has compiled.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,6 @@ const COMPILED_BYTES_PER_MICROSECOND: usize = 20;
 const COLLECTED_BYTES_PER_MICROSECOND: usize = 2_000;
 
 /// Runs scripts. The first script creates the Lua state, so an unused engine costs nothing.
-#[derive(Default)]
 pub struct Engine {
     limits: Limits,
     state: Option<State>,

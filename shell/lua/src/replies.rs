@@ -27,6 +27,7 @@ impl Vm<'_> {
     pub(crate) fn copy(self, string: &LuaString) -> Result<Bytes> {
         let bytes = string.as_bytes();
         self.charge_bytes(bytes.len())?;
+        self.count_copied(bytes.len())?;
         Ok(Bytes::copy_from_slice(&bytes))
     }
 
@@ -81,6 +82,7 @@ impl Vm<'_> {
     /// The reply for a value that a script returned, inside `depth` tables.
     pub(crate) fn reply_of(self, value: &Value, depth: usize) -> Result<Reply> {
         self.charge_value()?;
+        self.count_copied(size_of::<Reply>())?;
         Ok(match value {
             Value::String(string) => Reply::Bulk(self.copy(string)?),
             Value::Boolean(value) if self.settings().protocol == Protocol::Three => Reply::Bool(*value),

@@ -69,6 +69,7 @@ impl Sandbox {
             let protected = scope.create_function(|_, values: MultiValue| commands.pcall(values))?;
             vm.in_lua(|| self.enter.call((script, keys, arguments, raising, protected)))
         })?;
+        vm.begin_copy();
         if succeeded { vm.reply_of(&value, 0) } else { vm.error_reply(value, &call.script.sha, line) }
     }
 

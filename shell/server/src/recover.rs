@@ -91,7 +91,7 @@ fn open(
     node_config.timing = config.timing.timing();
     node_config.limits = limits;
     node_config.lanes = config.limits.lanes();
-    node_config.scripts = Some(|| Box::new(lua::Engine::default()));
+    node_config.scripts = Some(|cpu_ms| Box::new(lua::Engine::new(lua::Limits::with_cpu_ms(cpu_ms))));
     let node = Node::recover(clock.now(), node_config, recovered, store)
         .map_err(|source| ServerError::Recover { data_dir: data_dir(), source })?;
     roster.follow(node.topology(), node.cluster_version());

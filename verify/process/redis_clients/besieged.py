@@ -21,9 +21,9 @@ from resp import Connection
 REDIS_PORT_OFFSET = 300
 SILENT = "says nothing"
 LARGEST = 1_572_864
-# Largest memory for a connection that sends values. A request has up to 4 MiB of arguments, in buffers that grow by
+# Largest memory for a connection that sends values. A request has nearly 8 MiB of arguments, in buffers that grow by
 # doubling, and the allocator returns freed memory with a delay.
-REQUEST_KIB_MAX = 2 * 4 * 1024
+REQUEST_KIB_MAX = 2 * 7_936
 
 
 def kinds(dice):

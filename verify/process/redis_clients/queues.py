@@ -24,7 +24,7 @@ from resp import Connection, Error
 from servers import key_path, timing
 
 NODES = range(3)
-# The default election timeout, which a script must stay below. Requests outlast an election on a busy machine.
+# The default election timeout, which the scripts exceed. Requests outlast an election on a busy machine.
 TIMING = timing(election_min_ms=400, no_quorum_after_ms=15_000)
 REQUESTS_MAX = 32
 RUNAWAYS = [
@@ -50,7 +50,7 @@ class Nodes(AccessCluster):
     """Database 1 is the keyspace `other`, which a part may create."""
 
     def __init__(self, binary: str, folder: str) -> None:
-        tables = f"{TIMING}\n[limits]\npending_requests_max = {REQUESTS_MAX}\n"
+        tables = f"{TIMING}\n[limits]\npending_requests_max = {REQUESTS_MAX}\nscript_cpu_ms = 500\n"
         super().__init__(binary, folder, len(NODES), False, ("default", "other"), tables)
 
     def one(self, node: int, *command: object) -> object:
@@ -206,7 +206,7 @@ def advice(nodes: Nodes) -> str:
 def beyond_limits(nodes: Nodes) -> str:
     client = nodes.redis(None, nodes.followers()[0])
     equal(client.all(["SADD", "set", *range(20_000)], ["SET", "other", 1, "EX", 600]), [20_000, "OK"])
-    union = ["SUNIONSTORE", "union", *["set"] * 40]
+    union = ["SUNIONSTORE", "union", *["set"] * 160]
     equal(client.one(*union), 20_000)
     equal(client.all(["MULTI"], ["INCR", "runs"], union, ["EXEC"])[-1], [1, 20_000])
     # A changed key keeps its deadline, a copy gets the same remaining time, and a due key is missing.

@@ -157,6 +157,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::AgeByProducer => Outcomes("streams_clocks"),
         Planted::DamageEndsSegment => Outcomes("streams_damage"),
         Planted::PendingSkipsPuts | Planted::PendingSurvivesTerm => Outcomes("redis_failovers"),
+        Planted::LongProgramSurvivesTerm | Planted::WritesPassLongProgram => Outcomes("redis_long_programs"),
         Planted::UnchangedAnsweredEarly => Outcomes("redis_cut_off_leaders"),
         Planted::ProgramResentInSameTerm => Outcomes("redis_partitions"),
         Planted::PopForClosedConnection | Planted::TicketRenewed => Outcomes("redis_waiters"),

@@ -40,7 +40,10 @@ pub(crate) fn not_readable(
 }
 
 /// Whether the history proves that no replaced or deleted version of a key was written after a revision.
-pub(crate) fn has_no_version_after(
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn has_no_version_after(
     rows: &dyn ReadRows,
     group: GroupId,
     key: &[u8],

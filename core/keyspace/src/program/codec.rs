@@ -153,6 +153,16 @@ pub fn origin_in(data: &[u8]) -> Option<Origin> {
     next::<Head>(COMMAND, &mut body_in(data)?).ok()?.origin.map(Origin::from)
 }
 
+/// The number of changes in a log entry, without decoding them. `None` if the entry is of another kind.
+pub(crate) fn changes_in(data: &[u8]) -> Option<usize> {
+    #[derive(Clone, PartialEq, Message)]
+    struct CountOnlyHead {
+        #[prost(uint32, tag = "2")]
+        changes: u32,
+    }
+    Some(CountOnlyHead::decode_length_delimited(body_in(data)?).ok()?.changes as usize)
+}
+
 fn body_in(data: &[u8]) -> Option<&[u8]> {
     command_in(data)?.strip_prefix(&[FORMAT_VERSION, kind::PROGRAM])
 }

@@ -4,6 +4,7 @@ mod blocks;
 pub(crate) mod catalog;
 mod config;
 pub(crate) mod locks;
+pub(crate) mod long_jobs;
 pub(crate) mod lost_writes;
 mod options;
 pub(crate) mod participation;
@@ -37,6 +38,7 @@ pub use self::{
 use self::{
     catalog::{CatalogAnswer, CatalogOp},
     locks::{Acquire, HeldLock},
+    long_jobs::{LongJob, LongJobDone},
     lost_writes::{LostAnswer, LostOp},
     participation::Participation,
     provisional::{Lookup, LookupAnswer, ProvisionalAck},
@@ -145,6 +147,8 @@ pub enum Input {
     ReclaimDone(Option<ReclaimDone>),
     /// A shrink job ended.
     ShrinkDone(ShrinkDone),
+    /// A long job ended.
+    LongJobDone(LongJobDone),
 }
 
 /// A client's request to a keyspace.
@@ -306,6 +310,8 @@ pub enum Output {
     /// Run off the loop, strictly after every store job given before; then [`Input::ShrinkDone`]. Drop the job off the
     /// loop too, and not before [`ShrinkJob::is_read`] returns false.
     Shrink(ShrinkJob),
+    /// Run off the loop, in any order and beside the store jobs; then [`Input::LongJobDone`].
+    LongJob(LongJob),
     /// The log may free segments without entries from these indexes on. The highest number marks a deleted group.
     Retain(BTreeMap<GroupId, u64>),
     /// Answer a client.

@@ -16,7 +16,8 @@
 
 use bytes::Bytes;
 use keyspace::Placement;
-use redis::{Program, ProgramResult, Script, Scripts, Wait};
+pub use redis::TimeSource;
+use redis::{Program, ProgramOutcome, ProgramResult, Script, Scripts, Wait};
 use serde::Serialize;
 use types::{ErrorCode, Problem, shard_of};
 
@@ -29,8 +30,16 @@ pub(crate) const FORWARDED_RESULT_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// Name of the [fact](crate::Fact) whose revision changes with each [`ScriptOp::Flush`].
 pub const SCRIPTS_FLUSHED_FACT: &str = "redis-scripts-flushed";
 
-/// Creates the script engine of one lane.
-pub type ScriptsFactory = fn() -> Box<dyn Scripts>;
+/// Creates a script engine that stops scripts after this CPU time.
+pub type ScriptsFactory = fn(cpu_ms: u64) -> Box<dyn Scripts>;
+
+/// One run of a program at a leader.
+#[derive(Debug)]
+pub(crate) struct ProgramRun {
+    pub outcome: ProgramOutcome,
+    pub scripts: u64,
+    pub scripts_stopped: u64,
+}
 
 /// A blocked client's place among the waiters of a shard. The leader issues it, so the order depends on no clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,6 +118,8 @@ pub struct RedisStatus {
     pub waiters: u64,
     /// Programs that ran at the end of this node's log.
     pub programs: u64,
+    /// Those of them that ran in a job, while the shard's writes waited.
+    pub long_programs: u64,
     /// Scripts that these programs ran.
     pub scripts: u64,
     /// Scripts that were stopped.
@@ -128,7 +139,12 @@ impl RedisOp {
     /// The program, if any replica may run it.
     pub(crate) fn as_read(&self) -> Option<&Program> {
         let RedisOp::Run { program, .. } = self else { return None };
-        (program.scripts.is_empty() && !program.may_write() && !program.may_block()).then_some(program)
+        // Only the leader knows the keys that existed just within a program.
+        (program.absent.is_empty()
+            && program.scripts.is_empty()
+            && !program.may_write()
+            && !program.may_block())
+        .then_some(program)
     }
 
     /// The key of a program that is a lone `GET`.

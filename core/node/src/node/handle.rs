@@ -82,6 +82,7 @@ impl Node {
                     self.find_deleted();
                 }
             }
+            Input::LongJobDone(done) => self.engines.raft.on_long_job_done(done)?,
             Input::ReclaimDone(done) => self.disk.on_reclaim_done(now, done, &mut self.outbox),
             Input::ShrinkDone(done) => self.disk.on_shrink_done(now, done, &mut self.outbox)?,
         }

@@ -114,6 +114,11 @@ impl Node {
         Ok(node)
     }
 
+    /// Sets the clock for Redis' `TIME`. Without it, programs get the wall clock of their poll.
+    pub fn set_time_source(&mut self, source: Arc<dyn redis::TimeSource>) {
+        self.engines.raft.set_time_source(source);
+    }
+
     /// Calls the engines, and then carries out their effects.
     fn with_engines<T>(
         &mut self,

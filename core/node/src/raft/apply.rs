@@ -1,5 +1,7 @@
 //! Committed entries on their way into the state, and answers to the requests that proposed them.
 
+use std::task::Poll;
+
 use keyspace::{Effect, LeaseOutcome, Outcome, provisional::ProvisionalOutcome};
 use storage::ReadRows;
 use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role, members::is_members_entry};
@@ -19,24 +21,27 @@ pub(crate) struct AckSummary {
 }
 
 impl RaftGroups {
-    /// Applies committed entries, in order.
+    /// Applies committed entries, in order. The backlog gets those from the first [large entry](super::large_entries) on.
     pub(super) fn apply(
         &mut self,
         context: &mut EngineContext<'_>,
         group: &mut Group,
-        entries: &[Entry],
+        mut entries: &[Entry],
     ) -> Result<(), Fatal> {
         let role = group.raft.role();
         let mut applied_term = context.store.state(group.id()).applied_term;
-        for entry in entries {
+        for (at, entry) in entries.iter().enumerate() {
             if std::mem::replace(&mut applied_term, entry.term) < entry.term {
                 self.follow_term(context, group, entry.term);
             }
             let position = LogPosition { index: entry.index, term: entry.term };
             types::planted!(let entry = &super::planted::damage(context.config.planted, group, entry));
             types::planted!(let entry = &crate::degrade::planted::entry(context, group.id(), entry)?);
-            let effect = keyspace::apply(context.store, group.id(), position, &entry.data)
-                .map_err(|error| fatal(group.id(), entry.index, error))?;
+            let Poll::Ready(effect) = group.apply_entry(context, entry)? else {
+                group.backlog.hold(&entries[at..]);
+                entries = &entries[..at];
+                break;
+            };
             self.applied_bytes += entry.data.len() as u64;
             let leads = role == Role::Leader && entry.term == group.raft.term();
             group.clock.applied(entry, leads, context.now.mono_ms);

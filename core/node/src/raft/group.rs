@@ -8,11 +8,11 @@ use wire::message::{Forward, RaftMessage};
 
 use super::{
     RaftGroups, compare::ComparisonState, early_acks::EarlyWrites, history_retention::HistoryRetention,
-    idempotency::IdempotencyTimers, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
-    members::Membership, pending_acks::PendingAcks, positions::Frontier, programs::Programs,
-    propose::Proposals, roles::LeaderState, shard_clock::ShardClock, snapshots::SnapshotReceiver,
-    staleness::Staleness, streams::Streams, streams::pace::Pace, strong_reads::StrongReads,
-    time_marks::LastMark,
+    idempotency::IdempotencyTimers, lag::AppendTimes, large_entries::Backlog, leases::Leases,
+    lost_writes::LostOfGroup, members::Membership, pending_acks::PendingAcks, positions::Frontier,
+    programs::Programs, propose::Proposals, roles::LeaderState, shard_clock::ShardClock,
+    snapshots::SnapshotReceiver, staleness::Staleness, streams::Streams, streams::pace::Pace,
+    strong_reads::StrongReads, time_marks::LastMark,
 };
 use crate::{engine::EngineContext, problems, request::forwards_seen::ForwardsSeen};
 
@@ -38,6 +38,7 @@ pub(crate) struct Group {
     pub(super) membership: Membership,
     pub(super) leadership: LeaderState,
     pub(super) proposals: Proposals,
+    pub(super) backlog: Backlog,
     pub(super) pending_acks: PendingAcks,
     pub(super) early: EarlyWrites,
     pub(super) lost: LostOfGroup,
@@ -78,6 +79,7 @@ impl Group {
             passed_on: 0,
             recovered_term: raft.term(),
             wants_checkpoint: false,
+            backlog: Backlog::new(raft.commit_index()),
             raft,
             membership,
             leadership: LeaderState::new(now_ms),

@@ -69,6 +69,12 @@ struct LeaseTimer {
     expiring: bool,
 }
 
+impl LeaseTimer {
+    fn remaining_ms(&self, now_ms: u64) -> u64 {
+        if self.expiring { 0 } else { self.ends_ms.saturating_sub(now_ms) }
+    }
+}
+
 /// Outcome of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeepAliveOutcome {
@@ -223,6 +229,16 @@ impl Leases {
         KeepAliveOutcome::Alive(timed.ttl_ms)
     }
 
+    /// Extends the timers that were running out by a span in which no keep-alive could be answered.
+    pub(super) fn postpone(&mut self, from_ms: u64, to_ms: u64) {
+        let span_ms = to_ms - from_ms;
+        let near = (from_ms, LeaseId(0))..(to_ms + span_ms, LeaseId(0));
+        for (ends_ms, id) in self.ends.extract_if(near, |_| true).collect::<Vec<_>>() {
+            self.timed.entry(id).and_modify(|timed| timed.ends_ms = ends_ms + span_ms);
+            self.ends.insert((ends_ms + span_ms, id));
+        }
+    }
+
     /// Keeps a keep-alive waiting for the end of its lease.
     pub(crate) fn hold(&mut self, id: LeaseId, request: u64) {
         self.held.push((id, request));
@@ -290,8 +306,12 @@ impl Leases {
 
     /// Milliseconds for which a lease lives at least; 0 when its end is proposed.
     pub(crate) fn remaining_ms(&self, id: LeaseId, now_ms: u64) -> Option<u64> {
-        let timed = self.timed.get(&id)?;
-        Some(if timed.expiring { 0 } else { timed.ends_ms.saturating_sub(now_ms) })
+        Some(self.timed.get(&id)?.remaining_ms(now_ms))
+    }
+
+    /// The [remaining time](Leases::remaining_ms) of each lease.
+    pub(super) fn all_remaining_ms(&self, now_ms: u64) -> BTreeMap<LeaseId, u64> {
+        self.timed.iter().map(|(id, timed)| (*id, timed.remaining_ms(now_ms))).collect()
     }
 
     /// The first batch of expired leases, each with its grant.
@@ -351,7 +371,10 @@ impl RaftGroups {
         group.leases.keep(|id| self.requests.get(id).is_some());
         if group.leases.counts_in(term) {
             sweep_leases(context, group)?;
-            end_leases(context, now, group, term)?;
+            // An expiry would change the keys under a long program, or overtake keep-alives behind a large entry.
+            if !group.programs.holds_writes() && group.backlog.is_empty() {
+                end_leases(context, now, group, term)?;
+            }
         }
         Ok(())
     }

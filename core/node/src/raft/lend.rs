@@ -28,6 +28,7 @@ impl RaftGroups {
             key_use: self.key_use,
             budget: self.budget,
             scripts: self.scripts.lend(lane),
+            time: self.time.clone(),
             ..RaftGroups::new(now, BTreeMap::new())
         };
         self.requests.swap_lane(lane, &mut lent.requests);

@@ -13,6 +13,7 @@ mod groups;
 mod history_retention;
 pub(crate) mod idempotency;
 mod lag;
+mod large_entries;
 mod leases;
 mod lend;
 pub mod lost_writes;
@@ -49,7 +50,10 @@ use types::{Applied, GroupId, HardState, LogPosition, NodeId, Now, Problem, Role
 use wire::message::{RaftKind, RaftMessage, SegmentBlock, SnapshotAck, SnapshotChunk};
 
 use crate::{
-    api::{Fatal, NodeConfig, Op, Request},
+    api::{
+        Fatal, NodeConfig, Op, Request,
+        long_jobs::{JobResult, LongJobDone},
+    },
     engine::{EngineContext, ReceiptFacts},
     problems,
     request::ForwardId,
@@ -85,6 +89,7 @@ pub(crate) struct RaftGroups {
     key_use: streams::pace::KeyUse,
     budget: WorkBudget,
     scripts: ScriptEngines,
+    time: Option<Arc<dyn redis::TimeSource>>,
     /// Limits the blocks that this node copies or verifies while it joins or leaves.
     move_budget: streams::budget::ByteBudget,
     /// While the disk is full: when this node next tries to transfer the leadership of its groups.
@@ -140,6 +145,7 @@ impl RaftGroups {
             key_use: streams::pace::KeyUse::default(),
             budget: WorkBudget::default(),
             scripts: ScriptEngines::default(),
+            time: None,
             move_budget: streams::budget::ByteBudget::default(),
             transfer_not_before_ms: 0,
         }
@@ -322,6 +328,16 @@ impl RaftGroups {
     pub fn written(&mut self, id: GroupId, ready: u64) -> bool {
         let group = self.groups.get_mut(id);
         group.map(|group| group.raft.persisted(ready)).is_some()
+    }
+
+    /// Keeps the result of a job for its group's next turn.
+    pub fn on_long_job_done(&mut self, done: LongJobDone) -> Result<(), Fatal> {
+        let Some(group) = self.groups.get_mut(done.group) else { return Ok(()) };
+        match done.result? {
+            JobResult::Program(number, run) => group.programs.on_job_done(number, *run),
+            JobResult::Entry(entry) => group.backlog.on_job_done(entry),
+        }
+        Ok(())
     }
 
     /// Handles a tick. Unless `takes_part` is set, this node neither campaigns nor answers.

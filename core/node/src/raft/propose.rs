@@ -86,6 +86,11 @@ impl RaftGroups {
     /// or commands on streams for the shard's clock.
     pub(super) fn propose(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> bool {
         group.pace.charge(context.now.mono_ms, &group.raft, self.key_use.paces(context));
+        if group.programs.holds_writes()
+            && !types::has_bug!(context.has_bug(types::Planted::WritesPassLongProgram))
+        {
+            return false;
+        }
         let late_ms = context.late_ms();
         let mut ids = Vec::new();
         let mut commands = Vec::new();

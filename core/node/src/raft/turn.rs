@@ -33,6 +33,7 @@ impl RaftGroups {
 
     fn turn(&mut self, context: &mut EngineContext<'_>, group: &mut Group) -> Result<(), Fatal> {
         self.take_read_index_answers(context, group);
+        self.finish_long_program(context, group)?;
         let commands_wait = self.propose(context, group);
         self.serve_programs(context, group)?;
         let queued = group.programs.queued();
@@ -103,6 +104,7 @@ impl RaftGroups {
         }
         // The rounds were confirmed before the entries below can change the members.
         let confirmed = (!output.reads.is_empty()).then(|| members::confirmed_by(group.raft.members()));
+        group.backlog.exchange(&mut output.committed);
         // Entries come before a snapshot in the same round, never after it.
         if !output.committed.is_empty() {
             progressed = true;
@@ -110,6 +112,7 @@ impl RaftGroups {
             output.committed.clear();
         }
         if let Some((ready, position)) = output.install.take() {
+            group.backlog.clear();
             self.begin_install(context, group, position)?;
             for write in output.writes.drain(..) {
                 if write.ready < ready {

@@ -46,7 +46,8 @@ impl Router {
             term: raft.get(group_id).map_or(0, |group| group.raft().term()),
             boot: self.boot,
         };
-        if waiting.is_repeatable() {
+        // A script may be silent for seconds, and each repetition would run as long.
+        if waiting.is_repeatable() && !waiting.has_script() {
             let patience_ms = FORWARD_SILENCE_MS << (waiting.attempts.saturating_sub(1)).min(5);
             self.forwarded.insert((now.mono_ms + patience_ms, id));
         }

@@ -34,6 +34,10 @@ pub(crate) enum LogEvidence {
 }
 
 impl PendingRequest {
+    pub(super) fn has_script(&self) -> bool {
+        matches!(&self.request.op, Op::Redis(RedisOp::Run { program, .. }) if !program.scripts.is_empty())
+    }
+
     /// The ticket, if the request is the wait of a blocked client.
     pub(super) fn ticket_of_wait(&self) -> Option<Ticket> {
         let Op::Redis(RedisOp::Wait { ticket, .. }) = self.request.op else { return None };

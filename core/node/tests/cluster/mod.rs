@@ -11,8 +11,8 @@ use std::{
 
 use keyspace::{Command, Expect, Query};
 use node::{
-    Fatal, Input, Lane, Lanes, Node, NodeConfig, NodeEvent, Op, Output, Participation, Reply, Request,
-    Timing, WatchEvent,
+    Fatal, Input, Lane, Lanes, LongJob, Node, NodeConfig, NodeEvent, Op, Output, Participation, Reply,
+    Request, Timing, WatchEvent,
 };
 use storage::{Files, Identity, MemFiles, ShrinkResult, Store, StoreOptions, Wal, WalOptions};
 use types::{ClusterId, GroupId, Limits, NodeId, Now, Problem, ReplicaId, Role, WriteBatch, versions};
@@ -35,6 +35,8 @@ pub struct Machine {
     pub retained: BTreeMap<GroupId, u64>,
     /// Batches that a slow disk has not written yet, while [`Cluster::slow`] has the node.
     unwritten: Vec<WriteBatch>,
+    /// Jobs that have not ended, while [`Cluster::busy`] has the node.
+    pub long_jobs: Vec<LongJob>,
 }
 
 /// Number of lanes in a cluster with [`SequentialLanes`].
@@ -87,6 +89,8 @@ pub struct Cluster {
     pub deaf: Option<(NodeId, GroupId)>,
     /// Nodes whose log is paused.
     pub slow: BTreeSet<NodeId>,
+    /// Nodes whose long jobs do not end.
+    pub busy: BTreeSet<NodeId>,
     /// Sync time that each node's log reports, in microseconds; 100 for nodes that are not listed.
     pub sync_us: BTreeMap<NodeId, u64>,
     /// Nodes whose disk has no room for checkpoints.
@@ -183,6 +187,7 @@ impl Cluster {
             mute: None,
             deaf: None,
             slow: BTreeSet::new(),
+            busy: BTreeSet::new(),
             sync_us: BTreeMap::new(),
             full: BTreeSet::new(),
             slow_hand_overs: Vec::new(),
@@ -236,7 +241,7 @@ impl Cluster {
             newest_version: self.knows.get(&id).copied().unwrap_or(versions::NEWEST),
             finalize_after_s: self.finalize_after_s,
             seed: 1_000 * self.boots + id.0,
-            scripts: Some(|| Box::new(programs::SlowScripts)),
+            scripts: Some(|_| Box::new(programs::SlowScripts::default())),
             #[cfg(feature = "planted")]
             planted: self.planted,
         };
@@ -254,6 +259,7 @@ impl Cluster {
             disconnected: Vec::new(),
             retained: BTreeMap::new(),
             unwritten: Vec::new(),
+            long_jobs: Vec::new(),
         };
         self.machines.insert(id, machine);
         if self.applicants.contains_key(&id) {
@@ -332,6 +338,9 @@ impl Cluster {
             outputs.extend(unwritten.drain(..).map(Output::Write));
         }
         machine.unwritten = unwritten;
+        if !self.busy.contains(&id) {
+            outputs.extend(machine.long_jobs.drain(..).map(Output::LongJob));
+        }
         let lanes = self.lanes.as_mut().map(|lanes| lanes as &mut dyn Lanes);
         machine.node.poll_on(now, lanes, &mut outputs).expect("no node fails");
         let worked = !outputs.is_empty();
@@ -394,6 +403,10 @@ impl Cluster {
                 Output::Shrink(job) => {
                     let done = job.run().expect("the file is read and copied");
                     machine.node.handle(self.now, Input::ShrinkDone(done)).expect("no node fails");
+                }
+                Output::LongJob(job) if self.busy.contains(&id) => machine.long_jobs.push(job),
+                Output::LongJob(job) => {
+                    machine.node.handle(now, Input::LongJobDone(job.run())).expect("no node fails")
                 }
                 Output::Retain(needed) => {
                     machine.wal.retain(&needed).expect("the log frees segments");

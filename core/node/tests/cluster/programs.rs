@@ -2,22 +2,36 @@
 
 use bytes::Bytes;
 use node::{Op, RedisAnswer, RedisOp, RedisStatus, ReplyBody};
-use redis::{Program, Reply, ScriptCall, ScriptCommands, Scripts, Stopped};
+use redis::{Program, Reply, Script, ScriptCall, ScriptCommands, Scripts, Stopped};
 use types::{Limits, NodeId};
 
 use super::{Answer, Cluster};
 
-/// An engine whose scripts return 1, and report 100 ms of work.
-pub struct SlowScripts;
+/// An engine whose scripts are commands. Their argument is their work in milliseconds.
+#[derive(Default)]
+pub struct SlowScripts {
+    work_ms: u64,
+}
 
 impl Scripts for SlowScripts {
-    fn run(&mut self, _: ScriptCall<'_>, _: &mut ScriptCommands<'_>) -> Result<Reply, Stopped> {
-        Ok(Reply::Int(1))
+    fn run(&mut self, call: ScriptCall<'_>, run: &mut ScriptCommands<'_>) -> Result<Reply, Stopped> {
+        self.work_ms = String::from_utf8_lossy(&call.arguments[0]).parse().expect("it is a number");
+        let commands = program(&String::from_utf8_lossy(&call.script.text)).commands;
+        commands.into_iter().try_fold(Reply::Null, |_, command| run(command, call.protocol))
     }
 
     fn take_work(&mut self) -> u64 {
-        100_000
+        self.work_ms * 1_000
     }
+}
+
+/// A script of [`SlowScripts`].
+pub fn script(work_ms: u64, commands: &'static str) -> Op {
+    let scripts = vec![Script { sha: "0".into(), text: commands.into() }];
+    Op::Redis(RedisOp::Run {
+        program: Program { scripts, ..program(&format!("EVALSHA 0 0 {work_ms}")) },
+        ticket: None,
+    })
 }
 
 /// A cluster of three nodes, its leader and its followers.

@@ -22,6 +22,7 @@ mod lanes;
 mod leaderless;
 mod leaderless_space;
 mod leases;
+mod long_work;
 mod lost;
 mod paxos;
 mod program_data;

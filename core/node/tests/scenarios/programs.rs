@@ -1,7 +1,7 @@
 //! Programs of the Redis API: the state that they see, their answers when leaders are lost, and their share of time.
 
 use node::{CatalogOp, Op, RedisOp, Request};
-use redis::{Program, Script};
+use redis::Program;
 use types::{
     Applied, Contract, ErrorCode, Feature, GroupId, Guarantee, Limits,
     contract::{Ack, Read},
@@ -10,7 +10,7 @@ use types::{
 use super::keyspaces::call;
 use crate::cluster::{
     Cluster,
-    programs::{program, replies, run, three},
+    programs::{program, replies, run, script, three},
     put,
 };
 
@@ -148,19 +148,16 @@ fn slow_scripts_leave_time_for_ticks_and_for_other_keyspaces() {
         let at = cluster.elect();
         call(&mut cluster, at, "other", Op::Catalog(CatalogOp::Create(Contract::default())))
             .expect("it is valid");
-        let sha = "0".repeat(40);
-        let mut program = program(&format!("EVALSHA {sha} 0"));
-        program.scripts.push(Script { sha: sha.into(), text: "return 1".into() });
-        for _ in 0..10 {
-            cluster.ask(at, Op::Redis(RedisOp::Run { program: program.clone(), ticket: None }), 5_000);
+        for _ in 0..50 {
+            cluster.ask(at, script(20, "PING"), 5_000);
         }
         let token = cluster.ask_keyspace(at, "other", run("INCR n"), 5_000);
         cluster.run_ms(80);
-        assert_eq!(cluster.redis_status(at).scripts, 1);
+        assert!((1..=5).contains(&cluster.redis_status(at).scripts));
         cluster.run_ms(160);
         assert_eq!(replies(cluster.answer(at, token).expect("its keyspace had a turn")), ":1");
         cluster.run_ms(800);
-        assert_eq!(cluster.redis_status(at).scripts, 10);
+        assert_eq!(cluster.redis_status(at).scripts, 50);
     }
 }
 

@@ -4,7 +4,7 @@ use access::Range;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
-use super::{Program, ProgramResult, Script, ScriptRights, Wait};
+use super::{AbsentKeys, Program, ProgramResult, Script, ScriptRights, Wait};
 use crate::Protocol;
 
 #[derive(Message)]
@@ -21,6 +21,8 @@ struct ProgramBody {
     scripts: Vec<Script>,
     #[prost(message, optional, tag = "6")]
     rights: Option<RightsBody>,
+    #[prost(message, repeated, tag = "7")]
+    absent: Vec<AbsentKeys>,
 }
 
 #[derive(Message)]
@@ -82,7 +84,7 @@ fn convert<A, B>(items: Vec<A>, one: impl Fn(A) -> B) -> Vec<B> {
 impl Program {
     /// The bytes that a node forwards.
     pub fn encode(&self) -> Vec<u8> {
-        let Program { commands, is_atomic, watched, protocol, scripts, rights } = self.clone();
+        let Program { commands, is_atomic, watched, absent, protocol, scripts, rights } = self.clone();
         let commands = convert(commands, |arguments| CommandBody { arguments });
         let watched = convert(watched, |(key, revision)| WatchBody { key, revision });
         let rights = rights.map(|ScriptRights { read, write, publish }| {
@@ -90,7 +92,7 @@ impl Program {
             RightsBody { read: ranges(read), write: ranges(write), publish: ranges(publish) }
         });
         let is_resp3 = protocol == Protocol::Three;
-        ProgramBody { commands, is_atomic, watched, is_resp3, scripts, rights }.encode_to_vec()
+        ProgramBody { commands, is_atomic, watched, absent, is_resp3, scripts, rights }.encode_to_vec()
     }
 
     /// Reads the bytes of [`Program::encode`].
@@ -98,7 +100,8 @@ impl Program {
     /// # Errors
     /// If the bytes are not a program.
     pub fn decode(bytes: Bytes) -> Result<Program, DecodeError> {
-        let ProgramBody { commands, is_atomic, watched, is_resp3, scripts, rights } = Message::decode(bytes)?;
+        let ProgramBody { commands, is_atomic, watched, absent, is_resp3, scripts, rights } =
+            Message::decode(bytes)?;
         let commands = convert(commands, |command| command.arguments);
         let watched = convert(watched, |watch| (watch.key, watch.revision));
         let rights = rights.map(|RightsBody { read, write, publish }| {
@@ -106,7 +109,7 @@ impl Program {
             ScriptRights { read: ranges(read), write: ranges(write), publish: ranges(publish) }
         });
         let protocol = if is_resp3 { Protocol::Three } else { Protocol::Two };
-        Ok(Program { commands, is_atomic, watched, protocol, scripts, rights })
+        Ok(Program { commands, is_atomic, watched, absent, protocol, scripts, rights })
     }
 }
 

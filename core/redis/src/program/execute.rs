@@ -10,6 +10,7 @@ use types::{ErrorCode, Problem};
 
 use super::{
     Context, Program, ProgramOutcome, ProgramResult, ScriptContext, command_of, script, wait::WAIT_KEYS_MAX,
+    watch,
 };
 use crate::{
     Answer, Failure, KEYS_MAX, Reply, View,
@@ -33,10 +34,14 @@ pub fn run(
     scripts: Option<ScriptContext<'_>>,
 ) -> Result<ProgramOutcome, StoreError> {
     let mut view = View::of(context);
-    let (result, changes) = match run_all(&mut view, program, scripts) {
+    let ran = run_all(&mut view, context, program, scripts);
+    let needs_more_time = matches!(ran, Err(Fault::TrialEnded));
+    let transient_keys = if ran.is_ok() { view.transient_keys() } else { Vec::new() };
+    let (result, changes) = match ran {
         Ok((result, changes)) => (Ok(result), changes),
         Err(Fault::Store(error)) => return Err(error),
         Err(Fault::Refused(problem)) => (Err(problem), Vec::new()),
+        Err(fault @ Fault::TrialEnded) => (Err(too_large(fault.failure().to_string())), Vec::new()),
         Err(Fault::Stopped(failure)) => {
             let message = format!("a script of the transaction was stopped ({failure})");
             let next_step = "do less work in one script";
@@ -44,16 +49,16 @@ pub fn run(
         }
     };
     let whole_bytes = if changes.is_empty() { 0 } else { view.whole_bytes() };
-    Ok(ProgramOutcome { result, changes, work: view.work(), whole_bytes })
+    Ok(ProgramOutcome { result, changes, transient_keys, needs_more_time, work: view.work(), whole_bytes })
 }
 
 fn run_all(
     view: &mut View<'_>,
+    context: Context<'_>,
     program: &Program,
     mut scripts: Option<ScriptContext<'_>>,
 ) -> Result<(ProgramResult, Vec<Change>), Fault> {
-    let watch_failed = program.watched.iter().any(|(key, revision)| view.revision(key) != *revision);
-    view.take_fault()?;
+    let watch_failed = watch::has_failed(view, context, program)?;
     let commands = if watch_failed { &[] } else { &program.commands[..] };
     let (mut replies, mut reply_bytes) = (Vec::new(), 0);
     let (mut changes, mut first_bytes) = (None, None);
@@ -71,11 +76,12 @@ fn run_all(
         let is_full = view.work() >= PIPELINE_WORK || added_bytes + reply_bytes >= PIPELINE_BYTES;
         let is_last = position + 1 == commands.len() || (is_full && !program.is_atomic);
         if is_last && is_within_limits {
-            changes = view.changes().map_err(|problem| view.refuse(problem)).ok();
+            changes = view.changes(context.limits).map_err(|problem| view.refuse(problem)).ok();
         }
         match view.take_fault() {
             Ok(()) => replies.push(reply.encoded(program.protocol)),
             Err(fault) if program.is_atomic || matches!(fault, Fault::Store(_)) => return Err(fault),
+            Err(Fault::TrialEnded) if position == 0 => return Err(Fault::TrialEnded),
             // The sender may have another way to run the command.
             Err(fault @ Fault::Refused(_)) if position == 0 && program.scripts.is_empty() => {
                 return Err(fault);
@@ -92,7 +98,7 @@ fn run_all(
             break;
         }
     }
-    let changes = changes.map_or_else(|| view.changes(), Ok).map_err(Fault::Refused)?;
+    let changes = changes.map_or_else(|| view.changes(context.limits), Ok).map_err(Fault::Refused)?;
     let published = std::mem::take(&mut view.published);
     Ok((ProgramResult { replies, published, watch_failed, wait: view.wait.take() }, changes))
 }

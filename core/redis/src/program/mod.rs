@@ -9,21 +9,24 @@ mod rights;
 pub(crate) mod script;
 pub(crate) mod server;
 mod wait;
+mod watch;
 
 use bytes::Bytes;
 use keyspace::program::Change;
 use storage::ReadRows;
-use types::{ErrorCode, GroupId, LeaseId, Problem};
+use types::{
+    ErrorCode, GroupId, LeaseId, Problem,
+    limits::{PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX},
+};
 
 pub use execute::run;
 pub use rights::ScriptRights;
 pub use script::{Script, ScriptCall, ScriptCommands, ScriptContext, Scripts, Stopped};
 pub use wait::Wait;
+pub use watch::AbsentKeys;
 
 use crate::{Command, Protocol, find, view::too_large};
 
-/// Largest encoded program. It fits into one frame between nodes.
-const PROGRAM_BYTES_MAX: usize = 7 * 1024 * 1024;
 /// Most bytes that the encoding adds to a byte string or a list.
 const FIELD_BYTES: usize = 5;
 
@@ -36,6 +39,8 @@ pub struct Program {
     pub is_atomic: bool,
     /// Keys with the revisions that they must still have; 0 for a key that must not exist.
     pub watched: Vec<(Bytes, u64)>,
+    /// Watched keys that must not have existed in between either.
+    pub absent: Vec<AbsentKeys>,
     /// The protocol of the replies.
     pub protocol: Protocol,
     /// The scripts that the commands name.
@@ -78,6 +83,41 @@ pub struct Context<'a> {
     pub pages_all: bool,
     /// The remaining time of a lease. It is called only if a command's result depends on it.
     pub lease_left_ms: &'a dyn Fn(LeaseId) -> Option<u64>,
+    /// The limits of this run.
+    pub limits: ProgramLimits,
+    /// The source of the replies to `TIME`. Without it, the time is `wall_ms`.
+    pub time: Option<&'a dyn TimeSource>,
+}
+
+/// The driver's wall clock for `TIME`. Only replies and scripts see its readings.
+pub trait TimeSource: std::fmt::Debug + Send + Sync {
+    /// Microseconds since the Unix epoch. Readings differ from each other, since scripts use them as names.
+    fn unique_us(&self) -> u64;
+}
+
+/// The limits of one run of a program.
+#[derive(Clone, Copy, Debug)]
+pub struct ProgramLimits {
+    /// Most work, in estimated microseconds.
+    pub work_us: u64,
+    /// Whether the program runs again with more time if it exceeds `work_us`, or if a script is stopped.
+    pub is_trial: bool,
+    /// Most changes of keys and pages.
+    pub changes: usize,
+    /// Largest encoded size of the changes.
+    pub entry_bytes: usize,
+}
+
+impl ProgramLimits {
+    /// The limits of a final run with this much work, and the largest entry.
+    pub const fn with_work_us(work_us: u64) -> ProgramLimits {
+        ProgramLimits {
+            work_us,
+            is_trial: false,
+            changes: PROGRAM_CHANGES_MAX,
+            entry_bytes: PROGRAM_BYTES_MAX,
+        }
+    }
 }
 
 /// The outcome of running a program.
@@ -87,6 +127,10 @@ pub struct ProgramOutcome {
     pub result: Result<ProgramResult, Problem>,
     /// The changes. A program that only reads has changes if it met a due key.
     pub changes: Vec<Change>,
+    /// Keys that the program created and deleted again. They are not among the changes.
+    pub transient_keys: Vec<Bytes>,
+    /// Whether the program was refused only because the run was a [trial](ProgramLimits::is_trial).
+    pub needs_more_time: bool,
     /// The estimated CPU time in microseconds, with that of scripts.
     pub work: u64,
     /// Size of the rewritten collections that would have pages with `collections = paged`.
@@ -129,7 +173,11 @@ impl Program {
             self.rights.iter().flat_map(|rights| [&rights.read, &rights.write, &rights.publish]).flatten();
         let ranges =
             ranges.map(|range| range.start.len() + range.end.as_ref().map_or(0, Vec::len) + FIELD_BYTES);
-        let fields = arguments.chain(watched).chain(scripts).chain(ranges);
+        let fields = arguments
+            .chain(watched)
+            .chain(self.absent.iter().map(prost::Message::encoded_len))
+            .chain(scripts)
+            .chain(ranges);
         fields.map(|bytes| bytes + FIELD_BYTES).sum::<usize>() + self.commands.len() * FIELD_BYTES
     }
 

@@ -6,13 +6,9 @@ use super::Program;
 use crate::{
     Answer, Command, Failure, Protocol, Reply, View, find,
     number::whole,
-    view::{Caller, Fault, Savepoint, too_large},
+    view::{Caller, Fault, Savepoint},
     why_refused,
 };
-
-/// Work in microseconds after which a transaction starts no further script. A script's own time is known only at its
-/// end.
-const WORK_BEFORE_SCRIPT_MAX: u64 = 100_000;
 
 const NOT_IN_SCRIPT: Failure = Failure::known("ERR This Redis command is not allowed from script");
 
@@ -95,11 +91,6 @@ pub(super) fn eval(
         |script: &&Script| if is_hash { script.sha.eq_ignore_ascii_case(name) } else { script.text == name };
     let script = program.scripts.iter().find(is_named);
     let script = script.ok_or(Failure::known("NOSCRIPT No matching script. Please use EVAL."))?;
-    if view.work() > WORK_BEFORE_SCRIPT_MAX {
-        let limit_ms = WORK_BEFORE_SCRIPT_MAX / 1_000;
-        let message = format!("the work before a script exceeds the limit of an estimated {limit_ms} ms");
-        return Err(view.refuse(too_large(message)));
-    }
     view.caller = Caller::Script;
     let call = ScriptCall { script, keys, arguments: rest, seed: view.random(), protocol: program.protocol };
     let outcome = engine.run(call, &mut |called, protocol| {
@@ -108,7 +99,7 @@ pub(super) fn eval(
             .unwrap_or_else(Reply::from);
         view.charge_bytes(reply.bytes()).map(|()| reply).map_err(Stopped)
     });
-    let answer = outcome.map_err(|Stopped(failure)| view.fail(Fault::Stopped(failure)));
+    let answer = outcome.map_err(|Stopped(failure)| view.fail_unless_trial(Fault::Stopped(failure)));
     view.charge(engine.take_work()).and(answer)
 }
 

@@ -22,7 +22,8 @@ impl Command {
 
 /// `TIME`
 fn time(view: &mut View<'_>, _: &[Bytes]) -> Answer {
-    let parts = [view.now_ms() / 1_000, view.now_ms() % 1_000 * 1_000];
+    let time_us = view.time_us();
+    let parts = [time_us / 1_000_000, time_us % 1_000_000];
     Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).into()))
 }
 

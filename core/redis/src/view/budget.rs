@@ -1,4 +1,4 @@
-//! Limits on the work of one program. A node handles nothing else while a program runs.
+//! Limits on the work of one program.
 //!
 //! Work is estimated from rows, items and bytes, so that the same program always meets the same limit.
 
@@ -9,12 +9,19 @@ use types::Problem;
 use super::View;
 use crate::{Failure, Fallback, glob};
 
-/// Most work of a program, in estimated microseconds. It is below the shortest election timeout.
-const WORK_MAX: u64 = 250_000;
+/// Most work of one command other than a script, in estimated microseconds. It bounds the command's memory.
+const COMMAND_WORK_MAX: u64 = 1_000_000;
+/// Most memory for the keys and pages of a program, in bytes, and the work between two checks of it.
+const VIEW_BYTES_MAX: usize = 512 * 1024 * 1024;
+const VIEW_CHECK_EVERY_NS: u64 = 100_000_000;
+/// Memory for a key or page besides its bytes.
+const SLOT_BYTES: usize = 400;
 /// Most bytes of values and pages that a program reads.
 const READ_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Most bytes of channels and messages that a program publishes.
 const PUBLISHED_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Size that a shorter message counts with.
+const MESSAGE_BYTES_MIN: usize = 16;
 /// Estimated time to handle one member of a collection.
 const ITEM_NS: u64 = 125;
 /// Estimated time to apply the change of one row: to the pending rows, and later to the store.
@@ -31,6 +38,8 @@ pub(crate) enum Fault {
     Refused(Problem),
     /// A script was stopped.
     Stopped(Failure),
+    /// The program needs more time than its trial has.
+    TrialEnded,
 }
 
 impl Fault {
@@ -40,6 +49,7 @@ impl Fault {
             Fault::Store(error) => Failure::new(format!("ERR quorate: {error}")),
             Fault::Refused(problem) => problem.into(),
             Fault::Stopped(failure) => failure.clone(),
+            Fault::TrialEnded => Failure::known("ERR quorate: the command needs more time"),
         }
     }
 }
@@ -47,6 +57,10 @@ impl Fault {
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     work_ns: u64,
+    /// The work before the running command, in microseconds.
+    pub command_began: Option<u64>,
+    /// The work at the last check of the memory.
+    checked_ns: u64,
     read_bytes: u64,
     published_bytes: usize,
     /// An upper bound of the size of the changes, with the values that they move to the history.
@@ -99,7 +113,7 @@ impl View<'_> {
 
     /// Adds a message to publish after the commit.
     pub(crate) fn publish(&mut self, channel: &Bytes, message: &Bytes) -> Result<(), Failure> {
-        self.budget.published_bytes += channel.len() + message.len();
+        self.budget.published_bytes += (channel.len() + message.len()).max(MESSAGE_BYTES_MIN);
         if self.budget.published_bytes > PUBLISHED_BYTES_MAX {
             self.refuse(too_large(format!(
                 "the messages have more than {PUBLISHED_BYTES_MAX} bytes together"
@@ -113,9 +127,29 @@ impl View<'_> {
     pub(crate) fn spend(&mut self, work_ns: u64) {
         self.budget.work_ns = self.budget.work_ns.saturating_add(work_ns);
         // Commands on a snapshot run outside the node's event loop.
-        if self.work() > WORK_MAX && self.context.is_some() && self.budget.fault.is_none() {
-            let limit_ms = WORK_MAX / 1_000;
-            self.refuse(too_large(format!("the work exceeds the limit of an estimated {limit_ms} ms")));
+        let Some(context) = self.context.as_ref().filter(|_| self.budget.fault.is_none()) else { return };
+        let (work, program_max) = (self.work(), context.limits.work_us);
+        let exceeds = |limit_us: u64, of: &str| {
+            too_large(format!("the work exceeds the limit of an estimated {} ms for {of}", limit_us / 1_000))
+        };
+        if self.budget.command_began.is_some_and(|began| work - began > COMMAND_WORK_MAX) {
+            self.refuse(exceeds(COMMAND_WORK_MAX, "one command"));
+        } else if work > program_max {
+            self.fail_unless_trial(Fault::Refused(exceeds(program_max, "commands that run together")));
+        } else if self.budget.work_ns - self.budget.checked_ns > VIEW_CHECK_EVERY_NS {
+            self.check_memory();
+        }
+    }
+
+    #[cold]
+    fn check_memory(&mut self) {
+        self.budget.checked_ns = self.budget.work_ns;
+        let keys = self.keys.iter().map(|(key, slot)| key.len() + slot.new_bytes());
+        let pages = self.pages.values().map(|slot| slot.now.as_ref().map_or(0, Bytes::len));
+        if keys.chain(pages).map(|bytes| SLOT_BYTES + bytes).sum::<usize>() > VIEW_BYTES_MAX {
+            self.refuse(too_large(format!(
+                "the keys and pages need more than {VIEW_BYTES_MAX} bytes of memory"
+            )));
         }
     }
 
@@ -130,6 +164,12 @@ impl View<'_> {
     /// Records a fault unless there is an earlier one, and returns the error of the first.
     pub(crate) fn fail(&mut self, fault: Fault) -> Failure {
         self.budget.fault.get_or_insert(fault).failure()
+    }
+
+    /// Records a fault that more time may avoid.
+    pub(crate) fn fail_unless_trial(&mut self, fault: Fault) -> Failure {
+        let is_trial = self.context.is_some_and(|context| context.limits.is_trial);
+        self.fail(if is_trial { Fault::TrialEnded } else { fault })
     }
 
     /// Records that a limit is exceeded.

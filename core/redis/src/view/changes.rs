@@ -4,16 +4,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use keyspace::program::{Change, KeyRecord, Splice};
-use types::{
-    Problem,
-    limits::{PROGRAM_CHANGES_MAX, TXN_SUPERSEDED_BYTES_MAX},
-};
+use types::{Problem, limits::TXN_SUPERSEDED_BYTES_MAX};
 
 use super::{Expiry, View, keys::KeySlot, pages::WHOLE_BYTES_MAX, too_large};
-use crate::Value;
+use crate::{ProgramLimits, Value};
 
-/// Largest encoded size of a program's changes. The pages of the largest whole collection fit.
-pub const ENTRY_BYTES_MAX: usize = 5 * 1024 * 1024;
 /// Most bytes that the encoding adds to a key with its value, or to the inserted bytes of a splice.
 const FRAMING_BYTES: usize = 16;
 /// Most bytes of an encoded number.
@@ -25,7 +20,7 @@ const BLOCK_BYTES: usize = FRAMING_BYTES;
 
 impl View<'_> {
     /// The changes of the commands so far, unless they exceed the limits of an entry.
-    pub(crate) fn changes(&self) -> Result<Vec<Change>, Problem> {
+    pub(crate) fn changes(&self, limits: ProgramLimits) -> Result<Vec<Change>, Problem> {
         let changed = || self.keys.iter().filter(|(_, slot)| slot.changed);
         let mut changes: Vec<Change> =
             changed().filter_map(|(key, slot)| self.key_change(key, slot)).collect();
@@ -47,8 +42,8 @@ impl View<'_> {
         }
         let replaced_bytes: u64 = changed().filter_map(|(_, slot)| Some(slot.stored?.value_bytes)).sum();
         for (amount, limit, unit) in [
-            (changes.len(), PROGRAM_CHANGES_MAX, "keys and pages"),
-            (changes.iter().map(encoded_bytes).sum(), ENTRY_BYTES_MAX, "new bytes"),
+            (changes.len(), limits.changes, "keys and pages"),
+            (changes.iter().map(encoded_bytes).sum(), limits.entry_bytes, "new bytes"),
             (replaced_bytes as usize, TXN_SUPERSEDED_BYTES_MAX as usize, "bytes of previous values"),
         ] {
             if amount > limit {
@@ -69,6 +64,12 @@ impl View<'_> {
         self.keys.values().filter_map(size).sum()
     }
 
+    /// The keys that the commands have created and deleted again.
+    pub(crate) fn transient_keys(&self) -> Vec<Bytes> {
+        let is_transient = |slot: &KeySlot| slot.was_set && slot.now.is_none() && !slot.existed();
+        self.keys.iter().filter(|(_, slot)| is_transient(slot)).map(|(key, _)| key.clone()).collect()
+    }
+
     fn key_change(&self, key: &Bytes, slot: &KeySlot) -> Option<Change> {
         let key = key.clone();
         let Some(state) = &slot.now else { return slot.existed().then_some(Change::Delete { key }) };
@@ -82,7 +83,7 @@ impl View<'_> {
 }
 
 /// An upper bound of a change's size in the log.
-fn encoded_bytes(change: &Change) -> usize {
+pub fn encoded_bytes(change: &Change) -> usize {
     let (numbers, bytes) = match change {
         Change::Put { key, value, lease, record } => {
             let numbers =

@@ -38,7 +38,9 @@ impl View<'_> {
     /// Runs a function within the command that began at `outer`. The function changes nothing if it fails.
     pub(crate) fn attempt(&mut self, outer: Savepoint, run: Run, arguments: &[Bytes]) -> Answer {
         let start = self.savepoint();
+        self.budget.command_began = Some(self.work());
         let answer = run(self, arguments);
+        self.budget.command_began = None;
         let answer = self.check().and(answer);
         if answer.is_err() {
             self.roll_back(start);

@@ -53,6 +53,8 @@ pub(super) struct KeySlot {
     /// Whether the key was changed, and whether more than its expiry was.
     pub changed: bool,
     pub value_changed: bool,
+    /// Whether a command has given the key a value, even if a later command deleted it.
+    pub was_set: bool,
     /// The journal's epoch at the last change.
     pub epoch: u64,
 }
@@ -70,7 +72,7 @@ impl KeySlot {
     }
 
     /// Size of the value that the commands have written so far.
-    fn new_bytes(&self) -> usize {
+    pub fn new_bytes(&self) -> usize {
         let value = self.now.as_ref().and_then(|state| state.value.as_ref());
         value.filter(|_| self.value_changed).map_or(0, Value::stored_bytes)
     }
@@ -147,6 +149,7 @@ impl<'a> View<'a> {
         let is_gone = value.is_empty() || expiry == Expiry::In(0);
         slot.now = (!is_gone).then_some(KeyState { value: Some(value), collection, expiry });
         slot.value_changed = true;
+        slot.was_set |= !is_gone;
     }
 
     /// Sets the value of a key, and keeps its expiry.

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use keyspace::program::PageId;
 
 pub(crate) use budget::{Fault, too_large};
-pub use changes::ENTRY_BYTES_MAX;
+pub use changes::encoded_bytes;
 pub use expiry::{Expiry, reported_ms};
 pub(crate) use journal::Savepoint;
 pub use snapshot::{Changes, KeySnapshot};
@@ -73,6 +73,12 @@ impl<'a> View<'a> {
     /// Wall-clock time in milliseconds since the Unix epoch. It is constant during a program.
     pub(crate) fn now_ms(&self) -> u64 {
         self.now_ms
+    }
+
+    /// The reply to `TIME`, in microseconds since the Unix epoch.
+    pub(crate) fn time_us(&self) -> u64 {
+        let source = self.context.and_then(|context| context.time);
+        source.map_or(self.now_ms.saturating_mul(1_000), |source| source.unique_us())
     }
 
     /// The protocol in which the caller reads the reply.

@@ -1,6 +1,6 @@
 //! The largest commands that run, and the rollback of larger ones.
 
-use redis::KEYS_MAX;
+use redis::{KEYS_MAX, ProgramLimits};
 use types::limits::VALUE_BYTES_MAX;
 
 use crate::shard::{Shard, pipeline, repeated, transaction};
@@ -21,7 +21,7 @@ fn a_command_beyond_a_limit_has_no_effect() {
     for command in [
         format!("mset b 1 c {value}v"),
         format!("mset b 1 {} 1", "k".repeat(5_000)),
-        repeated("mset", 4, |n| format!("{n} {value}")),
+        repeated("mset", 6, |n| format!("{n} {value}")),
         repeated("mget", 100, |_| "a".into()),
         repeated("blpop", 1_026, |n| n.to_string()),
         "del a ".into(),
@@ -50,4 +50,16 @@ fn a_pipeline_is_split_into_entries() {
         program.commands.drain(..replies.len());
     }
     assert_eq!(shard.send("get n; dbsize"), "24 :2");
+}
+
+#[test]
+fn a_trial_leaves_longer_work_for_another_run() {
+    let mut shard = Shard::new();
+    shard.limits = ProgramLimits { is_trial: true, ..ProgramLimits::with_work_us(100) };
+    let long = repeated("mset", 100, |n| format!("{n} v"));
+    for program in [pipeline(&long), transaction(format!("incr n; {long}"))] {
+        let outcome = shard.read(|context| redis::run(&program, context, None)).unwrap();
+        assert!(outcome.needs_more_time && outcome.changes.is_empty());
+    }
+    assert_eq!(shard.send(format!("incr n; {long}; incr n")), ":1");
 }

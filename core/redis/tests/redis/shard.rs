@@ -7,7 +7,7 @@ use keyspace::{
     program::{Change, ProgramEntry},
 };
 use redis::{
-    Context, ENTRY_BYTES_MAX, Failure, Program, ProgramResult, Protocol, Reply, Script, ScriptCall,
+    Context, Failure, Program, ProgramLimits, ProgramResult, Protocol, Reply, Script, ScriptCall,
     ScriptCommands, ScriptContext, Scripts, Stopped,
 };
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
@@ -86,6 +86,7 @@ pub fn script(text: impl AsRef<[u8]>) -> Program {
 pub struct Shard {
     rows: Pending,
     pub shards: u32,
+    pub limits: ProgramLimits,
     pub cluster_version: u32,
     pub wall_ms: u64,
     pub clock_ms: u64,
@@ -102,6 +103,7 @@ impl Shard {
         Shard {
             rows,
             shards: 1,
+            limits: ProgramLimits::with_work_us(250_000),
             cluster_version: versions::NEWEST,
             wall_ms: 1_000_000,
             clock_ms: 0,
@@ -126,6 +128,8 @@ impl Shard {
             seed: 7,
             pages_all,
             lease_left_ms,
+            limits: self.limits,
+            time: None,
         })
     }
 
@@ -153,7 +157,7 @@ impl Shard {
                 ProgramEntry { index: self.next_index(), changes: self.changes.clone(), origin: None };
             let outcome = self.apply(&Command::Program(entry));
             assert!(matches!(outcome, Outcome::Txn(TxnOutcome::Done { .. })), "{outcome:?}");
-            assert!(self.entry_bytes <= ENTRY_BYTES_MAX);
+            assert!(self.entry_bytes <= self.limits.entry_bytes);
         }
         execution.result.map(|result| ProgramResult::decode(result.encode().into()).unwrap())
     }

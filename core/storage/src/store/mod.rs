@@ -16,6 +16,7 @@ mod access;
 mod beside;
 mod checkpoint;
 pub(crate) mod engine;
+mod fork;
 pub(crate) mod format;
 mod history;
 mod install;

@@ -342,6 +342,10 @@ catalogue! {
     PutKeepsPages,
     /// A script that is stopped keeps its earlier writes.
     StoppedScriptCommits,
+    /// A node that leads again proposes the changes that a long program computed in an earlier term.
+    LongProgramSurvivesTerm,
+    /// Writes of other APIs enter the log while a long program runs, and the program overwrites them.
+    WritesPassLongProgram,
 }
 
 thread_local! {

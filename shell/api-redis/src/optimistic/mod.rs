@@ -12,7 +12,7 @@ use bytes::Bytes;
 use gateway::unexpected;
 use keyspace::{Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, ReplyBody};
-use redis::{Changes, Fallback, KeyRead, KeySnapshot, ParsedCommand, refused, unchanged};
+use redis::{Changes, Fallback, KeyRead, KeySnapshot, ParsedCommand, Protocol, refused, unchanged};
 use tokio::time::{Instant, timeout_at};
 use types::{ErrorCode, LeaseId, Problem, Receipt, SessionToken};
 
@@ -20,7 +20,7 @@ pub(super) use expiry::Expiries;
 
 use super::{
     RedisApi,
-    api::{TIME_LIMIT, scope},
+    api::{KeyspaceSession, TIME_LIMIT, scope},
     batch::{CommandResults, concerns_one, failed},
     preload::{Read, run_on},
     transaction::WatchedKeys,
@@ -80,7 +80,8 @@ impl RedisApi {
         turns: Turns,
         tries: usize,
     ) -> Result<CommandResults, Problem> {
-        let done = self.run_together(keyspace, commands, &WatchedKeys::new(), session, turns, tries).await?;
+        let done =
+            self.run_together(keyspace, commands, &WatchedKeys::default(), session, turns, tries).await?;
         Ok(done.expect("nothing is watched that could have changed"))
     }
 
@@ -95,7 +96,7 @@ impl RedisApi {
         tries: usize,
     ) -> Result<Option<CommandResults>, Problem> {
         let deadline = Instant::now() + TIME_LIMIT;
-        let mut keys: BTreeMap<&Bytes, bool> = watched.keys().map(|key| (key, false)).collect();
+        let mut keys: BTreeMap<&Bytes, bool> = watched.revisions.keys().map(|key| (key, false)).collect();
         for parsed in commands.iter().filter(|parsed| parsed.command.reads(&parsed.arguments)) {
             for key in parsed.keys() {
                 *keys.entry(key).or_default() |= parsed.command.reads_values;
@@ -116,8 +117,15 @@ impl RedisApi {
             else {
                 continue;
             };
-            if watched.iter().any(|(key, revision)| view.revision(key) != *revision) {
+            if watched.revisions.iter().any(|(key, revision)| view.revision(key) != *revision) {
                 return Ok(None);
+            }
+            // Only a program finds a key that was created and deleted again.
+            if !watched.absent.is_empty() && self.setup(keyspace).has_programs() {
+                let session = KeyspaceSession { keyspace, token: session };
+                if self.run_transaction(session, Protocol::Two, &[], watched).await?.is_none() {
+                    return Ok(None);
+                }
             }
             let replies = run_on(&mut view, commands)?;
             let changes = view.into_changes();

@@ -20,8 +20,11 @@ const GAUGES: [Definition; 4] = [
     ("redis_waiters", "Blocked clients of all nodes, on the leader", |status| status.waiters),
 ];
 
-const COUNTERS: [Definition; 5] = [
+const COUNTERS: [Definition; 6] = [
     ("redis_programs", "Programs that this node ran as the leader", |status| status.programs),
+    ("redis_long_programs", "Programs for which the writes of their shard waited", |status| {
+        status.long_programs
+    }),
     ("redis_scripts", "Scripts that this node ran", |status| status.scripts),
     ("redis_scripts_stopped", "Scripts that were stopped without effect", |status| status.scripts_stopped),
     ("redis_expired_keys", "Due keys that this node found as the leader", |status| status.expired_keys),

@@ -5,12 +5,13 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use node::TimeSource;
 use types::Now;
 
 /// The process's clocks. Monotonic time counts from the creation of this value.
@@ -45,6 +46,8 @@ pub(crate) struct AgreedClock {
     clock: Clock,
     /// The node's wall time minus its monotonic time, in its last round.
     origin_ms: Arc<AtomicU64>,
+    /// The last reading in microseconds.
+    last_us: Arc<Mutex<u64>>,
 }
 
 impl AgreedClock {
@@ -52,7 +55,7 @@ impl AgreedClock {
     const DIFFERENCE_MS_MIN: u64 = 1_000;
 
     pub(crate) fn new(clock: Clock) -> AgreedClock {
-        let agreed = AgreedClock { clock, origin_ms: Arc::default() };
+        let agreed = AgreedClock { clock, origin_ms: Arc::default(), last_us: Arc::default() };
         agreed.set(clock.now());
         agreed
     }
@@ -65,6 +68,20 @@ impl AgreedClock {
         let own = self.clock.now();
         let agreed_ms = self.origin_ms.load(Ordering::Relaxed).wrapping_add(own.mono_ms);
         if agreed_ms.abs_diff(own.wall_ms) < Self::DIFFERENCE_MS_MIN { own.wall_ms } else { agreed_ms }
+    }
+}
+
+impl TimeSource for AgreedClock {
+    /// Readings rise, unless the wall clock is set back by a second or more.
+    fn unique_us(&self) -> u64 {
+        const DIFFERENCE_US_MIN: u64 = AgreedClock::DIFFERENCE_MS_MIN * 1_000;
+        let mut last_us = self.last_us.lock().unwrap_or_else(PoisonError::into_inner);
+        let own_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+        let agreed_us = self.wall_ms().saturating_mul(1_000);
+        let now_us = if own_us.abs_diff(agreed_us) < DIFFERENCE_US_MIN { own_us } else { agreed_us };
+        let is_taken = last_us.checked_sub(now_us).is_some_and(|ahead_us| ahead_us < DIFFERENCE_US_MIN);
+        *last_us = if is_taken { last_us.saturating_add(1) } else { now_us };
+        *last_us
     }
 }
 

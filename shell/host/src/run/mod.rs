@@ -1,4 +1,4 @@
-//! A running node: threads of its own (node, log, store, blocks, lanes), and its peers on tokio.
+//! A running node: threads of its own (node, log, store, blocks, lanes, long jobs), and its peers on tokio.
 //!
 //! The channels to the log and store threads have no limit of their own, since the node's limits bound their
 //! content. Batches wait for one sync. They contain at most the entries that groups have proposed and not applied
@@ -10,6 +10,7 @@ mod clock;
 mod degradation;
 mod event_log;
 mod inbox;
+mod job_threads;
 mod lanes;
 mod leadership;
 mod link;

@@ -21,6 +21,7 @@ use super::{
     degradation::Degradation,
     event_log::log_event,
     inbox::{ClientRequest, Inbox, NodeMessage},
+    job_threads::JobQueues,
     lanes::LaneThreads,
     leadership::Leadership,
     log_thread::LogJob,
@@ -63,6 +64,7 @@ pub(crate) struct Parts {
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) log: mpsc::Sender<LogJob>,
     pub(crate) store: mpsc::Sender<StoreJob>,
+    pub(crate) jobs: JobQueues,
     /// `None` in a single-node cluster.
     pub(crate) peers: Option<PeerHandle>,
     /// `None` in a single-node cluster.
@@ -313,6 +315,7 @@ impl Rounds {
                 Output::Install(job) => drop(self.parts.store.send(StoreJob::Install(job))),
                 Output::Reclaim(job) => drop(self.parts.store.send(StoreJob::Reclaim(job))),
                 Output::Shrink(job) => drop(self.parts.store.send(StoreJob::Shrink(job))),
+                Output::LongJob(job) => self.parts.jobs.push(job),
                 Output::Reply { token, result } => {
                     let reply = self.waiting.remove(&token).expect("a client is answered once");
                     match (self.sharers.remove(&token), &result) {

@@ -13,8 +13,8 @@ use types::{ClusterId, NodeId};
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use super::{
-    Clock, Members, NodeLink, NodeView, block_thread, clock::AgreedClock, inbox::Inbox, lanes, log_thread,
-    node_thread, rounds, stop, store_thread,
+    Clock, Members, NodeLink, NodeView, block_thread, clock::AgreedClock, inbox::Inbox,
+    job_threads::JobQueues, lanes, log_thread, node_thread, rounds, stop, store_thread,
 };
 use crate::{
     liveness::Liveness,
@@ -86,7 +86,7 @@ pub struct Host {
 impl Host {
     /// Starts the node. It needs a tokio runtime with time and I/O enabled.
     pub fn start(recovered: RecoveredNode, options: HostOptions, metrics: Arc<Metrics>) -> Host {
-        let RecoveredNode { node, wal, roster, files, clock } = recovered;
+        let RecoveredNode { mut node, wal, roster, files, clock } = recovered;
         let inbox = Arc::new(Inbox::new(options.pending_requests_max, metrics.clone()));
         let disks = {
             let inbox = inbox.clone();
@@ -118,6 +118,8 @@ impl Host {
             liveness: liveness.clone(),
             clock: AgreedClock::new(clock),
         };
+        node.set_time_source(Arc::new(view.clock.clone()));
+        let (jobs, job_threads) = JobQueues::start(&inbox);
         let link = NodeLink::new(inbox.clone(), clock, view.clone(), metrics.clone());
         let runner = node_thread::Runner::new(link.shared().clone(), inbox.clone(), peers.clone());
         let (log, log_thread) = log_thread::start(log_thread::LogThread {
@@ -135,6 +137,7 @@ impl Host {
             inbox: inbox.clone(),
             log,
             store,
+            jobs,
             peers: peers.clone(),
             blocks,
             topology,
@@ -151,7 +154,11 @@ impl Host {
         let mut tasks = JoinSet::new();
         tasks.spawn(members.clone().follow(link.view().clone()));
         tasks.spawn(members.clone().catch_up(link.clone()));
-        let threads = [node_thread, log_thread, store_thread].into_iter().chain(block_thread).collect();
+        let threads = [node_thread, log_thread, store_thread]
+            .into_iter()
+            .chain(block_thread)
+            .chain(job_threads)
+            .collect();
         Host { link, members, transport, inbox, threads, _tasks: tasks }
     }
 

@@ -79,6 +79,11 @@ impl NodeView {
         self.clock.wall_ms()
     }
 
+    /// The same clock in microseconds. Each reading differs from the others, and from those of Redis programs.
+    pub fn unique_wall_us(&self) -> u64 {
+        node::TimeSource::unique_us(&self.clock)
+    }
+
     /// The degraded replicas of this node.
     pub fn degradation(&self) -> &Degradation {
         &self.degradation

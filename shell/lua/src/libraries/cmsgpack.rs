@@ -51,6 +51,7 @@ struct Packer<'a> {
 impl Packer<'_> {
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
         self.vm.charge_value()?;
+        self.vm.check_buffer(self.out.len())?;
         match *value {
             Value::Boolean(value) => self.out.push(if value { TRUE } else { FALSE }),
             Value::Integer(number @ -32..128) => self.out.push(number as u8),

@@ -118,6 +118,7 @@ fn pack(vm: Vm<'_>, arguments: &Arguments<'_>) -> Result<Value> {
     let text = arguments.bytes(1)?;
     let (mut format, mut out, mut position) = (Format::new(arguments, &text), Vec::new(), 1);
     while let Some(Field { kind, start, size }) = format.field(out.len())? {
+        vm.check_buffer(start)?;
         out.resize(start, 0);
         position += usize::from(kind != Kind::Padding);
         match kind {

@@ -1,9 +1,9 @@
 //! Each way to spend time or memory ends at a limit.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lua::{Engine, Limits};
-use redis::{Failure, Scripts, Stopped};
+use redis::{Failure, Reply, Scripts, Stopped};
 
 use crate::{LIMITS, assert_all_contain, run, run_with};
 
@@ -38,15 +38,30 @@ fn cpu_time_is_limited_and_reported() {
     let mut engine =
         Engine::new(Limits { instructions: u64::MAX, cpu_time: Some(Duration::from_millis(10)), ..LIMITS });
     let reply = run(&mut engine, "local s = ('a'):rep(2^20) while true do local same = s < s end");
-    assert!(reply.contains("10 ms of CPU time") || reply.contains("20 ms on a busy node"), "{reply}");
+    assert!(reply.contains("10 ms of CPU time"), "{reply}");
     assert!(engine.take_work() >= 10_000);
     assert_eq!(engine.take_work(), 0);
 }
 
 #[test]
+fn time_without_a_processor_does_not_count() {
+    let mut engine = Engine::new(Limits::with_cpu_ms(100));
+    let result = run_with(&mut engine, "for _ = 1, 3 do redis.call('a') end return 1", &[], &mut |_, _| {
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_millis(10) {}
+        std::thread::sleep(Duration::from_millis(100));
+        Ok(Reply::Null)
+    });
+    assert_eq!(result, Ok(Reply::Int(1)));
+}
+
+#[test]
 fn frequent_collections_and_coroutine_switches_do_not_postpone_the_checks() {
-    let limits =
-        Limits { instructions: 100_000, cpu_time: Some(Duration::from_secs(100)), ..Limits::default() };
+    let limits = Limits {
+        instructions: 100_000,
+        cpu_time: Some(Duration::from_secs(100)),
+        ..Limits::with_cpu_ms(100)
+    };
     let scripts = [
         "local s = ('x'):rep(2e5) for i = 1, 1e5 do local longer = s .. i end",
         "local step = coroutine.wrap(function() while true do coroutine.yield() end end) for i = 1, 1e5 do step() end",
@@ -56,8 +71,11 @@ fn frequent_collections_and_coroutine_switches_do_not_postpone_the_checks() {
 
 #[test]
 fn instructions_on_huge_strings_do_not_outlast_the_time_limit() {
-    let limits =
-        Limits { instructions: u64::MAX, cpu_time: Some(Duration::from_millis(10)), ..Limits::default() };
+    let limits = Limits {
+        instructions: u64::MAX,
+        cpu_time: Some(Duration::from_millis(10)),
+        ..Limits::with_cpu_ms(100)
+    };
     // Lua compares zeros one by one. The string has 8 MiB after fewer instructions than the hook's longest period.
     let grow = format!("local s = ('\\0'):rep(2^11) for _ = 1, 3 do s = s{} end", " .. s".repeat(15));
     let compare = "if s < s then end ".repeat(100);
@@ -88,6 +106,9 @@ fn memory_is_limited_and_garbage_is_collected() {
         "pcall(string.rep, 'ab', 2^62)",
         "pcall(cjson.decode, '[' .. ('[],'):rep(1e5) .. '1]')",
         "local s = ('a'):rep(1e4) s:gsub('.', s)",
+        "local t = {} t[1], t[2] = t, t return t",
+        "local s, t = ('a'):rep(1e5), {} for i = 1, 99 do t[i] = s end redis.pcall('echo', unpack(t))",
+        "local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)",
     ];
     assert_all_contain(limits, "bytes of memory", &scripts);
     assert_all_contain(

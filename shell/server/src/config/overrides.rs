@@ -49,6 +49,8 @@ pub struct LimitsConfig {
     pub stream_share_percent: Option<u64>,
     /// See [`Limits::move_bytes_per_s`].
     pub move_bytes_per_s: Option<u64>,
+    /// See [`Limits::script_cpu_ms`].
+    pub script_cpu_ms: Option<u64>,
     /// Minimum free memory, in bytes. If less memory is free, requests are rejected with `OVERLOADED`. The node
     /// checks both the machine's free memory and the memory that remains under the process's cgroup limit. A value
     /// of 0 disables the check.
@@ -79,6 +81,8 @@ impl LimitsConfig {
             watchers_max: self.watchers_max.unwrap_or(default.watchers_max),
             stream_share_percent: self.stream_share_percent.unwrap_or(default.stream_share_percent),
             move_bytes_per_s: self.move_bytes_per_s.unwrap_or(default.move_bytes_per_s),
+            script_cpu_ms: self.script_cpu_ms.unwrap_or(default.script_cpu_ms),
+            loop_changes_max: default.loop_changes_max,
             leases_per_poll: default.leases_per_poll,
             snapshot_chunk_bytes: default.snapshot_chunk_bytes,
             handoff_bytes_max: default.handoff_bytes_max,
@@ -119,6 +123,9 @@ impl LimitsConfig {
         }
         if limits.move_bytes_per_s < MOVE_BYTES_PER_S_MIN {
             return Err(value("limits.move_bytes_per_s", format!("must be at least {MOVE_BYTES_PER_S_MIN}")));
+        }
+        if !(100..=30_000).contains(&limits.script_cpu_ms) {
+            return Err(value("limits.script_cpu_ms", "must be from 100 to 30000".to_owned()));
         }
         let positive = [
             ("limits.log_cache_bytes_max", limits.log_cache_bytes_max),

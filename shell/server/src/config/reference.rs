@@ -160,6 +160,7 @@ fn limits() -> LimitsConfig {
         watchers_max,
         stream_share_percent,
         move_bytes_per_s,
+        script_cpu_ms,
         ..
     } = Limits::default();
     LimitsConfig {
@@ -176,6 +177,7 @@ fn limits() -> LimitsConfig {
         watchers_max: Some(watchers_max),
         stream_share_percent: Some(stream_share_percent),
         move_bytes_per_s: Some(move_bytes_per_s),
+        script_cpu_ms: Some(script_cpu_ms),
         memory_reserve_bytes: Some(LimitsConfig::default().memory_reserve_bytes()),
         lanes: None,
     }

@@ -85,6 +85,7 @@ fn every_key_that_can_be_written_can_be_read() {
         watchers_max: Some(limits.watchers_max),
         stream_share_percent: Some(limits.stream_share_percent),
         move_bytes_per_s: Some(limits.move_bytes_per_s),
+        script_cpu_ms: Some(limits.script_cpu_ms),
         memory_reserve_bytes: Some(1),
         lanes: Some(1),
     };
@@ -127,6 +128,7 @@ fn mistakes_are_named_with_what_would_be_right() {
         (single("[limits]\nlanes = 65"), "limits.lanes: must be from 1 to 64"),
         (single("[timing]\nelection_ticks = 2"), "timing.election_ticks: must be more than"),
         (single("[limits]\nmove_bytes_per_s = '1KiB'"), "limits.move_bytes_per_s: must be at least 65536"),
+        (single("[limits]\nscript_cpu_ms = 0"), "limits.script_cpu_ms: must be from 100 to 30000"),
         (single("join = []"), "needs certificates"),
         (format!("join = ['a']{THREE}"), "join: \"a\" is not an address"),
         (single("discovery = { founders = 3, peer = 'a:1' }"), "discovery.peer: must contain {node}"),

@@ -73,6 +73,7 @@ const LIMITS: &[&str] = &[
     "watchers_max",
     "stream_share_percent",
     "move_bytes_per_s",
+    "script_cpu_ms",
     "memory_reserve_bytes",
     "lanes",
 ];

@@ -26,6 +26,7 @@ mod peer;
 mod ports;
 mod redis;
 mod redis_access;
+mod redis_programs;
 mod released;
 mod streams;
 mod support;

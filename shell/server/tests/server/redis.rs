@@ -171,7 +171,7 @@ async fn a_command_that_is_too_large_is_refused_by_itself() {
         [b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n".to_vec(), vec![b'x'; 5_000_000], b"\r\n".to_vec()]
             .concat();
     let said = door.said(&[&large, b"PING\r\nMULTI\r\n", &large, b"EXEC\r\nGET a\r\nQUIT\r\n"]).await;
-    let why = "-ERR quorate: not carried out: the command has 5000004 bytes of arguments; the limits are 2097152 for one, and 4194304 for all|";
+    let why = "-ERR quorate: not carried out: the command has 5000004 bytes of arguments; the limits are 2097152 for one, and 8126464 for all|";
     let aborted = "-EXECABORT Transaction discarded because of previous errors.|";
     assert_eq!(said, format!("{why}+PONG|+OK|{why}{aborted}$-1|+OK|"));
     door.node.stop().await;

@@ -339,6 +339,7 @@ fn quiet(nodes: u64) -> Plan {
         degraders: 0,
         streams: false,
         redis: false,
+        long_program_us_max: 2_000,
         keys: 1,
         think_us: 0,
         transactions: true,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use node::{Fatal, Input, Lanes, NodeEvent, Output};
+use node::{Fatal, Input, Lanes, LongJobKind, NodeEvent, Output};
 use types::{Applied, NodeId, Now, Role};
 use wire::{PeerMessage, message::RaftKind};
 
@@ -61,6 +61,7 @@ impl World {
             ProcessEvent::LogDone => self.on_log_done(node),
             ProcessEvent::LogRetry => self.watch_space(node).map(|()| self.begin_write(node)),
             ProcessEvent::JobDone => self.on_job_done(node),
+            ProcessEvent::LongJobDone => self.on_long_job_done(node),
         };
         worked.or_else(|stop| self.on_stop(node, stop))
     }
@@ -249,6 +250,12 @@ impl World {
             Output::Install(job) => self.push_job(node, StoreJob::Install(job)),
             Output::Reclaim(job) => self.push_job(node, StoreJob::Reclaim(job)),
             Output::Shrink(job) => self.push_job(node, StoreJob::Shrink(job)),
+            Output::LongJob(job) => {
+                let part = if job.kind() == LongJobKind::Program { 1 } else { 10 };
+                process.long_jobs.push(job);
+                let delay = self.dice.below(self.plan.long_program_us_max / part);
+                self.schedule(node, ProcessEvent::LongJobDone, delay);
+            }
             Output::Retain(first_needed) => {
                 process.retain(first_needed.clone())?;
                 self.hosts[node.0 as usize].durable.retain(&first_needed);
@@ -378,6 +385,12 @@ impl World {
             }
         };
         self.input(node, input)
+    }
+
+    fn on_long_job_done(&mut self, node: NodeId) -> Result<(), StopReason> {
+        let Some(process) = &mut self.hosts[node.0 as usize].process else { return Ok(()) };
+        let job = process.long_jobs.swap_remove(self.dice.below(process.long_jobs.len() as u64) as usize);
+        self.input(node, Input::LongJobDone(job.run()))
     }
 
     fn watch_space(&mut self, node: NodeId) -> Result<(), StopReason> {

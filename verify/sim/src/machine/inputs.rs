@@ -78,6 +78,7 @@ impl std::fmt::Display for InputSummary<'_> {
             Input::Space { free_bytes, log_is_full } => {
                 write!(f, "{free_bytes} bytes free, log full: {log_is_full}")
             }
+            Input::LongJobDone(_) => f.write_str("long job done"),
             Input::ShrinkDone(done) => write!(f, "state file: {:?}", done.shrunk()),
             Input::CheckpointDone(done) => write!(f, "checkpoint done: {}", done.is_some()),
             Input::ReclaimDone(done) => write!(f, "reclaimed: {}", done.is_some()),

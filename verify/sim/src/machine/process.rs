@@ -5,7 +5,7 @@ use std::{
     fmt,
 };
 
-use node::{Input, Node};
+use node::{Input, LongJob, Node};
 use storage::{
     CheckpointDone, CheckpointJob, DiskError, Files, InstallDone, InstallJob, MemFiles, ReclaimDone,
     ReclaimJob, ShrinkDone, ShrinkJob, StoreError,
@@ -27,6 +27,8 @@ pub struct Process {
     retain: Option<BTreeMap<GroupId, u64>>,
     /// Free bytes of the disk and whether the log is full, as last reported to the node.
     space_reported: Option<(u64, bool)>,
+    /// The running long jobs. They end in any order.
+    pub long_jobs: Vec<LongJob>,
     /// Whether a poll is scheduled.
     pub poll_due: bool,
 }
@@ -117,6 +119,7 @@ impl Process {
             jobs: VecDeque::new(),
             retain: None,
             space_reported: None,
+            long_jobs: Vec::new(),
             poll_due: false,
         }
     }

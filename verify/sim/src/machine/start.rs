@@ -12,8 +12,13 @@ use crate::world::{
 };
 
 /// Creates an engine that stops endless scripts soon, and reads no real clock.
-fn script_engine() -> Box<dyn redis::Scripts> {
-    Box::new(lua::Engine::new(lua::Limits { instructions: 20_000, cpu_time: None, ..lua::Limits::default() }))
+fn script_engine(cpu_ms: u64) -> Box<dyn redis::Scripts> {
+    let instructions = (100 * cpu_ms).min(20_000);
+    Box::new(lua::Engine::new(lua::Limits {
+        instructions,
+        cpu_time: None,
+        ..lua::Limits::with_cpu_ms(cpu_ms)
+    }))
 }
 
 impl World {

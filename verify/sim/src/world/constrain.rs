@@ -197,6 +197,10 @@ impl Constraints {
         plan.degraders = if wanted(Kind::Degrade) { dice.between(3, 4) } else { 0 };
         plan.streams = wanted(Kind::Streams);
         plan.redis = wanted(Kind::Redis);
+        if plan.redis && dice.chance(400) {
+            plan.long_program_us_max = dice.pick(&[50, 400]) * MS;
+            plan.limits.loop_changes_max = dice.pick(&[2, 5]) as usize;
+        }
         if plan.leaderless_clients + plan.increment_clients > 0 {
             // With so little space for missed changes, nodes that were away for a second must compare their data.
             plan.limits.handoff_bytes_max = dice.pick(&[1, 8, 1_024]) as usize * 1_024;

@@ -95,6 +95,8 @@ pub enum ProcessEvent {
     LogRetry,
     /// The store's thread finishes a job.
     JobDone,
+    /// One of the long jobs ends.
+    LongJobDone,
 }
 
 /// The end of a fault.

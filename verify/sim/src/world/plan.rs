@@ -160,6 +160,8 @@ pub struct Plan {
     pub streams: bool,
     /// Whether further clients send Redis programs. Only a scenario can demand them.
     pub redis: bool,
+    /// Longest time of a program that runs in a job. A large entry takes a tenth of it.
+    pub long_program_us_max: u64,
     /// Number of keys in a keyspace.
     pub keys: u64,
     /// Mean pause of a client between two operations, in microseconds.
@@ -302,6 +304,7 @@ impl Plan {
             degraders: 0,
             streams: false,
             redis: false,
+            long_program_us_max: 2 * MS,
             keys: dice.between(1, 6),
             think_us: dice.between(5, 40) * MS,
             clock_drift_ppm,

@@ -10,6 +10,8 @@ fn programs_on_a_wrong_state_are_caught() {
         (Planted::PendingSkipsPuts, "linearizable"),
         (Planted::PendingSurvivesTerm, "linearizable"),
         (Planted::UnchangedAnsweredEarly, "linearizable"),
+        (Planted::LongProgramSurvivesTerm, "linearizable"),
+        (Planted::WritesPassLongProgram, "linearizable"),
         (Planted::StoppedScriptCommits, "transactions_are_atomic"),
     ]);
 }

@@ -1,13 +1,16 @@
 //! The share of a node's time that programs get.
 //!
 //! Programs run in the event loop, whose driver skips the ticks that a long round has missed. Each tick therefore grants
-//! only its own length of work, and a long program is followed by as many ticks without programs. Heartbeats leave in
-//! those ticks, so many slow programs delay a heartbeat no longer than one does.
+//! only its own length of work, and more work is followed by as many ticks without programs. Heartbeats leave in those
+//! ticks, so many programs delay a heartbeat no longer than one does.
 
 use types::GroupId;
 
 use crate::api::NodeConfig;
 
+/// Most work of a program in a leader's event loop, in microseconds. A program that needs more [runs in a
+/// job](super::long).
+pub(super) const TRIAL_US_MAX: u64 = 25_000;
 /// Most work that is remembered, in microseconds. It bounds the pause after a program whose work is overestimated.
 const SPENT_US_MAX: u64 = 200_000;
 

@@ -88,7 +88,9 @@ impl Group {
 
     fn expire_keys(&mut self, context: &EngineContext<'_>, clock_ms: u64) -> Result<(), Fatal> {
         let group_id = self.id();
-        self.reach_log_end(context)?;
+        if !self.reach_log_end(context)? {
+            return Ok(());
+        }
         let (rows, after) =
             (self.programs.pending.over(context.store), self.programs.cleanup.scanned_to.as_ref());
         let due = program::due_keys(&rows, group_id, after, clock_ms, EXPIRED_KEYS_MAX)?;

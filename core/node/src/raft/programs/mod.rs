@@ -7,6 +7,8 @@
 //! | module | content |
 //! |---|---|
 //! | `run` | programs at the end of the log, and their proposal |
+//! | `long` | programs that run in a job |
+//! | `transient` | keys that existed only within a program, for `WATCH` |
 //! | `answers` | answers after an entry or a confirmation |
 //! | `reads` | programs that any replica runs on its applied rows |
 //! | `waiters`, `wake` | the queues of blocked clients, and their requests |
@@ -16,15 +18,17 @@
 mod answers;
 mod budget;
 mod expiry;
+mod long;
 #[cfg(feature = "planted")]
 mod planted;
 mod reads;
 mod run;
 mod scripts;
+mod transient;
 mod waiters;
 mod wake;
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use keyspace::{Pending, program};
 use storage::{ReadRows, Store};
@@ -33,14 +37,14 @@ use types::LogPosition;
 pub(super) use self::{
     answers::HeldAnswer, budget::WorkBudget, reads::refuse_records, scripts::ScriptEngines,
 };
-use self::{expiry::Cleanup, waiters::Waiters};
+use self::{expiry::Cleanup, long::LongProgram, transient::TransientKeys, waiters::Waiters};
 use super::{
     RaftGroups, RoutedRequest, apply::fatal, group::Group, requests::Stage, strong_reads::ConfirmedReads,
 };
 use crate::{
     api::{
         Fatal,
-        redis::{RedisOp, RedisStatus},
+        redis::{RedisOp, RedisStatus, TimeSource},
     },
     engine::EngineContext,
 };
@@ -56,6 +60,10 @@ pub(crate) struct Programs {
     pending: Pending,
     /// Index of the last entry that was too large for the pending rows. Work at the log's end waits until it is applied.
     large_index: u64,
+    long: Option<Box<LongProgram>>,
+    /// Time before which no program starts, so that the writes which waited for a long program come first.
+    resumes_ms: u64,
+    transient: TransientKeys,
     /// Confirmed programs without changes that wait for the entries which they saw.
     unchanged: Vec<ConfirmedReads>,
     pub(super) waiters: Waiters,
@@ -82,8 +90,18 @@ impl Programs {
         types::planted!(
             self.earlier_pending = ended.has_run.then_some(ended.pending).or(ended.earlier_pending)
         );
+        let long = ended.long;
+        types::planted!(let long = if types::Planted::LongProgramSurvivesTerm.is_planted() {
+            std::mem::replace(&mut self.long, long)
+        } else {
+            long
+        });
         let unchanged = ended.unchanged.into_iter().flat_map(|confirmed| confirmed.ids);
-        ended.queue.into_iter().chain(unchanged).chain(ended.waiters.into_requests())
+        long.map(|long| long.id())
+            .into_iter()
+            .chain(ended.queue)
+            .chain(unchanged)
+            .chain(ended.waiters.into_requests())
     }
 }
 
@@ -126,18 +144,23 @@ impl Group {
         self.raft.applied_index() < self.programs.large_index
     }
 
-    /// Applies the log's remaining entries to the pending rows. All of them are of this leader's term.
-    fn reach_log_end(&mut self, context: &EngineContext<'_>) -> Result<(), Fatal> {
+    /// Applies the log's remaining entries to the pending rows. All of them are of this leader's term. Returns false at a
+    /// large entry, which the store must apply first.
+    fn reach_log_end(&mut self, context: &EngineContext<'_>) -> Result<bool, Fatal> {
         let group_id = self.id();
         let mut rows = self.programs.pending.over(context.store);
         for index in rows.state(group_id).applied_index + 1..=self.raft.last_index() {
             let data = self.raft.data_at(index).expect("unapplied entries stay in memory");
+            if keyspace::changes_more_than(&rows, group_id, data, context.config.limits.loop_changes_max)? {
+                self.programs.large_index = index;
+                return Ok(false);
+            }
             types::mark!("pending_built_from_log");
             types::planted!(let data = planted::pending_entry(context, data));
             keyspace::apply(&mut rows, group_id, LogPosition { index, term: self.raft.term() }, data)
                 .map_err(|error| fatal(group_id, index, error))?;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// The counts of the status. Totals that cannot be read count as 0.
@@ -166,11 +189,15 @@ impl RaftGroups {
             return Ok(());
         }
         group.programs.pending.release(group.raft.applied_index());
-        if !group.raft.is_transferring() {
+        if !group.raft.is_transferring() && !group.programs.holds_writes() {
             group.clean_up(context, clock_ms)?;
             self.run_programs(context, group, clock_ms, postponed_ms)?;
         }
         if group.awaits_large_entry() { Ok(()) } else { self.wake_waiters(context, group, clock_ms) }
+    }
+
+    pub fn set_time_source(&mut self, source: Arc<dyn TimeSource>) {
+        self.time = Some(source);
     }
 
     /// Grants programs the time of a tick.

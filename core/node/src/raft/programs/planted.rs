@@ -23,6 +23,14 @@ pub(super) fn pending_entry<'a>(context: &EngineContext<'_>, data: &'a [u8]) -> 
     if context.has_bug(Planted::PendingSkipsPuts) && !is_program_entry(data) { &[] } else { data }
 }
 
+/// The term and revision that a leader with a bug finds at the end of a long program.
+pub(super) fn basis(context: &EngineContext<'_>, present: (u64, u64), at_start: (u64, u64)) -> (u64, u64) {
+    match context.config.planted {
+        Some(Planted::LongProgramSurvivesTerm | Planted::WritesPassLongProgram) => at_start,
+        _ => present,
+    }
+}
+
 /// A leader with a bug answers a program without changes at once.
 pub(super) fn answer_early(engine: &mut RaftGroups, context: &mut EngineContext<'_>, group: &Group, id: u64) {
     if context.has_bug(Planted::UnchangedAnsweredEarly)

@@ -1,7 +1,7 @@
 //! Programs that any replica runs on its applied rows.
 //!
-//! The leader's queue takes over a read that meets a due key, needs the remaining time of a lease, or finds the node's
-//! [budget](super::budget) spent.
+//! The leader's queue takes over a read that meets a due key, needs the remaining time of a lease, takes too long, or
+//! finds the node's [budget](super::budget) spent.
 
 use std::cell::Cell;
 
@@ -10,10 +10,11 @@ use keyspace::{
     KeyRange, Query, TxnOp,
     program::{self, KeyRecord},
 };
-use redis::{Context, Fallback, Wait};
+use redis::{Context, Fallback, ProgramLimits, Wait};
 use storage::{ReadRows, StoreError};
-use types::{GroupId, LeaseId, Now, Problem, contract::Collections};
+use types::{GroupId, LeaseId, Now, Problem, Role, contract::Collections};
 
+use super::budget::TRIAL_US_MAX;
 use crate::{
     api::{
         Op, ReplyBody, Request,
@@ -25,6 +26,10 @@ use crate::{
         reads::{LocalRead, Replicas},
     },
 };
+
+/// Most work of a follower's read, in microseconds. It exceeds that of a trial, since the leader may be unreachable, and
+/// cannot forward the longest replies.
+const READ_US_MAX: u64 = 250_000;
 
 /// The parts of a program's [`Context`] that are the same for a whole turn.
 #[derive(Clone, Copy)]
@@ -60,7 +65,20 @@ impl ShardContext {
         let ShardContext { group, shard, shards, wall_ms, clock_ms, pages_all } = self;
         // The odd factor spreads consecutive numbers over all bits.
         let seed = (wall_ms << 20 ^ id).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
-        Context { rows, group, shard, shards, wall_ms, clock_ms, seed, pages_all, lease_left_ms }
+        let limits = ProgramLimits::with_work_us(READ_US_MAX);
+        Context {
+            rows,
+            group,
+            shard,
+            shards,
+            wall_ms,
+            clock_ms,
+            seed,
+            pages_all,
+            lease_left_ms,
+            limits,
+            time: None,
+        }
     }
 
     /// Number of such waiters that a key can serve.
@@ -86,9 +104,14 @@ impl Replicas<'_> {
             lacks_lease.set(lacks_lease.get() || left_ms.is_none());
             left_ms
         };
+        // The estimate of the work leaves out the store's time for the keys that commands name.
+        let has_many_keys = || program.keys().nth(self.config.limits.loop_changes_max).is_some();
+        let is_brief = group.raft.role() == Role::Leader || group.raft.leader().is_some() && has_many_keys();
+        let limits = ProgramLimits::with_work_us(if is_brief { TRIAL_US_MAX } else { READ_US_MAX });
+        let time = self.raft.time.as_deref();
         let run_at = |clock_ms| {
             let shard = ShardContext::new(self.directory, now, group, clock_ms);
-            redis::run(program, shard.with(self.store, id, &lease_left_ms), None)
+            redis::run(program, Context { limits, time, ..shard.with(self.store, id, &lease_left_ms) }, None)
         };
         let mut ran = run_at(group.clock.at(now.mono_ms))?;
         types::planted!(if self.config.has_bug(types::Planted::ReaderExpiresKey) {
@@ -102,7 +125,7 @@ impl Replicas<'_> {
         let result = ran.result.ok().filter(|_| ran.changes.is_empty() && !lacks_lease.get());
         Ok(LocalRead {
             body: result.map(|result| ReplyBody::Redis(RedisAnswer::Ran(result))),
-            work_us: ran.work,
+            work_us: ran.work.min(limits.work_us),
         })
     }
 }

@@ -1,5 +1,7 @@
 //! The programs of a leader's queue: each runs on the changes of those before it, and all become one proposal.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use keyspace::{
     Command, Terms,
@@ -7,15 +9,18 @@ use keyspace::{
     program::{Change, Origin, ProgramEntry},
 };
 use raft_group::ProposeError;
-use redis::{Program, ProgramResult, ScriptContext};
+use redis::{Context, Program, ProgramLimits, ProgramOutcome, ProgramResult};
 use storage::{ReadRows, StoreError};
-use types::{LogPosition, Problem};
+use types::{
+    ClusterVersion, Feature, LogPosition, Problem,
+    limits::{OLD_PROGRAM_CHANGES_MAX, PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX},
+};
 
-use super::{HeldAnswer, reads::ShardContext, waiters::Waiter};
+use super::{HeldAnswer, budget::TRIAL_US_MAX, reads::ShardContext, scripts::run_counted, waiters::Waiter};
 use crate::{
     api::{
         Fatal, Op, Request,
-        redis::{FORWARDED_RESULT_BYTES_MAX, PLACE_KEPT_MS, RedisAnswer, RedisOp, Ticket},
+        redis::{FORWARDED_RESULT_BYTES_MAX, PLACE_KEPT_MS, ProgramRun, RedisAnswer, RedisOp, Ticket},
     },
     engine::EngineContext,
     problems,
@@ -33,13 +38,12 @@ use crate::{
 const LOGGED_RESULT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Estimated work of applying one change to the pending rows, and later to the store.
 const CHANGE_US: u64 = 8;
-/// Most changes of an entry that is applied to the pending rows. Applying more twice would delay heartbeats, so later
-/// programs wait for the store instead.
-const PENDING_CHANGES_MAX: usize = 4_096;
+/// Size of the changes that fits into the smallest segment of a server's log.
+const ENTRY_BYTES_MIN: usize = 5 * 1024 * 1024;
 
 /// The programs that have run in one turn.
 #[derive(Default)]
-struct Batch {
+pub(super) struct Batch {
     entries: Vec<Bytes>,
     bytes: usize,
     /// The request of each entry.
@@ -50,10 +54,31 @@ struct Batch {
     is_marked: bool,
     /// Whether the last entry is too large for the pending rows.
     is_large: bool,
+    /// The program after the others, whose trial was too short.
+    long: Option<StartedProgram>,
 }
 
-/// The result and the changes of a program, or its refusal.
-type RunResult = Result<(ProgramResult, Vec<Change>), Problem>;
+/// A request whose program has begun to run.
+#[derive(Clone, Debug)]
+pub(super) struct StartedProgram {
+    pub id: u64,
+    request: Arc<Request>,
+    peer: Option<ForwardId>,
+    ticket: Ticket,
+}
+
+impl StartedProgram {
+    pub fn program(&self) -> &Program {
+        program_of(&self.request).0
+    }
+}
+
+fn program_of(request: &Request) -> (&Program, Option<Ticket>) {
+    let Op::Redis(RedisOp::Run { program, ticket }) = &request.op else {
+        unreachable!("only programs are queued")
+    };
+    (program, *ticket)
+}
 
 impl RaftGroups {
     /// Runs queued programs within the budget. The first of them has been postponed since `postponed_ms`, if at all.
@@ -64,7 +89,10 @@ impl RaftGroups {
         clock_ms: u64,
         mut postponed_ms: Option<u64>,
     ) -> Result<(), Fatal> {
-        if group.programs.queue.is_empty() {
+        if group.programs.queue.is_empty()
+            || context.now.mono_ms < group.programs.resumes_ms
+            || !group.reach_log_end(context)?
+        {
             return Ok(());
         }
         let (shard, mut batch) =
@@ -72,6 +100,7 @@ impl RaftGroups {
         while let Some(&id) = group.programs.queue.front()
             && batch.bytes < PROPOSE_BYTES_MAX
             && !batch.is_large
+            && batch.long.is_none()
             && group.pace.has_room_for_keys(batch.bytes)
             && has_memory(context, group)
         {
@@ -86,8 +115,9 @@ impl RaftGroups {
                 self.refuse(context, id, problem);
             }
         }
+        let long = batch.long.take();
         self.propose_batch(context, group, batch);
-        Ok(())
+        long.map_or(Ok(()), |started| self.start_long_program(context, group, shard, started))
     }
 
     /// Runs a request's program, and adds it to the batch unless it is refused.
@@ -99,7 +129,6 @@ impl RaftGroups {
         id: u64,
         batch: &mut Batch,
     ) -> Result<Result<(), Problem>, Fatal> {
-        let group_id = group.id();
         // A request that was answered meanwhile, or is about to be refused, must no longer take effect.
         let Some(taken) = self.requests.get(id).filter(|taken| taken.deadline_ms > context.late_ms()) else {
             return Ok(Ok(()));
@@ -109,18 +138,42 @@ impl RaftGroups {
         if peer.is_some_and(|peer| peer.term != term) {
             return Ok(Err(problems::not_leader(group.raft.leader())));
         }
-        let Op::Redis(RedisOp::Run { program, ticket }) = &request.op else {
-            unreachable!("only programs are queued")
-        };
         group.programs.counts.programs += 1;
-        let ticket = ticket.unwrap_or(Ticket { term, number: group.programs.counts.programs });
-        group.reach_log_end(context)?;
-        let ran = self.execute(context, group, shard, id, program, ticket)?;
+        let ticket =
+            program_of(&request).1.unwrap_or(Ticket { term, number: group.programs.counts.programs });
+        let started = StartedProgram { id, request, peer, ticket };
+        let run = self.run_trial(context, group, shard, &started)?;
+        if run.outcome.needs_more_time {
+            batch.long = Some(started);
+            return Ok(Ok(()));
+        }
+        self.add_run(context, group, &started, run, batch)
+    }
+
+    /// Adds the outcome of a program to the batch, unless the program is refused.
+    pub(super) fn add_run(
+        &mut self,
+        context: &EngineContext<'_>,
+        group: &mut Group,
+        started: &StartedProgram,
+        run: ProgramRun,
+        batch: &mut Batch,
+    ) -> Result<Result<(), Problem>, Fatal> {
+        let StartedProgram { id, ref request, peer, ticket } = *started;
+        let (group_id, term, program) = (group.id(), group.raft.term(), started.program());
+        group.programs.counts.scripts += run.scripts;
+        group.programs.counts.scripts_stopped += run.scripts_stopped;
+        group.programs.counts.whole_bytes_written += run.outcome.whole_bytes;
         group.programs.waiters.remove(ticket);
-        let (mut result, changes) = match ran {
-            Ok(ran) => ran,
+        let ProgramOutcome { result, mut changes, transient_keys, .. } = run.outcome;
+        let mut result = match result {
+            Ok(result) => result,
             Err(problem) => return Ok(Err(problem)),
         };
+        if changes.is_empty() {
+            // Only an entry tells an earlier `WATCH` of such a key from a later one.
+            changes.extend(transient_keys.first().map(|key| Change::Delete { key: key.clone() }));
+        }
         if changes.is_empty() {
             batch.unchanged.push(id);
         } else {
@@ -128,14 +181,17 @@ impl RaftGroups {
             // A read, or a command that still waits, is safe to repeat.
             let peer = peer.filter(|_| result.wait.is_none() && program.may_write());
             let index = group.raft.last_index() + batch.entries.len() as u64 + 1;
-            let is_large = changes.len() > PENDING_CHANGES_MAX;
-            let command = origin(context, peer, &result).and_then(|origin| {
-                checked(context, group, &request, ProgramEntry { index, changes, origin })
-            });
+            let is_large = changes.len() > context.config.limits.loop_changes_max;
+            if !is_large {
+                self.budget.spend(CHANGE_US * changes.len() as u64);
+            }
+            let command = origin(context, peer, &result, &changes)
+                .and_then(|origin| checked(context, group, request, ProgramEntry { index, changes, origin }));
             match command {
                 Ok(command) => {
                     batch.is_large = is_large;
-                    batch.add(context, group, (id, &request), LogPosition { index, term }, &command)?
+                    group.programs.transient.note(&transient_keys, index);
+                    batch.add(context, group, (id, request), LogPosition { index, term }, &command)?
                 }
                 Err(problem) => return Ok(Err(problem)),
             }
@@ -160,17 +216,18 @@ impl RaftGroups {
         Ok(Ok(()))
     }
 
-    /// Runs a program on the pending rows, unless it is a blocking command that queues behind older tickets.
-    fn execute(
+    /// Tries a program on the pending rows, unless it is a blocking command that queues behind older tickets.
+    fn run_trial(
         &mut self,
         context: &EngineContext<'_>,
         group: &mut Group,
         shard: ShardContext,
-        id: u64,
-        program: &Program,
-        ticket: Ticket,
-    ) -> Result<RunResult, StoreError> {
-        let group_id = group.id();
+        started: &StartedProgram,
+    ) -> Result<ProgramRun, StoreError> {
+        let (group_id, program, ticket) = (group.id(), started.program(), started.ticket);
+        if group.programs.transient.fail_watch(group_id, program) {
+            return Ok(without_running(ProgramResult { watch_failed: true, ..ProgramResult::default() }));
+        }
         let (programs, leases, group) = (&mut group.programs, &group.leases, group_id);
         let rows: &dyn ReadRows = &programs.pending.over(context.store);
         types::planted!(programs.has_run = context.has_bug(types::Planted::PendingSurvivesTerm));
@@ -182,20 +239,20 @@ impl RaftGroups {
             && programs.waiters.must_queue(&wait, ticket, &|wait, key| shard.supply(rows, wait, key))?
         {
             types::mark!("pop_queued_behind_waiters");
-            return Ok(Ok((ProgramResult { wait: Some(wait), ..ProgramResult::default() }, Vec::new())));
+            return Ok(without_running(ProgramResult { wait: Some(wait), ..ProgramResult::default() }));
         }
         let lease_left_ms = |lease| leases.remaining_ms(lease, context.now.mono_ms);
-        let mut scripts = self.scripts.of(context.config, group, &mut programs.counts);
-        let scripts =
-            scripts.as_mut().map(|engine| ScriptContext { engine, cluster_version: context.cluster_version });
-        let ran = redis::run(program, shard.with(rows, id, &lease_left_ms), scripts)?;
-        programs.counts.whole_bytes_written += ran.whole_bytes;
-        self.budget.spend(ran.work + CHANGE_US * ran.changes.len() as u64);
-        Ok(ran.result.map(|result| (result, ran.changes)))
+        let limits = ProgramLimits { is_trial: true, ..limits_of(context, TRIAL_US_MAX) };
+        let trial =
+            Context { limits, time: self.time.as_deref(), ..shard.with(rows, started.id, &lease_left_ms) };
+        let run =
+            run_counted(program, trial, self.scripts.of(context.config, group), context.cluster_version)?;
+        self.budget.spend(run.outcome.work.min(2 * TRIAL_US_MAX));
+        Ok(run)
     }
 
     /// Proposes a batch's entries, and requests a confirmation of this leader for its other programs.
-    fn propose_batch(&mut self, context: &mut EngineContext<'_>, group: &mut Group, batch: Batch) {
+    pub(super) fn propose_batch(&mut self, context: &mut EngineContext<'_>, group: &mut Group, batch: Batch) {
         match (!batch.entries.is_empty()).then(|| group.raft.propose(batch.entries)) {
             None => {}
             Some(Ok(proposed)) => {
@@ -267,11 +324,31 @@ impl Batch {
     }
 }
 
+fn without_running(result: ProgramResult) -> ProgramRun {
+    let (changes, transient_keys, needs_more_time, work, whole_bytes) = Default::default();
+    let outcome =
+        ProgramOutcome { result: Ok(result), changes, transient_keys, needs_more_time, work, whole_bytes };
+    ProgramRun { outcome, scripts: 0, scripts_stopped: 0 }
+}
+
+/// The limits of a program's final run at this leader.
+pub(super) fn limits_of(context: &EngineContext<'_>, work_us: u64) -> ProgramLimits {
+    let is_new = context.cluster_version.has(Feature::LargePrograms);
+    let changes = if is_new { PROGRAM_CHANGES_MAX } else { OLD_PROGRAM_CHANGES_MAX };
+    ProgramLimits { work_us, is_trial: false, changes, entry_bytes: entry_bytes_max(context) }
+}
+
+/// Largest size of an entry's changes and result. The entry must fit into a frame, and into a segment of the log.
+fn entry_bytes_max(context: &EngineContext<'_>) -> usize {
+    (context.config.limits.segment_bytes as usize / 2).clamp(ENTRY_BYTES_MIN, PROGRAM_BYTES_MAX)
+}
+
 /// The origin for the entry of a forwarded program. A result that cannot reach the peer prevents the entry.
 fn origin(
     context: &EngineContext<'_>,
     peer: Option<ForwardId>,
     result: &ProgramResult,
+    changes: &[Change],
 ) -> Result<Option<Origin>, Problem> {
     let Some(peer) = peer else { return Ok(None) };
     let encoded = result.encode();
@@ -282,7 +359,9 @@ fn origin(
             context.config.node,
         ));
     }
-    let result = if encoded.len() <= LOGGED_RESULT_BYTES_MAX { encoded.into() } else { Bytes::new() };
+    let room = entry_bytes_max(context).saturating_sub(changes.iter().map(redis::encoded_bytes).sum());
+    let result =
+        if encoded.len() <= room.min(LOGGED_RESULT_BYTES_MAX) { encoded.into() } else { Bytes::new() };
     Ok(Some(Origin { node: peer.from, boot: peer.boot, number: peer.id, result }))
 }
 

@@ -1,4 +1,4 @@
-//! The script engines of a node: one for each lane, created for its first program.
+//! The script engines of a node: one for each lane, created for its first program. A job has its own engine.
 
 use std::{
     collections::BTreeMap,
@@ -6,10 +6,12 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use redis::{Reply, ScriptCall, ScriptCommands, Scripts, Stopped};
+use redis::{Context, Program, Reply, ScriptCall, ScriptCommands, ScriptContext, Scripts, Stopped};
+use storage::StoreError;
 use types::GroupId;
 
-use crate::api::{NodeConfig, redis::RedisStatus};
+use super::budget::TRIAL_US_MAX;
+use crate::api::{NodeConfig, redis::ProgramRun};
 
 /// The engines by lane. Their mutexes are never locked: they only let other threads read the rest of the node.
 #[derive(Default)]
@@ -31,38 +33,55 @@ impl ScriptEngines {
         self.0.extend(lent.0);
     }
 
-    /// The engine for a group's scripts; `None` if this node runs no scripts.
-    pub(super) fn of<'a>(
-        &'a mut self,
-        config: &NodeConfig,
-        group: GroupId,
-        counts: &'a mut RedisStatus,
-    ) -> Option<CountedScripts<'a>> {
+    /// The engine for the trials of a group's programs; `None` if this node runs no scripts.
+    pub(super) fn of(&mut self, config: &NodeConfig, group: GroupId) -> Option<&mut Box<dyn Scripts>> {
         let create = config.scripts?;
-        let engine = self.0.entry(config.lane_of(group)).or_insert_with(|| Mutex::new(create()));
-        Some(CountedScripts {
-            engine: engine.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut(),
-            counts,
-            #[cfg(feature = "planted")]
-            hides_stops: config.has_bug(types::Planted::StoppedScriptCommits),
-        })
+        let engine =
+            self.0.entry(config.lane_of(group)).or_insert_with(|| Mutex::new(create(TRIAL_US_MAX / 1_000)));
+        Some(engine.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
+/// Runs a program, and counts its scripts.
+pub(super) fn run_counted(
+    program: &Program,
+    context: Context<'_>,
+    engine: Option<&mut Box<dyn Scripts>>,
+    cluster_version: u32,
+) -> Result<ProgramRun, StoreError> {
+    let mut counted = engine.map(|engine| CountedScripts {
+        engine: engine.as_mut(),
+        runs: 0,
+        stops: 0,
+        is_trial: context.limits.is_trial,
+    });
+    let outcome = redis::run(
+        program,
+        context,
+        counted.as_mut().map(|engine| ScriptContext { engine, cluster_version }),
+    )?;
+    let (scripts, scripts_stopped) = counted.map_or((0, 0), |counted| (counted.runs, counted.stops));
+    Ok(ProgramRun { outcome, scripts, scripts_stopped })
+}
+
 /// An engine whose runs are counted for the status.
-pub(super) struct CountedScripts<'a> {
+struct CountedScripts<'a> {
     engine: &'a mut dyn Scripts,
-    counts: &'a mut RedisStatus,
-    #[cfg(feature = "planted")]
-    hides_stops: bool,
+    runs: u64,
+    stops: u64,
+    is_trial: bool,
 }
 
 impl Scripts for CountedScripts<'_> {
     fn run(&mut self, call: ScriptCall<'_>, commands: &mut ScriptCommands<'_>) -> Result<Reply, Stopped> {
         let result = self.engine.run(call, commands);
-        self.counts.scripts += 1;
-        self.counts.scripts_stopped += u64::from(result.is_err());
-        types::planted!(if self.hides_stops {
+        // A script that is stopped in a trial counts when it runs again.
+        if self.is_trial && result.is_err() {
+            return result;
+        }
+        self.runs += 1;
+        self.stops += u64::from(result.is_err());
+        types::planted!(if types::Planted::StoppedScriptCommits.is_planted() {
             return Ok(result.unwrap_or_else(|Stopped(failure)| failure.into()));
         });
         result

@@ -70,8 +70,7 @@ impl RaftGroups {
         types::planted!(if context.has_bug(types::Planted::WakeNotPassedOn) && !had_changes {
             group.programs.waiters.forget_changes();
         });
-        if group.programs.waiters.has_changes() {
-            group.reach_log_end(context)?;
+        if group.programs.waiters.has_changes() && group.reach_log_end(context)? {
             let shard = ShardContext::new(context.directory, context.now, group, clock_ms);
             let rows = group.programs.pending.over(context.store);
             group.programs.waiters.wake(&|wait, key| shard.supply(&rows, wait, key), context.now.mono_ms)?;

@@ -8,6 +8,7 @@ mod waiters;
 use std::collections::BTreeMap;
 
 use check::{BUDGET_DEFAULT, CheckResult, History, QueueHistory, check_linearizable, check_queues};
+use node::LongJobKind;
 use types::{GroupId, NodeId, Role};
 
 use crate::{
@@ -56,8 +57,10 @@ impl World {
     pub(crate) fn check_redis_replica(&self, node: NodeId) -> Result<(), Violation> {
         let Some(group) = self.redis_group() else { return Ok(()) };
         let (host, mut checks) = (&self.hosts[node.0 as usize], self.redis.checks.borrow_mut());
+        let holds_writes =
+            |host: &Host| self.plan.long_program_us_max > SECOND / 100 && runs_long_program(host);
         let loses_messages = self.may_lose_messages();
-        if loses_messages || !self.is_calm(group) {
+        if loses_messages || !self.is_calm(group) || self.hosts.iter().any(holds_writes) {
             checks.waiters.disturb(self.now_us, loses_messages);
         } else {
             checks.waiters.check(self.now_us).unless_left_out()?;
@@ -130,6 +133,11 @@ impl World {
         }
         Ok(verdict)
     }
+}
+
+/// Whether the shard's writes may be waiting for a program on this machine.
+fn runs_long_program(host: &Host) -> bool {
+    host.process.iter().flat_map(|process| &process.long_jobs).any(|job| job.kind() == LongJobKind::Program)
 }
 
 /// Checks a replica's rows. Other invariants cover a store that cannot be read.

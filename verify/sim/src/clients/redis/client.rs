@@ -252,6 +252,11 @@ impl Client {
             self.pause(50 * MS).await;
         }
     }
+
+    /// Draws the length of a script's empty loop. Sometimes it exceeds the script's trial.
+    pub fn rounds(&self) -> u64 {
+        if self.chance(250) { 5_000 } else { 0 }
+    }
 }
 
 pub(super) fn op(program: Program) -> Op {

@@ -2,13 +2,19 @@
 
 use check::Resp;
 
-use super::client::{Client, op, program};
+use super::client::{Client, op, program, script};
+
+const INCREMENT: &str = "for _ = 1, ARGV[1] do end return redis.call('INCR', 'redis:counter')";
 
 /// Sends increments through several nodes at once.
 pub(super) async fn burst(client: &Client) {
     let open = [(); 2].map(|()| {
         client.choose_node();
-        (client.checks().counter.begin(), client.send(op(program("INCR redis:counter"))))
+        let increment = match client.rounds() {
+            0 => program("INCR redis:counter"),
+            rounds => script(INCREMENT, &format!("0 {rounds}")),
+        };
+        (client.checks().counter.begin(), client.send(op(increment)))
     });
     for (floor, token) in open {
         let sum = client.result(token).await.and_then(|replies| match replies[..] {

@@ -12,6 +12,7 @@ use crate::clients::completion;
 const KEYS: [&str; 2] = ["redis:r0", "redis:r1"];
 const COMPARE_AND_SET: &str = "
     local old = redis.call('GET', KEYS[1])
+    for _ = 1, ARGV[3] do end
     if old == ARGV[1] then redis.call('SET', KEYS[1], ARGV[2]) end
     return old";
 
@@ -63,7 +64,7 @@ fn draw(client: &Client, name: &str, expected: Option<String>, revision: Option<
             (op(multi), Action::Cas { key, expected_revision, value })
         }
         (7..10, Some(old), _) => {
-            let call = script(COMPARE_AND_SET, &format!("1 {key} {old} {value}"));
+            let call = script(COMPARE_AND_SET, &format!("1 {key} {old} {value} {}", client.rounds()));
             (op(call), Action::CasValue { key, expected: Some(old), value })
         }
         _ => (

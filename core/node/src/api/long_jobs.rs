@@ -1,0 +1,67 @@
+//! Work that would block the event loop for too long. A job has its own copy of its group's rows.
+
+use std::fmt;
+
+use storage::LentRows;
+use types::GroupId;
+
+use super::{Fatal, redis::ProgramRun};
+
+/// The kinds of [`LongJob`]. The driver does not let entries wait for programs, which take much longer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LongJobKind {
+    /// Runs a Redis program.
+    Program,
+    /// Applies a committed entry.
+    Entry,
+}
+
+/// A computation for another thread. It only reads the disk.
+pub struct LongJob {
+    pub(crate) kind: LongJobKind,
+    pub(crate) group: GroupId,
+    pub(crate) work: Box<dyn FnOnce() -> Result<JobResult, Fatal> + Send + Sync>,
+}
+
+/// The result of a [`LongJob`]. The node ignores a result that it no longer waits for.
+#[derive(Debug)]
+pub struct LongJobDone {
+    pub(crate) group: GroupId,
+    pub(crate) result: Result<JobResult, Fatal>,
+}
+
+#[derive(Debug)]
+pub(crate) enum JobResult {
+    /// The run of the group's program with this number.
+    Program(u64, Box<ProgramRun>),
+    Entry(Box<ForkedEntry>),
+}
+
+/// An entry that is applied to a fork of the store.
+#[derive(Debug)]
+pub(crate) struct ForkedEntry {
+    pub index: u64,
+    pub fork: LentRows,
+    pub effect: Option<keyspace::Effect>,
+}
+
+impl LongJob {
+    /// The kind of the work.
+    pub fn kind(&self) -> LongJobKind {
+        self.kind
+    }
+
+    /// Does the work.
+    pub fn run(self) -> LongJobDone {
+        LongJobDone { group: self.group, result: (self.work)() }
+    }
+}
+
+impl fmt::Debug for LongJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LongJob")
+            .field("kind", &self.kind)
+            .field("group", &self.group)
+            .finish_non_exhaustive()
+    }
+}
