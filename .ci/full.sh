@@ -2,7 +2,7 @@
 
 # These steps measure time or use all processors. The full tier runs them last, with nothing beside them.
 on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join large_backup revocation
-    access_bugs queues large_ui fuzz)
+    access_bugs queues long_work large_ui fuzz)
 
 # The commits of the releases 0.1.0, 0.2.0 and 0.3.0.
 releases=(b7708da 66cad2e 2b346ad)
@@ -151,7 +151,7 @@ step_redis() {
     each process redis_clients/{differential,clients}
 }
 
-step libraries "Celery, RQ, Sidekiq, BullMQ, redis-py's lock and limits" quorate npm sidekiq
+step libraries "Celery, RQ, arq, Sidekiq, BullMQ, redis-py's lock and limits" quorate npm sidekiq
 step_libraries() {
     process redis_clients/libraries/libraries
 }
@@ -161,6 +161,12 @@ step queues "blocked Redis clients, runaway scripts and expiry, also during fail
 step_queues() {
     process redis_clients/queues
     "$quorate" chaos run redis --minutes 0.5 --report target/chaos-redis.html
+}
+
+step long_work "BullMQ, RQ and Redis commands at large sizes, without an election, also on busy processors" quorate npm
+step_long_work() {
+    process redis_clients/libraries/long_work
+    process redis_clients/libraries/long_work --busy
 }
 
 step streams "streams: catching up, repair, retention, compaction, power cuts" quorate python-client

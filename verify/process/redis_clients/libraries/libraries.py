@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests that job queues, locks and rate limiters for Redis work unchanged on a cluster of three nodes.
 
-Each queue has its producer on one node, and a worker on each other node. Celery, RQ, redis-py and limits come from
+Each queue has its producer on one node, and a worker on each other node. The Python libraries come from
 PyPI, BullMQ from npm, and Sidekiq from Debian (`ruby-sidekiq`).
 """
 
@@ -48,6 +48,12 @@ def celery(scratch: Path) -> Commands:
 def rq(scratch: Path) -> Commands:
     worker = ["-m", "rq.cli", "worker", "--with-scheduler", "--url={url}", "default", "node{node}"]
     return [python(scratch), "with_rq.py"], [python(scratch), *worker]
+
+
+def arq(scratch: Path) -> Commands:
+    # arq needs an older redis-py than the other libraries.
+    command = programs.python("with_arq.py", str(scratch / "arq-venv"), "arq==0.28.0")
+    return command, [command[0], "-m", "arq", "with_arq.WorkerSettings"]
 
 
 def sidekiq(_scratch: Path) -> Commands:
@@ -117,5 +123,5 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    parts = {one.__name__: functools.partial(run, one) for one in (celery, rq, sidekiq, bullmq, lock, limits)}
+    parts = {one.__name__: functools.partial(run, one) for one in (celery, rq, arq, sidekiq, bullmq, lock, limits)}
     harness.main_of_parts("redis_libraries", __doc__, parts, arguments)
