@@ -32,7 +32,7 @@ fn main() {
     for keys in [10_000, 100_000] {
         let options = StoreOptions { cache_bytes: limits.store_cache_bytes };
         let mut store = Store::open(Arc::new(MemFiles::new()), options).expect("a new store");
-        store.allow_format(Format::PackedHistory);
+        store.allow_format(Format::Levels);
         for phase in ["grows", "at its limit"] {
             let mut spent = Spent::default();
             (0..puts / STEP_PUTS).for_each(|_| step(&mut store, keys, &limits, &mut spent));

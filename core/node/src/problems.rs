@@ -226,6 +226,11 @@ pub(crate) fn overloaded(what: &str, limit: impl std::fmt::Display) -> Problem {
     )
 }
 
+/// The error for a write behind many others that wait for checkpoints.
+pub(crate) fn checkpoints_behind() -> Problem {
+    overloaded("writes that wait for the disk", crate::disk::pacing::PACED_WRITES_MAX)
+}
+
 /// The error for a put when these nodes have too little disk space.
 pub(crate) fn no_space(nodes: &[NodeId]) -> Problem {
     let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();

@@ -29,9 +29,9 @@ pub use records::RecordError;
 pub use rows::{GroupState, ReadRows, Row, RowMeta, WriteRows};
 pub use snapshot::{SnapshotPiece, SnapshotReader};
 pub use store::{
-    Checkpoint, CheckpointDone, CheckpointJob, Format, InstallDone, InstallJob, LentRows, ReclaimDone,
-    ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, ShrinkResult, SpaceShortage, StagedSnapshot,
-    Store, StoreOptions,
+    Checkpoint, CheckpointDone, CheckpointJob, DiskUsage, Format, InstallDone, InstallJob, LentRows,
+    ReclaimDone, ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, ShrinkResult, SpaceShortage,
+    StagedSnapshot, Store, StoreOptions,
 };
 pub use wal::{AppendError, OpenError, RecoveredGroup, RecoveredWal, TornTail, Wal, WalOptions, WalStats};
 

@@ -67,6 +67,7 @@ struct Disk {
     inodes_made: u64,
     capacity_bytes: Option<u64>,
     syncs: u64,
+    written_bytes: u64,
     fail_sync_at: Option<u64>,
     operations_left: Option<u64>,
 }
@@ -149,6 +150,11 @@ impl MemFiles {
     /// Sum of the lengths of all files, in bytes.
     pub fn used_bytes(&self) -> u64 {
         self.lock().used_bytes()
+    }
+
+    /// Length of all writes so far, in bytes.
+    pub fn written_bytes(&self) -> u64 {
+        self.lock().written_bytes
     }
 
     /// Number of syncs so far, including failed ones.
@@ -283,6 +289,7 @@ impl File for MemFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let end = offset.checked_add(bytes.len() as u64);
         let end = end.ok_or_else(|| DiskError::Io("write past the largest offset".into()))?;
+        self.disk()?.written_bytes += bytes.len() as u64;
         self.change(Change::Write { offset, bytes: bytes.to_vec() }, end)
     }
 

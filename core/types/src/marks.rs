@@ -29,7 +29,7 @@ pub const MARKS: &[(&str, &str)] = &[
     ("snapshot_chunk_while_installing", "A chunk came while the snapshot was installed already"),
     ("snapshot_waits_for_lost_list", "A snapshot was put off until the writes that it loses are listed"),
     ("snapshot_not_needed", "A whole snapshot was not needed any more"),
-    ("memtable_full", "A write was refused: too much waits for a checkpoint"),
+    ("write_paced", "A write waited, because writes were faster than checkpoints"),
     ("proposal_replaced", "Another leader's entry took the place of a proposal"),
     ("strong_read_at_follower", "A follower answered a strong read from its own state"),
     ("follower_too_far_behind_to_read", "A strong read went to the leader, since the follower was behind"),
@@ -49,6 +49,11 @@ pub const MARKS: &[(&str, &str)] = &[
     (
         "version_takes_over_stored_value",
         "A row was replaced during its checkpoint, and its value stayed in place",
+    ),
+    ("level_passes_rows_on", "A level of the state file exceeded its capacity, and passed rows on"),
+    (
+        "level_row_replaced_in_table",
+        "A checkpoint wrote a key to the table whose previous row was in a level",
     ),
     ("history_in_several_runs", "A checkpoint added versions to a history that had older runs"),
     ("read_round_repeated", "A round that confirms reads was asked once more"),

@@ -106,6 +106,8 @@ features! {
     9 NumberCompares: "compares with the target `number`", else "rejected";
     9 CommitStreamIds: "commits that carry the ID of the polled stream",
         else "a transaction cannot tell a recreated stream from the original";
+    9 StoreLevels: "format 3 of the state file, with levels for scattered changes",
+        else "a checkpoint rewrites a page for each scattered key, and `status` does not show what takes the disk";
     9 IdempotencyTime: "idempotency keys that last their time at any rate of writes",
         else "a shard remembers 100,000 keys, and a restore keeps the keys of the writes that it removes";
     9 RewindDeadlines: "rewinds that bring back the expiries of Redis keys",

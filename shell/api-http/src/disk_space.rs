@@ -46,7 +46,7 @@ async fn defragment(state: RequestState) -> Result<Json<Defragmented>, HttpProbl
 
 /// The disk's status as a field of a body.
 pub(super) fn in_body(status: DiskStatus) -> api::DiskStatus {
-    let DiskStatus { free_bytes, required_bytes, room, state_file_bytes, shrink_lacks_bytes } = status;
+    let DiskStatus { free_bytes, required_bytes, room, state_file_bytes, usage, shrink_lacks_bytes } = status;
     api::DiskStatus {
         free_bytes,
         required_bytes,
@@ -58,6 +58,13 @@ pub(super) fn in_body(status: DiskStatus) -> api::DiskStatus {
         },
         state_file_bytes,
         shrink_lacks_bytes,
+        usage: usage.map(|usage| api::DiskUsage {
+            data_bytes: usage.data_bytes,
+            history_bytes: usage.history_bytes,
+            streams_bytes: usage.streams_bytes(),
+            idempotency_bytes: usage.idempotency_bytes,
+            free_pages_bytes: state_file_bytes.saturating_sub(usage.state_file_bytes()),
+        }),
     }
 }
 
@@ -91,6 +98,7 @@ mod tests {
             required_bytes: 128 * MIB,
             room,
             state_file_bytes: 0,
+            usage: None,
             shrink_lacks_bytes: None,
         }
     }

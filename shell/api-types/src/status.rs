@@ -86,6 +86,25 @@ pub struct DiskStatus {
     pub state_file_bytes: u64,
     /// Free space that is needed to shorten the state file, in bytes; null unless the last attempt lacked it.
     pub shrink_lacks_bytes: Option<u64>,
+    /// The content of the disk at the last checkpoint; absent before the first checkpoint under cluster version 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<DiskUsage>,
+}
+
+/// The content of a node's state file and of its streams' files. Recent writes are only in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct DiskUsage {
+    /// Keys with their values, in bytes.
+    pub data_bytes: u64,
+    /// Events and old versions of keys, in bytes.
+    pub history_bytes: u64,
+    /// Streams, in bytes.
+    pub streams_bytes: u64,
+    /// Remembered idempotency keys, in bytes.
+    pub idempotency_bytes: u64,
+    /// The rest of the state file, in bytes: free pages, and the pages' unused parts and index.
+    pub free_pages_bytes: u64,
 }
 
 /// The writes that a disk's free space suffices for. Each level includes the levels before it.

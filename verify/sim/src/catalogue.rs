@@ -80,6 +80,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::LeasesByWallClock => Outcomes("jumping_clocks"),
         Planted::KeysForgottenByNextLeader | Planted::OperationsNotDeduplicated => Outcomes("retries"),
         Planted::KeysEvictedByCount => Outcomes("key_flood"),
+        Planted::LevelHidesNewerRow | Planted::LevelDropsDeletion => Outcomes("scattered_keys"),
         Planted::KeyApartFromEffect => Outcomes("kills"),
         Planted::SnapshotWithoutKeys => Outcomes("snapshots"),
         Planted::PromiseNotPersisted

@@ -3,21 +3,21 @@
 use storage::{CheckpointDone, CheckpointJob};
 use types::{Limits, Now};
 
-use super::Disk;
+use super::{Disk, pacing::MemtableAllowance};
 
 /// Pause after a checkpoint that found no space.
 const CHECKPOINT_RETRY_MS: u64 = 1_000;
-/// Shortest time between checkpoints that only remove segment files.
+/// Shortest time between checkpoints that only remove segment files or deletions.
 const SWEEP_EVERY_MS: u64 = 2_000;
 
 impl Disk {
-    /// Checks at intervals whether a checkpoint would remove segment files.
+    /// Checks at intervals whether a checkpoint would remove segment files or deletions.
     pub fn sweep_wants_checkpoint(&mut self, now: Now) -> bool {
         if now.mono_ms < self.sweep_at_ms {
             return false;
         }
         self.sweep_at_ms = now.mono_ms + SWEEP_EVERY_MS;
-        self.store.segments_want_checkpoint()
+        self.store.wants_checkpoint()
     }
 
     /// Whether a checkpoint is needed and can begin. `logged_bytes` counts the entries since the last checkpoint began.
@@ -36,17 +36,24 @@ impl Disk {
     }
 
     /// Begins a checkpoint. `None`: the last checkpoint holds everything already.
-    pub fn begin_checkpoint(&mut self) -> Option<CheckpointJob> {
-        self.store.begin_checkpoint()
+    pub fn begin_checkpoint(&mut self, now: Now) -> Option<CheckpointJob> {
+        self.store.begin_checkpoint().inspect(|_| self.checkpoint_times.begin(now))
     }
 
-    pub fn finish_checkpoint(&mut self, done: CheckpointDone) {
+    /// The size that the memtable may have now.
+    pub fn allowance(&self, now: Now, limits: &Limits) -> MemtableAllowance {
+        self.checkpoint_times.allowance(now, limits)
+    }
+
+    pub fn finish_checkpoint(&mut self, now: Now, done: CheckpointDone) {
+        self.checkpoint_times.end(now);
         self.store.finish_checkpoint(done);
         self.shrink_after_checkpoint();
     }
 
     /// Ends a checkpoint that found no space.
     pub fn abort_checkpoint(&mut self, now: Now) {
+        self.checkpoint_times.end(now);
         self.store.abort_checkpoint();
         self.shrink_after_checkpoint();
         self.checkpoint_not_before_ms = now.mono_ms + CHECKPOINT_RETRY_MS;

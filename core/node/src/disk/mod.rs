@@ -9,6 +9,7 @@ mod deleted;
 pub mod log_speed;
 pub mod log_writes;
 pub mod own_log;
+pub mod pacing;
 mod shrink;
 pub mod space;
 
@@ -30,9 +31,10 @@ pub(crate) struct Disk {
     log_speed: LogSpeed,
     space: space::Space,
     shrinking: shrink::ShrinkProgress,
+    checkpoint_times: pacing::CheckpointTimes,
     /// Earliest start of the next checkpoint, after one that found no space.
     checkpoint_not_before_ms: u64,
-    /// Time of the next check for segment files that a checkpoint would remove.
+    /// Time of the next check for files or deletions that a checkpoint would remove.
     sweep_at_ms: u64,
     /// Logs of groups that have not started yet, since the meta group does not list them yet.
     unclaimed: BTreeMap<GroupId, RecoveredGroup>,
@@ -40,14 +42,16 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    pub fn new(store: Store, logs: BTreeMap<GroupId, RecoveredGroup>, limits: &Limits) -> Disk {
+    pub fn new(mut store: Store, logs: BTreeMap<GroupId, RecoveredGroup>, limits: &Limits) -> Disk {
         let batch_bytes_max = (limits.segment_bytes / 4).clamp(1, 8 * 1024 * 1024);
+        store.expect_memtables_of(limits.overlay_bytes);
         Disk {
             store,
             log: log_writes::LogWrites::new(batch_bytes_max),
             log_speed: LogSpeed::default(),
             space: space::Space::default(),
             shrinking: shrink::ShrinkProgress::default(),
+            checkpoint_times: pacing::CheckpointTimes::default(),
             checkpoint_not_before_ms: 0,
             sweep_at_ms: 0,
             unclaimed: logs,
@@ -61,7 +65,9 @@ impl Disk {
 
     /// Lets the store write the formats of this cluster version.
     pub fn follow_version(&mut self, cluster_version: u32) {
-        if cluster_version.has(Feature::PackedHistory) {
+        if cluster_version.has(Feature::StoreLevels) {
+            self.store.allow_format(Format::Levels);
+        } else if cluster_version.has(Feature::PackedHistory) {
             self.store.allow_format(Format::PackedHistory);
         }
     }

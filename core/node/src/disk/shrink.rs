@@ -12,11 +12,13 @@ use crate::{
 
 /// Length below which the file is shortened only on request, in bytes.
 const FILE_BYTES_MIN: u64 = 64 * 1024 * 1024;
+/// Length up to which the file is checked without a sign of unused space, in bytes.
+const QUICK_CHECK_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Pause between two checks of the file, in milliseconds: normally, and while disk space is short.
 const LOOK_EVERY_MS: (u64, u64) = (60_000, 5_000);
 /// Ratio of the pause to the duration of the last check, which reads the whole file.
 const PAUSE_TIMES: u64 = 50;
-/// Longest wait for compacted history to be removed before a requested shrink, in milliseconds.
+/// Longest wait of a requested shrink while the compacted history does not get shorter, in milliseconds.
 const HISTORY_WAIT_MS: u64 = 10_000;
 
 /// Progress of shortening the state file.
@@ -28,6 +30,8 @@ pub(super) struct ShrinkProgress {
     not_before_ms: u64,
     /// Rows were written or removed since the last check.
     changed: bool,
+    /// Length of the file and size of its rows at the last check, in bytes.
+    checked: Option<(u64, u64)>,
     /// Result of the last attempt.
     pub last: Option<ShrinkResult>,
 }
@@ -36,6 +40,8 @@ pub(super) struct ShrinkProgress {
 enum ShrinkStage {
     /// Removed rows have to leave memory first.
     ForCheckpoint {
+        /// The fewest compacted revisions that were left, and the time at which they were first seen.
+        least: u64,
         since_ms: u64,
     },
     /// That checkpoint is under way.
@@ -46,7 +52,9 @@ enum ShrinkStage {
 impl Disk {
     /// Notes an operator's request to shorten the state file.
     pub fn request_shrink(&mut self, now: Now) {
-        self.shrinking.asked.get_or_insert(ShrinkStage::ForCheckpoint { since_ms: now.mono_ms });
+        self.shrinking
+            .asked
+            .get_or_insert(ShrinkStage::ForCheckpoint { least: u64::MAX, since_ms: now.mono_ms });
     }
 
     /// Begins to shorten the state file if that is due. Returns whether the caller must request a checkpoint first.
@@ -61,8 +69,11 @@ impl Disk {
             return Ok(false);
         }
         let mut must_checkpoint = false;
-        if let Some(ShrinkStage::ForCheckpoint { since_ms }) = self.shrinking.asked {
-            if now.mono_ms < since_ms + HISTORY_WAIT_MS && self.has_compacted_history(raft_groups())? {
+        if let Some(ShrinkStage::ForCheckpoint { least, since_ms }) = self.shrinking.asked {
+            let left = self.compacted_revisions(raft_groups())?;
+            let (least, since_ms) = (least, since_ms).min((left, now.mono_ms));
+            if left > 0 && now.mono_ms < since_ms + HISTORY_WAIT_MS {
+                self.shrinking.asked = Some(ShrinkStage::ForCheckpoint { least, since_ms });
                 return Ok(false);
             }
             must_checkpoint = self.store.memtable_bytes() > 0 || self.store.checkpoint_running();
@@ -72,7 +83,8 @@ impl Disk {
         let asked = self.shrinking.asked == Some(ShrinkStage::Now);
         let looks = self.shrinking.changed
             && now.mono_ms >= self.shrinking.not_before_ms
-            && self.store.file_bytes() >= FILE_BYTES_MIN;
+            && self.store.file_bytes() >= FILE_BYTES_MIN
+            && self.is_worth_a_check(now);
         if !asked && !looks {
             return Ok(must_checkpoint);
         }
@@ -88,6 +100,25 @@ impl Disk {
             out.push(Output::Shrink(job));
         }
         Ok(must_checkpoint)
+    }
+
+    /// Whether the file may have enough unused space. A check reads the whole file, and checkpoints wait meanwhile.
+    fn is_worth_a_check(&mut self, now: Now) -> bool {
+        let file_bytes = self.store.file_bytes();
+        if file_bytes <= QUICK_CHECK_BYTES_MAX || self.room() < SpaceLevel::Everything {
+            return true;
+        }
+        let lacked_room = self.shrinking.last.is_some_and(|last| last.lacks_room.is_some());
+        let is_news = |rows_bytes: &u64| {
+            let differs = |(file, rows)| file != file_bytes || *rows_bytes <= rows - rows / 8;
+            lacked_room || self.shrinking.checked.is_none_or(differs)
+        };
+        let Some(rows_bytes) = self.store.sparse_file_rows_bytes().filter(is_news) else {
+            self.shrinking.not_before_ms = now.mono_ms + LOOK_EVERY_MS.1;
+            return false;
+        };
+        self.shrinking.checked = Some((file_bytes, rows_bytes));
+        true
     }
 
     /// A checkpoint ended, or found no space.
@@ -128,13 +159,11 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether rows of compacted history are being removed.
-    fn has_compacted_history(&self, groups: Vec<GroupId>) -> Result<bool, Fatal> {
-        for group in groups {
-            if history::floor(&self.store, group)?.has_garbage() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+    /// Number of compacted revisions whose rows are still being removed.
+    fn compacted_revisions(&self, groups: Vec<GroupId>) -> Result<u64, Fatal> {
+        groups.into_iter().try_fold(0_u64, |sum, group| {
+            let floor = history::floor(&self.store, group)?;
+            Ok(sum.saturating_add(floor.revision.saturating_sub(floor.reclaimed)))
+        })
     }
 }

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use storage::Store;
+use storage::{DiskUsage, Store};
 use types::{GroupId, Limits, NodeId, Now};
 use wire::message::NodeHeartbeat;
 
@@ -40,6 +40,9 @@ pub struct DiskStatus {
     pub room: SpaceLevel,
     /// Length of the state file.
     pub state_file_bytes: u64,
+    /// Sizes of all groups at the last checkpoint, if the state file records them.
+    #[serde(skip)]
+    pub usage: Option<DiskUsage>,
     /// The free space that is needed to shorten the state file, if it was too little when last tried.
     pub shrink_lacks_bytes: Option<u64>,
 }
@@ -284,6 +287,7 @@ impl Disk {
             required_bytes: required_bytes(&self.store, &config.limits),
             room: self.room(),
             state_file_bytes: self.store.file_bytes(),
+            usage: self.store.usage().map(|usage| usage.values().copied().sum()),
             shrink_lacks_bytes: lacks_room.map(|lacks| lacks.required_bytes),
         }
     }

@@ -22,7 +22,7 @@ use wire::{PeerBody, PeerMessage};
 use crate::{
     api::{NodeConfig, NodeEvent, Output, ReplyBody, Request},
     directory::Directory,
-    disk::{log_writes::LogWrites, space::Space},
+    disk::{log_writes::LogWrites, pacing::MemtableAllowance, space::Space},
     members::Peers,
     request::{Origin, RequestIds},
 };
@@ -42,6 +42,7 @@ pub(crate) struct EngineContext<'a> {
     pub peers: &'a Peers,
     /// Requests that wait on the node.
     pub pending_requests: usize,
+    pub allowance: MemtableAllowance,
     pub space: &'a mut Space,
     /// Rows of the engine's groups.
     pub store: &'a mut Store,
@@ -169,7 +170,12 @@ impl EngineContext<'_> {
 
     /// Whether memory has no room for more changes before a checkpoint ends.
     pub fn is_memory_full(&self) -> bool {
-        self.store.memtable_bytes() >= 2 * self.config.limits.overlay_bytes
+        self.allowance.is_used_up(self.store)
+    }
+
+    /// Whether the pace of checkpoints lets a group write now, after commands of `command_bytes`.
+    pub fn may_write(&self, group: GroupId, command_bytes: u64) -> bool {
+        self.allowance.has_room(self.store, group, command_bytes)
     }
 
     /// Whether the node runs with this bug.

@@ -11,7 +11,7 @@ use crate::{
     api::{Fatal, NodeConfig, Reply},
     clock::NodeClock,
     directory::Directory,
-    disk::{log_writes::LogWrites, space::Space},
+    disk::{log_writes::LogWrites, pacing::MemtableAllowance, space::Space},
     engine::{Effect, EngineContext},
     members::Peers,
     outbox::Outbox,
@@ -31,6 +31,7 @@ pub(crate) struct SharedState {
     pub directory: Directory,
     pub peers: Peers,
     pub pending_requests: usize,
+    pub allowance: MemtableAllowance,
 }
 
 /// State that belongs to one lane during a poll, and returns to the node afterwards.
@@ -188,6 +189,7 @@ impl RequestPath for Lane {
             directory: &shared.directory,
             peers: &shared.peers,
             pending_requests: shared.pending_requests,
+            allowance: shared.allowance,
             ids: own.router.lend_ids(),
             store: own.rows.store_mut(),
             log: &mut own.log,

@@ -69,7 +69,7 @@ impl Node {
             }
             Input::Space { free_bytes, log_is_full } => self.on_space(now, free_bytes, log_is_full),
             Input::CheckpointDone(Some(done)) => {
-                self.disk.finish_checkpoint(done);
+                self.disk.finish_checkpoint(now, done);
                 self.on_checkpointed();
             }
             Input::CheckpointDone(None) => {

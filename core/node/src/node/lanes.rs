@@ -126,6 +126,7 @@ impl Node {
             directory: mem::take(&mut self.directory),
             peers: mem::replace(&mut self.peers, Peers::new(&self.config.timing)),
             pending_requests: self.router.len() + self.queues.iter().map(Vec::len).sum::<usize>(),
+            allowance: self.disk.allowance(now, &self.config.limits),
         });
         let lent = self.lend(&shared, plan, space);
         let count = lent.len();

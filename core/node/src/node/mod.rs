@@ -39,7 +39,7 @@ use crate::{
     clock::NodeClock,
     degrade::{self, Fallback},
     directory::{Directory, META_NAME},
-    disk::Disk,
+    disk::{Disk, pacing::PacedBacklog},
     engine::{Effect, EngineContext, SPARE_ITEMS_MAX},
     engines::Engines,
     lanes::Queue,
@@ -68,6 +68,8 @@ pub struct Node {
     router: Router,
     engines: Engines,
     disk: Disk,
+    /// Writes to groups without a leader that wait for checkpoints.
+    paced: PacedBacklog,
     catalog: Catalog,
     peers: Peers,
     steering: topology::Steering,
@@ -97,6 +99,7 @@ impl Node {
             router: Router::new(boot),
             engines: Engines::new(now, config.node, boot, &store)?,
             disk: Disk::new(store, log.groups, &config.limits),
+            paced: PacedBacklog::default(),
             catalog: Catalog::default(),
             peers: Peers::new(&config.timing),
             steering: topology::Steering::default(),
@@ -126,6 +129,7 @@ impl Node {
         call: impl FnOnce(&mut Engines, &mut EngineContext<'_>) -> T,
     ) -> T {
         let mut effects = std::mem::take(&mut self.spare_effects);
+        let allowance = self.disk.allowance(now, &self.config.limits);
         let (store, log, space) = self.disk.lend();
         let mut context = EngineContext {
             now,
@@ -135,6 +139,7 @@ impl Node {
             directory: &self.directory,
             peers: &self.peers,
             pending_requests: self.router.len(),
+            allowance,
             ids: self.router.lend_ids(),
             store,
             log,

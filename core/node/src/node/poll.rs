@@ -121,7 +121,7 @@ impl Node {
             (self.engines.logged_bytes(), self.engines.raft.wants_checkpoint());
         if self.disk.is_checkpoint_due(now, &self.config.limits, logged_bytes, is_requested) {
             self.engines.checkpoint_begins();
-            match self.disk.begin_checkpoint() {
+            match self.disk.begin_checkpoint(now) {
                 Some(job) => self.outbox.push(Output::Checkpoint(job)),
                 None => self.on_checkpointed(),
             }

@@ -5,6 +5,7 @@
 //! 3. `expire` refuses the request at its deadline.
 //! 4. `reply_to_part` passes the result of an internal request to its origin, which may submit a further request.
 
+use keyspace::Command;
 use types::{Acks, GroupId, Guarantee, Hlc, Now, Problem, topology::ChangeFacts};
 
 use super::Node;
@@ -12,6 +13,7 @@ use crate::{
     api::{Fatal, Op, Reply, ReplyBody, Request, catalog::CatalogOp, participation::Participation},
     catalog::scripts,
     degrade::Step,
+    disk::pacing::{COMMAND_BYTES_MIN, PACED_WRITES_MAX},
     engine::{EngineContext, ReceiptFacts},
     problems,
     raft::{RaftGroups, lost_writes, reads::Replicas},
@@ -73,16 +75,40 @@ impl Node {
 
     /// Gives each request that is due to its engine or to the leader of its group.
     pub(super) fn route(&mut self, now: Now) -> Result<(), Fatal> {
+        let (mut paced, mut command_bytes) = (Vec::new(), 0);
         for id in self.router.routable(now.mono_ms, self.config.late_ms(now)) {
             let Some(waiting) = self.router.get(id) else { continue };
             match waiting.destination(&self.config, &self.directory, self.cluster_version()) {
+                Ok(Some(group)) if self.is_paced(now, &waiting.request.op, group, &mut command_bytes) => {
+                    paced.push(id)
+                }
                 Ok(Some(group)) => self.route_to_group(now, id, group)?,
                 Ok(None) => self.refuse_if_no_leader(now, id, GroupId::META),
                 Err(problem) => self.answer(id, Err(problem)),
             }
         }
+        if let Some((&first, &last)) = paced.first().zip(paced.last())
+            && self.paced.is_overloaded(now, first, last)
+        {
+            for id in paced.into_iter().skip(PACED_WRITES_MAX) {
+                self.answer(id, Err(problems::checkpoints_behind()));
+            }
+        }
         self.with_engines(now, |engines, context| engines.raft.send_read_index(context));
         Ok(())
+    }
+
+    /// Whether a write to a group without a leader waits for checkpoints, behind `command_bytes` of other such writes.
+    /// Otherwise it adds its own size. A Raft leader paces its proposals itself.
+    fn is_paced(&self, now: Now, op: &Op, group: GroupId, command_bytes: &mut u64) -> bool {
+        let store = self.disk.store();
+        if !store.checkpoint_running() || self.engines.raft.get(group).is_some() {
+            return false;
+        }
+        let own_bytes = written_bytes(op);
+        let has_room = self.disk.allowance(now, &self.config.limits).has_room(store, group, *command_bytes);
+        *command_bytes += if has_room { own_bytes } else { 0 };
+        own_bytes > 0 && !has_room
     }
 
     fn route_to_group(&mut self, now: Now, id: u64, group: GroupId) -> Result<(), Fatal> {
@@ -181,6 +207,18 @@ impl Node {
             Err(problem) => self.answer(id, Err(problem)),
         }
         Ok(())
+    }
+}
+
+/// Approximate size of an operation's writes; 0 for a read.
+fn written_bytes(op: &Op) -> u64 {
+    match op {
+        Op::Command(Command::Put { value, .. }) | Op::Once(_, Command::Put { value, .. }) => {
+            COMMAND_BYTES_MIN + value.len() as u64
+        }
+        Op::Command(_) | Op::Once(..) => COMMAND_BYTES_MIN,
+        Op::Each(ops) => ops.iter().map(written_bytes).sum(),
+        _ => 0,
     }
 }
 

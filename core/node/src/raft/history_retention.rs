@@ -79,8 +79,7 @@ impl RaftGroups {
         types::planted!(let history_ms = super::planted::history_ms(context, history_ms));
         let state = context.store.state(group_id);
         let old = group.retention.old(now_ms, state.revision, history_ms);
-        let memtable_full = context.is_memory_full();
-        if context.room() < SpaceLevel::Freeing || memtable_full {
+        if context.room() < SpaceLevel::Freeing || !context.may_write(group_id, 0) {
             return Ok(());
         }
         let floor = history::floor(context.store, group_id)?;

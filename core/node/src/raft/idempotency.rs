@@ -120,7 +120,7 @@ impl Group {
             return Ok(());
         }
         let (summary, retention) = (Summary::of(context.store, self.id())?, self.key_retention(context));
-        let timers = &mut self.idempotency;
+        let (may_write, timers) = (context.may_write(self.id(), 0), &mut self.idempotency);
         (timers.check_ms, timers.keys) = (now_ms + CHECK_EVERY_MS, summary.keys());
         let elapsed_ms = timers.elapsed_ms(term, now_ms);
         if elapsed_ms == 0 {
@@ -131,7 +131,7 @@ impl Group {
             || summary.after(elapsed_ms).is_overdue(retention, CHECK_EVERY_MS);
         if is_due
             && context.room() >= SpaceLevel::Freeing
-            && !context.is_memory_full()
+            && may_write
             && let Ok(proposed) =
                 self.raft.propose(vec![ExpiryEntry { elapsed_ms, retention }.to_entry().into()])
         {

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     api::{Op, Request},
+    disk::pacing::{COMMAND_BYTES_MIN, PACED_WRITES_MAX, PacedBacklog},
     engine::EngineContext,
     problems,
     request::value_kinds::typed_contract,
@@ -34,6 +35,7 @@ pub(super) struct Proposals {
     /// Writes in the log here, by index and the term in which they entered. If another term's entry is applied at the
     /// index, the write was replaced and never happens. Until then several terms can claim an index.
     in_log: BTreeMap<(u64, u64), u64>,
+    paced: PacedBacklog,
 }
 
 impl Proposals {
@@ -138,13 +140,10 @@ impl RaftGroups {
                 passed.extend(group.proposals.queue.pop_front());
                 continue;
             }
-            if memtable_full {
-                types::mark!("memtable_full");
-                let problem =
-                    problems::overloaded("applied writes in memory", 2 * context.config.limits.overlay_bytes);
-                group.proposals.queue.pop_front();
-                self.refuse(context, id, problem);
-                continue;
+            let paced_bytes = (bytes - bulk_bytes) as u64 + COMMAND_BYTES_MIN * ids.len() as u64;
+            if !is_bulk && !context.may_write(group.id(), paced_bytes) {
+                self.refuse_backlog(context, group);
+                break;
             }
             let refusal = crate::degrade::refuse_reservation(group.raft.members(), command);
             if let Some(problem) = refusal.or_else(|| group.refuse_key_for_space(context, key?, command)) {
@@ -239,6 +238,21 @@ impl RaftGroups {
             }
         }
         awaits_clock || !passed.is_empty()
+    }
+
+    /// Refuses the end of a queue that has waited too long for checkpoints. Appends to streams keep their order.
+    fn refuse_backlog(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
+        let Proposals { queue, paced, .. } = &mut group.proposals;
+        let Some((&first, &last)) = queue.front().zip(queue.back()) else { return };
+        if !paced.is_overloaded(context.now, first, last) || queue.len() <= PACED_WRITES_MAX {
+            return;
+        }
+        for id in queue.split_off(PACED_WRITES_MAX) {
+            match self.requests.get(id) {
+                Some(waiting) if appends::is_ordered(&waiting.request.op) => queue.push_back(id),
+                _ => self.refuse(context, id, problems::checkpoints_behind()),
+            }
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 //! Requests that end without an answer from their group, and the reason that they are given.
 
-use types::{GroupId, Now, Problem, contract::Read};
+use types::{
+    GroupId, Now, Problem,
+    contract::{Read, Replication},
+};
 
 use super::{Router, routing::group_of, waiting::PendingRequest};
 use crate::{
@@ -65,7 +68,9 @@ impl Router {
                 let group = group_of(directory, &waiting.request, waiting.group).and_then(Result::ok);
                 if group.and_then(|group| raft.get(group)?.differs()).is_some() {
                     problems::replica_differs(name, config.node)
-                } else if no_leader(group.unwrap_or(GroupId::META)) {
+                } else if no_leader(group.unwrap_or(GroupId::META))
+                    && directory.contract_of(&waiting.request).replication == Replication::Raft
+                {
                     why_no_leader(directory, waiting)
                 } else {
                     problems::deadline_not_applied()

@@ -37,6 +37,8 @@ pub struct Machine {
     unwritten: Vec<WriteBatch>,
     /// Jobs that have not ended, while [`Cluster::busy`] has the node.
     pub long_jobs: Vec<LongJob>,
+    /// A checkpoint that takes [`Cluster::checkpoint_ms`], and the time of its end.
+    checkpoint: Option<(storage::CheckpointDone, u64)>,
 }
 
 /// Number of lanes in a cluster with [`SequentialLanes`].
@@ -81,6 +83,8 @@ pub struct Cluster {
     pub catch_snapshots: bool,
     /// Whether installations of snapshots never end.
     pub stall_installs: bool,
+    /// Time that a checkpoint takes.
+    pub checkpoint_ms: u64,
     /// Whether comparisons of replicas vanish.
     pub catch_comparisons: bool,
     /// A group whose messages vanish.
@@ -183,6 +187,7 @@ impl Cluster {
             sent: Vec::new(),
             catch_snapshots: false,
             stall_installs: false,
+            checkpoint_ms: 0,
             catch_comparisons: false,
             mute: None,
             deaf: None,
@@ -260,6 +265,7 @@ impl Cluster {
             retained: BTreeMap::new(),
             unwritten: Vec::new(),
             long_jobs: Vec::new(),
+            checkpoint: None,
         };
         self.machines.insert(id, machine);
         if self.applicants.contains_key(&id) {
@@ -341,6 +347,9 @@ impl Cluster {
         if !self.busy.contains(&id) {
             outputs.extend(machine.long_jobs.drain(..).map(Output::LongJob));
         }
+        if let Some((done, _)) = machine.checkpoint.take_if(|(_, end_ms)| *end_ms <= now.mono_ms) {
+            machine.node.handle(now, Input::CheckpointDone(Some(done))).expect("no node fails");
+        }
         let lanes = self.lanes.as_mut().map(|lanes| lanes as &mut dyn Lanes);
         machine.node.poll_on(now, lanes, &mut outputs).expect("no node fails");
         let worked = !outputs.is_empty();
@@ -386,6 +395,10 @@ impl Cluster {
                 }
                 Output::Checkpoint(_) if self.full.contains(&id) => {
                     machine.node.handle(self.now, Input::CheckpointDone(None)).expect("no node fails");
+                }
+                Output::Checkpoint(job) if self.checkpoint_ms > 0 => {
+                    machine.checkpoint =
+                        Some((job.run().expect("it is written"), now.mono_ms + self.checkpoint_ms));
                 }
                 Output::Checkpoint(job) => {
                     let done = job.run().expect("the checkpoint is written");

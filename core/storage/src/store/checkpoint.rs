@@ -13,14 +13,16 @@ use crate::{
     DiskError, StoreError,
     segments::SegmentFiles,
     store::{
-        engine::{Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded, open_history},
+        engine::{Rows, engine_error},
         format::{
-            Format, Place, decode_row, decode_stored_state, encode_row, encode_stored_state, is_inline,
+            Format, Head, decode_row, decode_stored_state, encode_row, encode_stored_state, is_inline,
             is_inline_in_block, row_key,
         },
-        history::Packer,
+        levels::RowChange,
         memtable::{Change, GroupMemtable, Memtable},
         shrink::Slot,
+        tables::{Tables, commit},
+        usage::DiskUsage,
         values::ValueChanges,
         view::View,
     },
@@ -40,6 +42,10 @@ pub struct CheckpointJob {
     pub(super) segments: Arc<SegmentFiles>,
     pub(super) frozen: Arc<Memtable>,
     pub(super) allowed: Format,
+    /// See [`super::Store::expect_memtables_of`].
+    pub(super) checkpoint_rows: u64,
+    /// The key from which a scan had to skip many deletions in the levels.
+    pub(super) deleted_from: Option<Vec<u8>>,
     pub(super) number: u64,
 }
 
@@ -78,77 +84,68 @@ impl CheckpointJob {
             groups.flat_map(|(group, own)| own.tails.files().map(|(file, tail)| (*group, file, tail))),
         )?;
         self.segments.sync_restored()?;
-        engine.check_space(self.frozen.changes(), self.frozen.bytes())?;
-        guarded(|| self.write(&engine))?;
+        let spare_rows = engine.check_space(self.frozen.changes(), self.frozen.bytes())?;
+        commit(&engine, self.allowed, |tables| self.write(tables, spare_rows))?;
         let view = View::open(engine)?;
         self.segments.sweep(&view, self.frozen.releases_segments)?;
         Ok(CheckpointDone { number: self.number, view })
     }
 
-    fn write(&self, engine: &Engine) -> Result<(), StoreError> {
-        let write = engine.begin_write()?;
-        {
-            let mut tables = Tables {
-                rows: write.open_table(ROWS).map_err(engine_error)?,
-                values: write.open_table(VALUES).map_err(engine_error)?,
-                history: open_history(&write, self.allowed)?,
-                run_rows_min: self.slot.options().cache_bytes as u64 / CACHE_BYTES_PER_RUN_ROW,
-            };
-            let mut groups = write.open_table(GROUPS).map_err(engine_error)?;
-            for (&group, memtable) in &self.frozen.groups {
-                let before = groups.get(group.0).map_err(engine_error)?;
-                let before = before.map(|stored| decode_stored_state(group, stored.value())).transpose()?;
-                let before = before.map_or(0, |state| state.revision);
-                tables.write_group(group, before, memtable)?;
-                if let Some(state) = &memtable.state {
-                    let stored = encode_stored_state(group, state);
-                    groups.insert(group.0, stored.as_slice()).map_err(engine_error)?;
-                }
+    fn write(&self, tables: &mut Tables<'_>, spare_rows: u64) -> Result<(), StoreError> {
+        for (&group, memtable) in &self.frozen.groups {
+            let before = tables.groups.get(group.0).map_err(engine_error)?;
+            let before = before.map(|stored| decode_stored_state(group, stored.value())).transpose()?;
+            let added =
+                self.write_group(tables, group, before.map_or(0, |state| state.revision), memtable)?;
+            if let Some(state) = &memtable.state {
+                let stored = encode_stored_state(group, state);
+                tables.groups.insert(group.0, stored.as_slice()).map_err(engine_error)?;
+            }
+            if let Some(table) = &mut tables.usage {
+                let before = table.get(group.0).map_err(engine_error)?;
+                let before = before.map(|stored| DiskUsage::decode(group, stored.value())).transpose()?;
+                let stored = (before.unwrap_or_default() + added).encode(group);
+                table.insert(group.0, stored.as_slice()).map_err(engine_error)?;
             }
         }
-        write.commit().map_err(engine_error)
+        let Some(levels) = &mut tables.levels else { return Ok(()) };
+        levels.write(&mut tables.rows, self.checkpoint_rows, self.deleted_from.as_deref(), spare_rows)
     }
-}
 
-/// The tables that a checkpoint changes.
-struct Tables<'txn> {
-    rows: Rows<'txn>,
-    values: Values<'txn>,
-    /// `None` in format 1, whose history is in `rows`.
-    history: Option<Packer<'txn>>,
-    /// See [`Packer::insert`].
-    run_rows_min: u64,
-}
-
-impl Tables<'_> {
     /// Writes rows in key order, then the packed history, and then their values. `before` is the group's revision in
-    /// the last checkpoint.
-    fn write_group(
-        &mut self,
+    /// the last checkpoint. Returns the change of the group's usage.
+    fn write_group<'a>(
+        &self,
+        tables: &mut Tables<'_>,
         group: GroupId,
         before: u64,
-        memtable: &GroupMemtable,
-    ) -> Result<(), StoreError> {
-        let mut values = ValueChanges::new(group, before, memtable);
-        let packs = self.history.is_some();
+        memtable: &'a GroupMemtable,
+    ) -> Result<DiskUsage, StoreError> {
+        let (mut values, mut usage) = (ValueChanges::new(group, before, memtable), DiskUsage::default());
+        let packs = tables.history.is_some();
         let sorted = memtable.changes.sorted();
         let packed = HISTORY_KINDS.map(|kind| if packs { records_of(kind, &sorted) } else { 0..0 });
         let numbered = |at: usize| (at as u64, sorted[at]);
         let plain = (0..sorted.len()).filter(|at| !packed.iter().any(|range| range.contains(at)));
-        let changes = plain.map(numbered).map(|(number, (key, change))| {
-            let table_key = row_key(group, key);
-            let Change::Put(row) = change else { return (table_key, None, key) };
-            let (head, inline) = values.place(row, number, is_inline(&table_key, row.meta.value_bytes));
-            let bytes = encode_row(&table_key, &head, inline);
-            (table_key, Some(bytes), key)
-        });
+        let mut changes = Vec::with_capacity(plain.clone().count());
+        for (number, (key, change)) in plain.map(numbered) {
+            let row_key = row_key(group, key);
+            let row = match change {
+                Change::Put(row) => {
+                    Some(values.place(row, number, is_inline(&row_key, row.meta.value_bytes)))
+                }
+                Change::Delete => None,
+            };
+            row.inspect(|(head, inline)| usage.count(1, key, head, inline));
+            changes.push(RowChange { key, row_key, row, replaces_table_row: true });
+        }
         let mut replaced = Vec::new();
-        write_sorted(&mut self.rows, changes, |key, table_key, old| {
-            replaced.push((decode_row(table_key, old)?.0, key));
-            Ok(())
+        self.write_rows(tables, changes, &mut |key, head, inline| {
+            usage.count(-1, key, &head, inline);
+            replaced.push((head, key));
         })?;
         let mut freed: Vec<_> = replaced.iter().filter_map(|(head, key)| Some((head.place?, *key))).collect();
-        if let Some(history) = &mut self.history {
+        if let Some(history) = &mut tables.history {
             values.offer(replaced.iter().map(|(head, _)| head));
             let mut inserted = Vec::with_capacity(packed.iter().map(Range::len).sum());
             let mut deleted: Vec<_> = memtable.rewritten.iter().map(Vec::as_slice).collect();
@@ -158,18 +155,45 @@ impl Tables<'_> {
                     continue;
                 };
                 let fits = is_inline_in_block(key, row.meta.value_bytes);
-                let taken = if fits { None } else { values.take_offered(&self.values, row)? };
+                let taken = if fits { None } else { values.take_offered(&tables.values, row)? };
                 let (head, inline) =
                     taken.map_or_else(|| values.place(row, number, fits), |head| (head, &[]));
+                usage.count(1, key, &head, inline);
                 inserted.push((key, head, inline));
             }
             deleted.sort_unstable();
             deleted.dedup();
-            let deleted = remove_rows(&mut self.rows, group, deleted, &mut freed)?;
-            history.remove(group, deleted, &mut freed)?;
-            history.insert((group, before + 1), &inserted, self.run_rows_min)?;
+            let mut removed = |key: &'a [u8], head: Head| {
+                usage.count(-1, key, &head, &[]);
+                freed.extend(head.place.map(|place| (place, key)));
+            };
+            let deleted = remove_rows(&mut tables.rows, group, deleted, &mut removed)?;
+            history.remove(group, deleted, &mut removed)?;
+            let run_rows_min = self.slot.options().cache_bytes as u64 / CACHE_BYTES_PER_RUN_ROW;
+            history.insert((group, before + 1), &inserted, run_rows_min)?;
         }
-        values.write(&mut self.values, freed)
+        values.write(&mut tables.values, freed)?;
+        Ok(usage)
+    }
+
+    /// Writes ascending changes to the levels or to the table. `replaced` gets the previous row of each key.
+    fn write_rows<'a>(
+        &self,
+        tables: &mut Tables<'_>,
+        mut changes: Vec<RowChange<'a>>,
+        replaced: &mut dyn FnMut(&'a [u8], Head, &[u8]),
+    ) -> Result<(), StoreError> {
+        if let Some(levels) = &mut tables.levels {
+            levels.take_scattered(&tables.rows, self.checkpoint_rows, &mut changes, replaced)?;
+        }
+        let encoded = changes.into_iter().map(|RowChange { key, row_key, row, replaces_table_row }| {
+            let bytes = row.map(|(head, inline)| encode_row(&row_key, &head, inline));
+            (row_key, bytes, replaces_table_row.then_some(key))
+        });
+        write_sorted(&mut tables.rows, encoded, |key, row_key, old| {
+            let Some(key) = key else { return Ok(()) };
+            decode_row(row_key, old).map(|(head, inline)| replaced(key, head, inline))
+        })
     }
 }
 
@@ -185,7 +209,7 @@ fn remove_rows<'a>(
     rows: &mut Rows<'_>,
     group: GroupId,
     keys: Vec<&'a [u8]>,
-    freed: &mut Vec<(Place, &'a [u8])>,
+    removed: &mut dyn FnMut(&'a [u8], Head),
 ) -> Result<Vec<&'a [u8]>, StoreError> {
     let mut absent = Vec::with_capacity(keys.len());
     // The table's first key that is not below the last key sought. Usually the table has none of the keys.
@@ -197,7 +221,7 @@ fn remove_rows<'a>(
         }
         let row_key = row_key(group, key);
         match rows.remove(row_key.as_slice()).map_err(engine_error)? {
-            Some(old) => freed.extend(decode_row(&row_key, old.value())?.0.place.map(|place| (place, key))),
+            Some(old) => removed(key, decode_row(&row_key, old.value())?.0),
             None => absent.push(key),
         }
         let mut after = rows.lower_bound(Bound::Excluded(row_key.as_slice())).map_err(engine_error)?;

@@ -6,7 +6,7 @@
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use redb::{
@@ -19,7 +19,7 @@ use crate::{
     store::{
         StoreOptions,
         format::{Format, ValueKey},
-        history::Packer,
+        levels::Levels,
     },
 };
 
@@ -55,6 +55,7 @@ pub(super) struct Engine {
     pub database: Database,
     file: Arc<dyn File>,
     pub files: Arc<dyn Files>,
+    levels: Mutex<Levels>,
 }
 
 impl Engine {
@@ -73,9 +74,9 @@ impl Engine {
         }
         guarded(|| {
             let database = open_database(&file, options.cache_bytes)?;
-            let engine = Engine { database, file, files };
-            read_format(&engine.database.begin_read().map_err(engine_error)?)?;
-            Ok(engine)
+            let read = database.begin_read().map_err(engine_error)?;
+            let levels = (read_format(&read)? >= Format::Levels).then(|| Levels::load(&read)).transpose()?;
+            Ok(Engine { database, file, files, levels: levels.unwrap_or_default().into() })
         })
     }
 
@@ -83,7 +84,12 @@ impl Engine {
     pub fn create(files: Arc<dyn Files>, options: StoreOptions) -> Result<Engine, StoreError> {
         let file = files.create(NEW_STATE_FILE)?;
         let database = guarded(|| open_database(&file, options.cache_bytes))?;
-        Ok(Engine { database, file, files })
+        Ok(Engine { database, file, files, levels: Mutex::default() })
+    }
+
+    /// The levels as of the last commit.
+    pub fn levels(&self) -> MutexGuard<'_, Levels> {
+        self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Length of the file.
@@ -107,13 +113,11 @@ impl Engine {
     /// Returns [`DiskError::NoSpace`] unless there is surely space for `rows` changed rows with `value_bytes` of
     /// keys and values. Every row may touch a page of its own in both tables, pages are rewritten at new places,
     /// and a long value may take twice its length.
-    pub fn check_space(&self, rows: u64, value_bytes: u64) -> Result<(), StoreError> {
-        let file_bytes = self.file.len()?;
-        let required = required_bytes(rows, value_bytes, file_bytes);
-        if self.files.free_bytes()? < required {
-            return Err(DiskError::NoSpace.into());
-        }
-        Ok(())
+    ///
+    /// Otherwise returns the number of further short rows that there is space for.
+    pub fn check_space(&self, rows: u64, value_bytes: u64) -> Result<u64, StoreError> {
+        let required = required_bytes(rows, value_bytes, self.file.len()?);
+        Ok(self.files.free_bytes()?.checked_sub(required).ok_or(DiskError::NoSpace)? / (2 * PAGE_BYTES))
     }
 }
 
@@ -160,17 +164,14 @@ fn format_in(meta: &impl ReadableTable<&'static str, u32>) -> Result<Format, Sto
     Format::ALL.into_iter().find(|format| *format as u32 == found).ok_or_else(unsupported)
 }
 
-/// Raises the database's format to `allowed`, if it is lower. Returns the packed history, if the format has one.
-pub(super) fn open_history(
-    write: &WriteTransaction,
-    allowed: Format,
-) -> Result<Option<Packer<'_>>, StoreError> {
+/// Raises the database's format to `allowed`, if it is lower. Returns the previous format.
+pub(super) fn raise_format(write: &WriteTransaction, allowed: Format) -> Result<Format, StoreError> {
     let mut meta = write.open_table(META).map_err(engine_error)?;
     let found = format_in(&meta)?;
     if found < allowed {
         meta.insert(FORMAT_KEY, allowed as u32).map_err(engine_error)?;
     }
-    (found.max(allowed) >= Format::PackedHistory).then(|| Packer::open(write)).transpose()
+    Ok(found)
 }
 
 fn open_database(file: &Arc<dyn File>, cache_bytes: usize) -> Result<Database, StoreError> {

@@ -19,11 +19,13 @@ pub enum Format {
     First = 1,
     /// Adds the packed history. Rows that format 1 wrote stay where they are.
     PackedHistory = 2,
+    /// Adds the levels of scattered changes, and the usage of each group. No row moves.
+    Levels = 3,
 }
 
 impl Format {
     /// All formats that this build reads, the newest last.
-    pub(super) const ALL: [Format; 2] = [Format::First, Format::PackedHistory];
+    pub(super) const ALL: [Format; 3] = [Format::First, Format::PackedHistory, Format::Levels];
 }
 
 /// Longest value that is stored in the row itself.

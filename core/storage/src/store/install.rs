@@ -10,21 +10,23 @@ use crate::{
     segments::{Block, SegmentFiles},
     snapshot::{HEADER_BYTES, PIECE_BYTES_MAX, SnapshotDecoder, piece_bytes},
     store::{
-        engine::{
-            Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded, open_history, required_bytes,
-        },
+        engine::{Rows, Values, engine_error, required_bytes},
         format::{
             Format, Head, Place, ValueKey, encode_row, encode_stored_state, is_inline, is_inline_in_block,
             row_key,
         },
         history::Appender,
         shrink::Slot,
+        tables::{Tables, commit},
+        usage::DiskUsage,
         view::View,
     },
 };
 
 const PREFIX: &str = "snapshot-";
 const SUFFIX: &str = ".tmp";
+/// Old rows of the levels that are in memory at once.
+const REMOVED_ROWS_MAX: u64 = 16_384;
 
 /// Name of the file in which a group's snapshot is collected.
 fn staging_file(group: GroupId) -> String {
@@ -201,7 +203,7 @@ impl InstallJob {
         let engine = self.slot.engine();
         engine.check_space(sum.keys, sum.bytes)?;
         self.segments.sync_restored()?;
-        guarded(|| self.write(&engine))?;
+        commit(&engine, self.allowed, |tables| self.write(tables))?;
         self.staged.files.remove(&self.staged.name)?;
         let view = View::open(engine)?;
         self.segments.release(group);
@@ -209,23 +211,21 @@ impl InstallJob {
         Ok(InstallDone { number: self.number, group, state: self.state, view })
     }
 
-    fn write(&self, engine: &Engine) -> Result<(), StoreError> {
+    fn write(&self, tables: &mut Tables<'_>) -> Result<(), StoreError> {
         let group = self.staged.group;
-        let write = engine.begin_write()?;
-        {
-            let mut rows = write.open_table(ROWS).map_err(engine_error)?;
-            let mut values = write.open_table(VALUES).map_err(engine_error)?;
-            let mut groups = write.open_table(GROUPS).map_err(engine_error)?;
-            remove_group(&mut rows, &mut values, group)?;
-            let mut history = open_history(&write, self.allowed)?;
-            history.as_mut().map_or(Ok(()), |history| history.remove_all(group))?;
-            let mut history = history.map(|history| Appender::new(history, group));
-            self.insert_staged(&mut rows, &mut values, history.as_mut())?;
-            history.map_or(Ok(()), Appender::finish)?;
-            let stored = encode_stored_state(group, &self.state);
-            groups.insert(group.0, stored.as_slice()).map_err(engine_error)?;
+        remove_group(&mut tables.rows, &mut tables.values, group)?;
+        if let Some(levels) = &mut tables.levels {
+            while levels.remove_some(group, REMOVED_ROWS_MAX)?.is_some() {}
         }
-        write.commit().map_err(engine_error)
+        tables.history.as_mut().map_or(Ok(()), |history| history.remove_all(group))?;
+        let mut history = tables.history.take().map(|history| Appender::new(history, group));
+        let usage = self.insert_staged(&mut tables.rows, &mut tables.values, history.as_mut())?;
+        history.map_or(Ok(()), Appender::finish)?;
+        if let Some(table) = &mut tables.usage {
+            table.insert(group.0, usage.encode(group).as_slice()).map_err(engine_error)?;
+        }
+        let stored = encode_stored_state(group, &self.state);
+        tables.groups.insert(group.0, stored.as_slice()).map(drop).map_err(engine_error)
     }
 
     /// Reads the staged pieces, and inserts their rows in key order. Values get places in the same order, under the
@@ -235,10 +235,10 @@ impl InstallJob {
         rows: &mut Rows<'_>,
         values: &mut Values<'_>,
         mut history: Option<&mut Appender<'_>>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<DiskUsage, StoreError> {
         let group = self.staged.group;
         let mut decoder = SnapshotDecoder::new(group);
-        let mut number = 0;
+        let (mut number, mut usage) = (0, DiskUsage::default());
         let mut insert = |key: &[u8], meta: &RowMeta, value: &[u8]| {
             let row_key = row_key(group, key);
             let revision = self.state.revision;
@@ -253,6 +253,7 @@ impl InstallJob {
                 number += 1;
             }
             let head = Head { meta: *meta, place };
+            usage.count(1, key, &head, value);
             if let Some(history) = history {
                 return history.push((key, head, value));
             }
@@ -269,7 +270,7 @@ impl InstallJob {
         if decoder.complete() != Some(self.state) {
             return Err(self.staged_corrupt(decoder.bad("it has changed since it was received")));
         }
-        Ok(())
+        Ok(usage)
     }
 
     fn read_piece(&self, offset: u64) -> Result<Vec<u8>, StoreError> {

@@ -13,6 +13,7 @@ pub struct LentRows(Store);
 /// Size of the active memtable's changes that a lent store does not hold. Limits on memory and disk space count them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ExternalUsage {
+    pub groups: usize,
     pub changes: u64,
     pub bytes: u64,
     pub tail_bytes: u64,
@@ -38,6 +39,7 @@ impl Store {
     pub fn lend(&mut self, sets: &[Vec<GroupId>]) -> Vec<LentRows> {
         assert_eq!(self.applying, None, "rows are lent between entries");
         let (changes, bytes, tail_bytes) = (self.active.changes(), self.memtable_bytes(), self.tail_bytes());
+        let all_groups = self.active.groups.len();
         let lend = |groups: &Vec<GroupId>| {
             let mut active = Memtable::default();
             groups.iter().for_each(|group| active.add_groups(self.active.remove_group(*group)));
@@ -48,6 +50,7 @@ impl Store {
                 view: self.view.clone(),
                 last_found: LookupCache::default(),
                 elsewhere: ExternalUsage {
+                    groups: all_groups - active.groups.len(),
                     changes: changes - active.changes(),
                     bytes: bytes - active.bytes(),
                     tail_bytes: tail_bytes - active.tail_bytes(),

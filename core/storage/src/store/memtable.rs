@@ -85,6 +85,11 @@ impl Memtable {
         self.bytes
     }
 
+    /// One group's part of [`Memtable::bytes`].
+    pub fn group_bytes(&self, group: GroupId) -> u64 {
+        self.groups.get(&group).map_or(0, |own| own.bytes)
+    }
+
     /// Approximate memory of the batches, which [`Memtable::bytes`] leaves out.
     pub fn tail_bytes(&self) -> u64 {
         self.tail_bytes

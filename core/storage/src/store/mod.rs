@@ -4,7 +4,7 @@
 //! to disk, and the database holds the last durable checkpoint. A crash loses only the memtables.
 //! The write-ahead log has their entries, which are applied again.
 //!
-//! Guarantees: a checkpoint or install is durable as a whole or not at all, rows and group states together. Every
+//! Guarantee G-CHECKPOINT: a job is durable as a whole or not at all, rows and group states together. Every
 //! row and value read from disk was verified by checksum. Equal calls give equal bytes. The groups on disk need not
 //! be equally new after a crash: all are from the same checkpoint, but groups apply their entries independently.
 //!
@@ -14,7 +14,9 @@
 
 mod access;
 mod beside;
+mod block;
 mod checkpoint;
+mod cursor;
 pub(crate) mod engine;
 mod fork;
 pub(crate) mod format;
@@ -22,6 +24,7 @@ mod history;
 mod install;
 mod key;
 mod lent;
+mod levels;
 mod memtable;
 pub(crate) mod range;
 mod reclaim;
@@ -30,6 +33,8 @@ mod segments;
 mod shrink;
 mod slabs;
 mod table;
+mod tables;
+mod usage;
 mod values;
 pub(crate) mod view;
 
@@ -38,7 +43,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use types::{GroupId, LogPosition};
+use types::{GroupId, Limits, LogPosition};
 
 pub use beside::Checkpoint;
 pub use checkpoint::{CheckpointDone, CheckpointJob};
@@ -49,6 +54,7 @@ pub use lent::LentRows;
 pub use reclaim::{ReclaimDone, ReclaimJob};
 pub use scrub::ScrubJob;
 pub use shrink::{ShrinkDone, ShrinkJob, ShrinkResult, SpaceShortage};
+pub use usage::DiskUsage;
 
 use crate::{Files, GroupState, SnapshotReader, StoreError, segments::SegmentFiles};
 use engine::{Engine, required_bytes};
@@ -56,6 +62,9 @@ use lent::ExternalUsage;
 use memtable::Memtable;
 use shrink::Slot;
 use view::{LookupCache, View};
+
+/// Typical memory of a changed key in a memtable, with its history, in bytes.
+const CHANGED_KEY_BYTES: u64 = 512;
 
 /// Options of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +100,8 @@ pub struct Store {
     applying: Option<GroupId>,
     /// Newest format that jobs may give the state file.
     allowed: Format,
+    /// See [`Store::expect_memtables_of`].
+    full_memtable_bytes: u64,
     jobs_begun: u64,
     /// Number of the last job whose result is in `view`.
     job_finished: u64,
@@ -130,6 +141,7 @@ impl Store {
             shrinking: None,
             applying: None,
             allowed: Format::First,
+            full_memtable_bytes: Limits::default().overlay_bytes,
             jobs_begun: 0,
             job_finished: 0,
         })
@@ -138,6 +150,36 @@ impl Store {
     /// Lets later checkpoints and installations raise the state file to this format. A format is never lowered.
     pub fn allow_format(&mut self, format: Format) {
         self.allowed = format;
+    }
+
+    /// Names the size of the memtable at which the owner begins a checkpoint, in bytes. It decides the number of levels.
+    pub fn expect_memtables_of(&mut self, bytes: u64) {
+        self.full_memtable_bytes = bytes;
+    }
+
+    /// Returns the number of rows and deletions in each level of the last checkpoint, the oldest level first.
+    pub fn level_rows(&self) -> Vec<u64> {
+        self.view().level_rows()
+    }
+
+    /// Returns the sizes of each group's rows at the last checkpoint; `None` before [`Format::Levels`].
+    pub fn usage(&self) -> Option<&BTreeMap<GroupId, DiskUsage>> {
+        self.view().usage()
+    }
+
+    /// Returns the size of all rows in the state file, if they are few enough that a shorter copy may be worthwhile.
+    /// The size is 0 if it is unknown.
+    pub fn sparse_file_rows_bytes(&self) -> Option<u64> {
+        let bytes = self.usage().map_or(0, |usage| usage.values().map(DiskUsage::state_file_bytes).sum());
+        shrink::has_lost_data(self.file_bytes(), bytes).then_some(bytes)
+    }
+
+    /// Whether a checkpoint has work besides the changed rows: it would remove segment files, make repairs durable, or
+    /// remove deletions that slow down scans.
+    pub fn wants_checkpoint(&self) -> bool {
+        self.active.releases_segments
+            || self.segments.wants_checkpoint()
+            || self.view().deleted_from.get().is_some()
     }
 
     /// Returns the format of the state file at the last checkpoint.
@@ -173,6 +215,11 @@ impl Store {
     /// Returns the approximate memory of the active memtable, in bytes.
     pub fn memtable_bytes(&self) -> u64 {
         self.active.bytes() + self.elsewhere.bytes
+    }
+
+    /// Returns the memory that the active memtable would have if all its groups had as many changes as this group.
+    pub fn memtable_bytes_at_pace_of(&self, group: GroupId) -> u64 {
+        self.active.group_bytes(group) * (self.active.groups.len() + self.elsewhere.groups) as u64
     }
 
     /// Returns the length of the state file at the last checkpoint, in bytes.
@@ -213,7 +260,7 @@ impl Store {
     /// In the middle of an entry, between changing a row and setting the state.
     pub fn begin_checkpoint(&mut self) -> Option<CheckpointJob> {
         assert_eq!(self.applying, None, "a checkpoint holds whole entries");
-        if self.frozen.is_some() || self.active.is_empty() && !self.segments_want_checkpoint() {
+        if self.frozen.is_some() || self.active.is_empty() && !self.wants_checkpoint() {
             return None;
         }
         let memtable = Arc::new(std::mem::take(&mut self.active));
@@ -225,6 +272,8 @@ impl Store {
             slot: self.slot.clone(),
             segments: self.segments.clone(),
             frozen: memtable,
+            checkpoint_rows: (self.full_memtable_bytes / CHANGED_KEY_BYTES).max(1),
+            deleted_from: self.view().deleted_from.get().cloned(),
             allowed: self.allowed,
             number,
         })

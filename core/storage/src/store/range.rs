@@ -1,8 +1,9 @@
-//! Scans of a checkpoint: the rows of the table `rows` and of the packed history, merged in key order.
+//! Scans of a checkpoint: the rows of the table `rows`, of its levels and of the packed history, merged in key order.
 
 use std::{
     cmp::Ordering,
     collections::{BinaryHeap, binary_heap::PeekMut},
+    sync::{Arc, OnceLock},
 };
 
 use redb::{AccessGuard, Range};
@@ -10,13 +11,21 @@ use redb::{AccessGuard, Range};
 use crate::{
     StoreError,
     store::{
+        cursor::Cursor,
         engine::{corrupt, engine_error, guarded},
         format::{Head, decode_row},
-        history::Cursor,
+        levels::DELETION,
     },
 };
 
 type Guard = AccessGuard<'static, &'static [u8]>;
+type TableRange = Range<'static, &'static [u8], &'static [u8]>;
+
+/// Consecutive deletions in the levels that a scan skips before it requests their removal.
+const SKIPPED_MAX: usize = 1_024;
+
+/// The key from which a scan skipped more than [`SKIPPED_MAX`] deletions.
+pub(super) type DeletedFrom = Arc<OnceLock<Vec<u8>>>;
 
 /// A position in a [`ViewRange`].
 pub(crate) struct ViewRow(Source);
@@ -47,8 +56,10 @@ impl ViewRow {
 /// Rows of one group in key order.
 pub(crate) struct ViewRange {
     /// `None` after the table's last row.
-    rows: Option<Range<'static, &'static [u8], &'static [u8]>>,
-    /// The table's next row, if it was read already.
+    rows: Option<TableRange>,
+    /// `None` if no level has rows in the range.
+    levels: Option<Box<LevelScan>>,
+    /// The next row of the table and its levels, if it was read already.
     ahead: Option<ViewRow>,
     runs: BinaryHeap<HeapCursor>,
     /// The key at which the runs end.
@@ -58,19 +69,23 @@ pub(crate) struct ViewRange {
 impl ViewRange {
     /// Merges a range of the table with the rows of cursors before `end`.
     pub(super) fn new(
-        rows: Range<'static, &'static [u8], &'static [u8]>,
+        rows: TableRange,
+        levels: Option<LevelScan>,
         cursors: Vec<Cursor>,
         end: Option<&[u8]>,
     ) -> ViewRange {
         let end = end.filter(|_| !cursors.is_empty()).map(<[u8]>::to_vec);
         let runs = cursors.into_iter().map(|cursor| HeapCursor(Box::new(cursor))).collect();
-        ViewRange { rows: Some(rows), ahead: None, runs, end }
+        ViewRange { rows: Some(rows), levels: levels.map(Box::new), ahead: None, runs, end }
     }
 
     pub(crate) fn next(&mut self) -> Result<Option<ViewRow>, StoreError> {
         guarded(|| {
             if self.ahead.is_none() {
-                self.ahead = self.next_of_table()?;
+                self.ahead = match &mut self.levels {
+                    Some(levels) => levels.next(&mut self.rows)?,
+                    None => next_of_table(&mut self.rows)?,
+                };
             }
             let limit = self.ahead.as_ref().map(ViewRow::key).or(self.end.as_deref());
             let is_next = |run: &PeekMut<'_, HeapCursor>| limit.is_none_or(|limit| run.0.key() < limit);
@@ -83,17 +98,74 @@ impl ViewRange {
             Ok(Some(ViewRow(row)))
         })
     }
+}
 
-    fn next_of_table(&mut self) -> Result<Option<ViewRow>, StoreError> {
-        let Some(entry) = self.rows.as_mut().and_then(Iterator::next) else {
-            self.rows = None;
-            return Ok(None);
-        };
-        let (key, row) = entry.map_err(engine_error)?;
-        if key.value().len() < 8 {
-            return Err(corrupt("a row has no group".into()));
+fn next_of_table(rows: &mut Option<TableRange>) -> Result<Option<ViewRow>, StoreError> {
+    let Some(entry) = rows.as_mut().and_then(Iterator::next) else {
+        *rows = None;
+        return Ok(None);
+    };
+    let (key, row) = entry.map_err(engine_error)?;
+    if key.value().len() < 8 {
+        return Err(corrupt("a row has no group".into()));
+    }
+    Ok(Some(ViewRow(Source::Table { key, row })))
+}
+
+/// The rows and deletions that the levels have in a range. They hide the table's rows.
+pub(super) struct LevelScan {
+    /// The newest level is first. Invariant: each cursor is before `end`.
+    cursors: Vec<Cursor>,
+    end: Option<Vec<u8>>,
+    /// The table's next row, if it was read already.
+    below: Option<ViewRow>,
+    deleted_from: DeletedFrom,
+}
+
+impl LevelScan {
+    pub fn new(mut cursors: Vec<Cursor>, end: Option<Vec<u8>>, deleted_from: DeletedFrom) -> LevelScan {
+        cursors.retain(|cursor| end.as_deref().is_none_or(|end| cursor.key() < end));
+        LevelScan { cursors, end, below: None, deleted_from }
+    }
+
+    fn next(&mut self, rows: &mut Option<TableRange>) -> Result<Option<ViewRow>, StoreError> {
+        let (mut first_skipped, mut skipped) = (None, 0);
+        loop {
+            if self.below.is_none() {
+                self.below = next_of_table(rows)?;
+            }
+            let is_next =
+                |cursor: &&Cursor| self.below.as_ref().is_none_or(|row| cursor.key()[8..] <= *row.key());
+            let Some(cursor) = self.cursors.iter().min_by_key(|cursor| cursor.key()).filter(is_next) else {
+                return Ok(self.below.take());
+            };
+            let (head, inline) = cursor.row();
+            let (mut key, inline) = (cursor.key().to_vec(), inline.to_vec());
+            self.pass(&key)?;
+            if head != DELETION {
+                key.drain(..8);
+                return Ok(Some(ViewRow(Source::Packed { key, head, inline })));
+            }
+            let first = first_skipped.get_or_insert(key);
+            skipped += 1;
+            if skipped == SKIPPED_MAX {
+                self.deleted_from.get_or_init(|| first.clone());
+            }
         }
-        Ok(Some(ViewRow(Source::Table { key, row })))
+    }
+
+    /// Moves all sources past the rows with this key.
+    fn pass(&mut self, row_key: &[u8]) -> Result<(), StoreError> {
+        self.below.take_if(|row| *row.key() == row_key[8..]);
+        for at in (0..self.cursors.len()).rev() {
+            let cursor = &mut self.cursors[at];
+            if cursor.key() == row_key
+                && !(cursor.advance()? && self.end.as_deref().is_none_or(|end| cursor.key() < end))
+            {
+                self.cursors.remove(at);
+            }
+        }
+        Ok(())
     }
 }
 

@@ -12,9 +12,10 @@ use crate::{
     StoreError,
     segments::SegmentFiles,
     store::{
-        engine::{Engine, GROUPS, ROWS, VALUES, engine_error, guarded, open_history},
+        engine::engine_error,
         format::{Format, Place, ValueKey, decode_row, row_key},
         shrink::Slot,
+        tables::{Tables, commit},
         view::View,
     },
 };
@@ -54,57 +55,57 @@ impl ReclaimJob {
     pub fn run(&self) -> Result<ReclaimDone, StoreError> {
         let engine = self.slot.engine();
         engine.check_space(ROWS_PER_JOB as u64, 0)?;
-        let over = guarded(|| self.write(&engine))?;
+        let over = commit(&engine, Format::First, |tables| self.write(tables))?;
         let view = View::open(engine)?;
         self.segments.sweep(&view, over)?;
         Ok(ReclaimDone { number: self.number, group: self.group, over, view })
     }
 
-    fn write(&self, engine: &Engine) -> Result<bool, StoreError> {
-        let write = engine.begin_write()?;
-        let over;
-        {
-            let mut rows = write.open_table(ROWS).map_err(engine_error)?;
-            let mut values = write.open_table(VALUES).map_err(engine_error)?;
-            let first = row_key(self.group, &[]);
-            // No group ever has the highest number, since group numbers follow from revisions of the meta group.
-            let end = row_key(GroupId(self.group.0.saturating_add(1)), &[]);
-            let mut keys = Vec::new();
-            let mut places = Vec::new();
-            {
-                let range = rows.range::<&[u8]>(first.as_slice()..end.as_slice()).map_err(engine_error)?;
-                for row in range.take(ROWS_PER_JOB) {
-                    let (key, row) = row.map_err(engine_error)?;
-                    let (head, _) = decode_row(key.value(), row.value())?;
-                    places.extend(head.place);
-                    keys.push(key.value().to_vec());
-                }
-            }
-            for key in &keys {
-                rows.remove(key.as_slice()).map_err(engine_error)?;
-            }
-            let rows_left = ROWS_PER_JOB - keys.len();
-            over = match open_history(&write, Format::First)? {
-                Some(mut history) if rows_left > 0 => {
-                    history.remove_some(self.group, rows_left, &mut places)?
-                }
-                _ => rows_left > 0,
-            };
-            places.sort_unstable();
-            for place in &places {
-                values.remove(&place.key(self.group)).map_err(engine_error)?;
-            }
-            if over {
-                // Also removes values without a row, if there are any.
-                let first = Place { revision: 0, number: 0 }.key(self.group);
-                let last = Place { revision: u64::MAX, number: u64::MAX }.key(self.group);
-                values.retain_in::<&ValueKey, _>(&first..=&last, |_, _| false).map_err(engine_error)?;
-                let mut groups = write.open_table(GROUPS).map_err(engine_error)?;
-                groups.remove(self.group.0).map_err(engine_error)?;
+    fn write(&self, tables: &mut Tables<'_>) -> Result<bool, StoreError> {
+        let levels = tables.levels.as_mut();
+        let of_levels =
+            levels.map_or(Ok(None), |levels| levels.remove_some(self.group, ROWS_PER_JOB as u64))?;
+        let (mut places, over) = match of_levels {
+            Some(places) => (places, false),
+            None => self.remove_rows(tables)?,
+        };
+        places.sort_unstable();
+        for place in &places {
+            tables.values.remove(&place.key(self.group)).map_err(engine_error)?;
+        }
+        if over {
+            // Also removes values without a row, if there are any.
+            let first = Place { revision: 0, number: 0 }.key(self.group);
+            let last = Place { revision: u64::MAX, number: u64::MAX }.key(self.group);
+            tables.values.retain_in::<&ValueKey, _>(&first..=&last, |_, _| false).map_err(engine_error)?;
+            for table in tables.usage.iter_mut().chain([&mut tables.groups]) {
+                table.remove(self.group.0).map_err(engine_error)?;
             }
         }
-        write.commit().map_err(engine_error)?;
         Ok(over)
+    }
+
+    /// Removes rows of the table, and then of the history. Returns the places of their values, and whether no row is left.
+    fn remove_rows(&self, tables: &mut Tables<'_>) -> Result<(Vec<Place>, bool), StoreError> {
+        let first = row_key(self.group, &[]);
+        // No group ever has the highest number, since group numbers follow from revisions of the meta group.
+        let end = row_key(GroupId(self.group.0.saturating_add(1)), &[]);
+        let (mut keys, mut places) = (Vec::new(), Vec::new());
+        let range = tables.rows.range::<&[u8]>(first.as_slice()..end.as_slice()).map_err(engine_error)?;
+        for row in range.take(ROWS_PER_JOB) {
+            let (key, row) = row.map_err(engine_error)?;
+            places.extend(decode_row(key.value(), row.value())?.0.place);
+            keys.push(key.value().to_vec());
+        }
+        for key in &keys {
+            tables.rows.remove(key.as_slice()).map_err(engine_error)?;
+        }
+        let rows_left = ROWS_PER_JOB - keys.len();
+        let over = match &mut tables.history {
+            Some(history) if rows_left > 0 => history.remove_some(self.group, rows_left, &mut places)?,
+            _ => rows_left > 0,
+        };
+        Ok((places, over))
     }
 }
 

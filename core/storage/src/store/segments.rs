@@ -121,9 +121,4 @@ impl Store {
             SegmentChange::Touch(stream, partition) => drop(self.touched.insert((stream, partition))),
         }
     }
-
-    /// Whether a checkpoint would remove segment files, or make repairs durable.
-    pub fn segments_want_checkpoint(&self) -> bool {
-        self.active.releases_segments || self.segments.wants_checkpoint()
-    }
 }

@@ -7,6 +7,7 @@
 
 use std::{
     fmt,
+    ops::Bound,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -22,6 +23,8 @@ use crate::{
         },
         format::Format,
         history::{BLOCKS, RUNS},
+        levels::{LEVELS, SUMMARIES},
+        usage::USAGE,
         view::View,
     },
 };
@@ -150,7 +153,7 @@ impl ShrinkJob {
         let old = self.slot.engine();
         if self.releases_pages {
             match old.check_space(0, 0) {
-                Ok(()) => guarded(|| old.begin_write()?.commit().map_err(engine_error))?,
+                Ok(_) => guarded(|| old.begin_write()?.commit().map_err(engine_error))?,
                 Err(StoreError::Disk(DiskError::NoSpace)) => {}
                 Err(error) => return Err(error),
             }
@@ -200,7 +203,7 @@ impl ShrinkJob {
 ///
 /// The file's last growth may never have been used, and a copy would grow in the same steps. So that part does not
 /// count.
-fn has_lost_data(file_bytes: u64, live_bytes: u64) -> bool {
+pub(super) fn has_lost_data(file_bytes: u64, live_bytes: u64) -> bool {
     let held_bytes = file_bytes - (file_bytes / 2).min(GROWTH_STEP_BYTES_MAX);
     live_bytes <= held_bytes - held_bytes / 3 && file_bytes - live_bytes >= WORTH_BYTES_MIN
 }
@@ -208,6 +211,7 @@ fn has_lost_data(file_bytes: u64, live_bytes: u64) -> bool {
 /// Copies all tables to a new file. After `Ok`, the copy is durable under its temporary name.
 fn copy(old: &Engine, options: StoreOptions, leaves_bytes: u64) -> Result<Engine, CopyError> {
     let new = Engine::create(old.files.clone(), options)?;
+    new.levels().clone_from(&old.levels());
     let copied = guarded(|| {
         let write = new.begin_write()?;
         let copied = copy_tables(old, &write, leaves_bytes)?;
@@ -241,6 +245,12 @@ fn copy_tables(old: &Engine, write: &WriteTransaction, leaves_bytes: u64) -> Res
             && copy_table(&read, write, RUNS, &mut room)?
             && copy_table(&read, write, BLOCKS, &mut room)?;
     }
+    if format >= Format::Levels {
+        copied = copied
+            && copy_table(&read, write, USAGE, &mut room)?
+            && copy_table(&read, write, SUMMARIES, &mut room)?
+            && copy_table(&read, write, LEVELS, &mut room)?;
+    }
     Ok(copied)
 }
 
@@ -252,13 +262,15 @@ fn copy_table<K: Key + 'static>(
     room: &mut SpaceMonitor<'_>,
 ) -> Result<bool, StoreError> {
     let mut copy = write.open_table(table).map_err(engine_error)?;
+    let mut end = copy.lower_bound_mut(Bound::<K::SelfType<'_>>::Unbounded).map_err(engine_error)?;
     for entry in read.open_table(table).map_err(engine_error)?.iter().map_err(engine_error)? {
         let (key, value) = entry.map_err(engine_error)?;
-        copy.insert(key.value(), value.value()).map_err(engine_error)?;
+        end.insert_before(key.value(), value.value()).map_err(engine_error)?;
         if !room.is_left_after(K::as_bytes(&key.value()).as_ref().len() + value.value().len())? {
             return Ok(false);
         }
     }
+    end.close().map_err(engine_error)?;
     Ok(true)
 }
 

@@ -26,19 +26,28 @@ use crate::{
         engine::{Engine, GROUPS, ROWS, VALUES, corrupt, engine_error, guarded, read_format},
         format::{Format, Head, Place, ValueKey, corrupt_row, decode_row, decode_stored_state, row_key},
         history::Packed,
+        levels::{DELETION, LEVELS, Levels},
         memtable::{StoredRow, Value},
-        range::{ViewRange, ViewRow},
+        range::{DeletedFrom, LevelScan, ViewRange, ViewRow},
+        usage::{DiskUsage, USAGE},
     },
 };
 
+type ByteTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
+
 /// A read transaction on the last durable checkpoint.
 pub(crate) struct View {
-    rows: ReadOnlyTable<&'static [u8], &'static [u8]>,
+    rows: ByteTable,
     values: ReadOnlyTable<&'static ValueKey, &'static [u8]>,
     format: Format,
     /// `None` in format 1.
     packed: Option<Packed>,
+    /// `None` before format 3.
+    levels: Option<(Levels, ByteTable)>,
+    pub(super) deleted_from: DeletedFrom,
     states: BTreeMap<GroupId, GroupState>,
+    /// Empty before format 3.
+    usage: BTreeMap<GroupId, DiskUsage>,
     /// Whether each group has records of keys, once a read has asked. Every write of an existing key looks for its
     /// record, and most groups have none.
     has_key_records: BTreeMap<GroupId, OnceLock<bool>>,
@@ -78,7 +87,28 @@ impl View {
         let format = read_format(&read)?;
         let packed = (format >= Format::PackedHistory).then(|| Packed::open(&read)).transpose()?;
         let has_key_records = states.keys().map(|group| (*group, OnceLock::new())).collect();
-        Ok(View { rows, values, format, packed, states, has_key_records, file_bytes, _engine: engine })
+        let (mut levels, mut usage) = (None, BTreeMap::new());
+        if format >= Format::Levels {
+            levels = Some((engine.levels().clone(), read.open_table(LEVELS).map_err(engine_error)?));
+            for entry in read.open_table(USAGE).map_err(engine_error)?.iter().map_err(engine_error)? {
+                let (group, stored) = entry.map_err(engine_error)?;
+                let group = GroupId(group.value());
+                usage.insert(group, DiskUsage::decode(group, stored.value())?);
+            }
+        }
+        Ok(View {
+            rows,
+            values,
+            format,
+            packed,
+            levels,
+            deleted_from: DeletedFrom::default(),
+            states,
+            usage,
+            has_key_records,
+            file_bytes,
+            _engine: engine,
+        })
     }
 
     pub(super) fn file_bytes(&self) -> u64 {
@@ -91,6 +121,24 @@ impl View {
 
     pub(super) fn history_runs(&self, group: GroupId) -> usize {
         self.packed.as_ref().map_or(0, |packed| packed.run_count(group))
+    }
+
+    pub(super) fn level_rows(&self) -> Vec<u64> {
+        self.levels.as_ref().map(|(levels, _)| levels.rows()).unwrap_or_default()
+    }
+
+    pub(super) fn usage(&self) -> Option<&BTreeMap<GroupId, DiskUsage>> {
+        (self.format >= Format::Levels).then_some(&self.usage)
+    }
+
+    /// Computes a group's usage from its rows.
+    pub(super) fn measure(&self, group: GroupId) -> Result<DiskUsage, StoreError> {
+        let (mut usage, mut range) = (DiskUsage::default(), self.range(group, &[], None)?);
+        while let Some(at) = range.next()? {
+            let (head, inline) = at.decode()?;
+            usage.count(1, at.key(), &head, inline);
+        }
+        Ok(usage)
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
@@ -128,9 +176,8 @@ impl View {
         if let Some(has) = known.get() {
             return Ok(*has);
         }
-        let [start, end] =
-            [RaftRow::KeyRecord.key(&[]), RaftRow::KeyRecord.end()].map(|key| row_key(group, &key));
-        let has = self.rows.range(start.as_slice()..end.as_slice()).map_err(engine_error)?.next().is_some();
+        let (start, end) = (RaftRow::KeyRecord.key(&[]), RaftRow::KeyRecord.end());
+        let has = self.range(group, &start, Some(&end))?.next()?.is_some();
         Ok(*known.get_or_init(|| has))
     }
 
@@ -142,6 +189,11 @@ impl View {
         row_key: &[u8],
         revision: u64,
     ) -> Result<Option<(Head, Vec<u8>)>, StoreError> {
+        if let Some((levels, blocks)) = &self.levels
+            && let Some(row) = levels.get(blocks, row_key)?
+        {
+            return Ok(Some(row).filter(|(head, _)| *head != DELETION));
+        }
         if let Some(row) = self.rows.get(row_key).map_err(engine_error)? {
             return decode_row(row_key, row.value()).map(|(head, inline)| Some((head, inline.to_vec())));
         }
@@ -211,7 +263,12 @@ impl View {
         guarded(|| {
             let cursors = self.packed.as_ref().map(|packed| packed.cursors(group, start, end)).transpose()?;
             let rows = self.rows.range::<&[u8]>(bounds).map_err(engine_error)?;
-            Ok(ViewRange::new(rows, cursors.unwrap_or_default(), end))
+            let levels =
+                self.levels.as_ref().map(|(levels, blocks)| levels.cursors(blocks, &first, after.as_deref()));
+            let levels = levels.transpose()?.filter(|cursors| !cursors.is_empty());
+            let levels =
+                levels.map(|cursors| LevelScan::new(cursors, after.clone(), self.deleted_from.clone()));
+            Ok(ViewRange::new(rows, levels, cursors.unwrap_or_default(), end))
         })
     }
 
@@ -252,12 +309,13 @@ impl View {
 
     fn scrub_unguarded(&self, group: GroupId) -> Result<u128, StoreError> {
         let mut sum = GroupSum::default();
-        let mut placed = 0u64;
+        let (mut placed, mut usage) = (0u64, DiskUsage::default());
         let mut range = self.range(group, &[], None)?;
         while let Some(at) = range.next()? {
             let (head, inline) = at.decode()?;
             self.load(group, at.key(), &head, inline.to_vec())?;
             sum.add(at.key(), &head.meta);
+            usage.count(1, at.key(), &head, inline);
             placed += u64::from(head.place.is_some());
         }
         let first = Place { revision: 0, number: 0 }.key(group);
@@ -272,6 +330,9 @@ impl View {
         }
         let state = self.state(group).unwrap_or_default();
         sum.check(&state).map_err(|reason| corrupt(format!("group {group}: {reason}")))?;
+        if self.usage.get(&group).is_some_and(|recorded| *recorded != usage) {
+            return Err(corrupt(format!("group {group}: its recorded usage does not match its rows")));
+        }
         Ok(sum.state_hash)
     }
 }

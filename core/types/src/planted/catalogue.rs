@@ -258,6 +258,10 @@ catalogue! {
     ReservationSpentTwice,
     /// A checkpoint frees the log without syncing its segments.
     SegmentsUnsynced,
+    /// A checkpoint writes a key to the table, and leaves the key's older row in a level.
+    LevelHidesNewerRow,
+    /// A deletion leaves the oldest level without removing its row from the table.
+    LevelDropsDeletion,
     /// A repeated batch is refused as out of order, so its producer sends it again in a new epoch.
     DuplicateIsAGap,
     /// Readers of committed records also get the batch at the last stable offset.

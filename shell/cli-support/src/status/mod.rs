@@ -143,7 +143,7 @@ fn endpoint_at(address: &str, endpoints: &[Endpoint]) -> Option<Endpoint> {
 
 /// The lines below the table of `quorate status`.
 pub fn notes(answers: &[StatusResult]) -> Vec<String> {
-    [free_space(answers), membership(answers), warnings(answers)].concat()
+    [free_space(answers), disk_usage(answers), membership(answers), warnings(answers)].concat()
 }
 
 /// Names the voters in one line, unless all nodes vote.
@@ -169,6 +169,23 @@ fn free_space(answers: &[StatusResult]) -> Vec<String> {
     });
     let free: Vec<String> = free.collect();
     if free.is_empty() { free } else { vec![format!("free disk space: {}", free.join(", "))] }
+}
+
+/// Describes the content of the disk with the longest state file in one line.
+fn disk_usage(answers: &[StatusResult]) -> Vec<String> {
+    let known = statuses(answers).filter_map(|status| Some((status, status.disk.usage?)));
+    let Some((status, usage)) = known.max_by_key(|(status, _)| status.disk.state_file_bytes) else {
+        return Vec::new();
+    };
+    let parts = [
+        ("data", usage.data_bytes),
+        ("history", usage.history_bytes),
+        ("streams", usage.streams_bytes),
+        ("idempotency records", usage.idempotency_bytes),
+        ("free pages", usage.free_pages_bytes),
+    ];
+    let parts = parts.map(|(name, bytes)| format!("{name} {}", readable_bytes(bytes)));
+    vec![format!("disk of node {}: {}", status.node, parts.join(", "))]
 }
 
 #[cfg(test)]

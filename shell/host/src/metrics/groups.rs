@@ -37,6 +37,11 @@ struct Peer {
     peer: u64,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Content {
+    content: &'static str,
+}
+
 pub(super) type PerGroup = Family<Group, Gauge>;
 
 /// Metrics of groups, by keyspace and shard.
@@ -59,6 +64,7 @@ pub(crate) struct GroupMetrics {
     disk_has_space: Gauge,
     disk_required_bytes: Gauge,
     state_file_bytes: Gauge,
+    stored_bytes: Family<Content, Gauge>,
     hlc_refused: Gauge,
     lost_writes: Gauge,
     leaderless: LeaderlessMetrics,
@@ -105,6 +111,8 @@ impl GroupMetrics {
         registry.register_with_unit("disk_required", required, Unit::Bytes, gauge);
         let gauge = metrics.state_file_bytes.clone();
         registry.register_with_unit("state_file", "Length of the state file", Unit::Bytes, gauge);
+        let stored = "Size of each kind of state at the last checkpoint";
+        registry.register_with_unit("stored", stored, Unit::Bytes, metrics.stored_bytes.clone());
         let refused = "Timestamps of peers and sessions that were ignored because they were too far ahead of the wall clock";
         let lost = "Writes on the list of lost writes that this node knows of";
         registry.register("lost_writes", lost, metrics.lost_writes.clone());
@@ -125,6 +133,15 @@ impl GroupMetrics {
         self.disk_has_space.set(status.disk_has_space.into());
         self.disk_required_bytes.set(status.disk.required_bytes.try_into().unwrap_or(i64::MAX));
         self.state_file_bytes.set(status.disk.state_file_bytes as i64);
+        let usage = status.disk.usage.unwrap_or_default();
+        for (content, bytes) in [
+            ("data", usage.data_bytes),
+            ("history", usage.history_bytes),
+            ("streams", usage.streams_bytes()),
+            ("idempotency", usage.idempotency_bytes),
+        ] {
+            self.stored_bytes.get_or_create(&Content { content }).set(bytes as i64);
+        }
         self.hlc_refused.set(status.hlc_refused as i64);
         self.lost_writes.set(status.lost_writes as i64);
         self.slow_log_hand_overs.set(status.log.hand_overs as i64);

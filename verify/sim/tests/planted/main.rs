@@ -566,6 +566,14 @@ fn forgetting_what_writers_had_seen_elsewhere_is_caught() {
     is_caught(Planted::FrontierForgotten, "causal_reads_see_the_session");
 }
 
+/// A replica reads a row that was replaced or deleted.
+#[test]
+fn bugs_of_the_stores_levels_are_caught() {
+    for bug in [Planted::LevelHidesNewerRow, Planted::LevelDropsDeletion] {
+        passes_without(bug, catch(bug).0);
+    }
+}
+
 /// A receiver accepts a frame with a flipped bit.
 #[test]
 fn ignoring_checksums_is_caught() {

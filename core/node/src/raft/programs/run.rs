@@ -371,6 +371,7 @@ fn has_memory(context: &EngineContext<'_>, group: &Group) -> bool {
     let (limits, unapplied) = (&context.config.limits, group.raft.unapplied_bytes());
     unapplied <= limits.unapplied_bytes_max / 2
         && context.store.memtable_bytes() + unapplied < 2 * limits.overlay_bytes - limits.overlay_bytes / 4
+        && context.may_write(group.id(), 0)
 }
 
 /// The command of an entry, if the keyspace and the disks accept it.

@@ -2,13 +2,12 @@
 //!
 //! Old versions are ordered by key, but are written and removed in the order of revisions. In a single tree, each of
 //! them would change a page of its own. Here a checkpoint adds versions to the newest **run** only, and compaction
-//! removes them from the oldest. A run is a sorted sequence of [blocks](block). Events are ordered by revision, so a
+//! removes them from the oldest. A run is a sorted sequence of [blocks](super::block). Events are ordered by revision, so a
 //! group needs only one run for them.
 //!
 //! Invariant: a row of the history is in one run, or in the table `rows`, where format 1 has it. Readers merge these
 //! sources, so snapshots and state hashes do not depend on the format. See `docs/internals/state-format.md`.
 
-mod block;
 mod read;
 mod write;
 
@@ -16,13 +15,14 @@ use redb::TableDefinition;
 use types::{GroupId, limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
 use super::{
+    block::{RunId, key_of_block},
     engine::corrupt,
     format::{checksum, u64_at},
 };
 use crate::StoreError;
 
 pub(super) use self::{
-    read::{Cursor, Packed},
+    read::Packed,
     write::{Appender, Packer},
 };
 
@@ -30,9 +30,6 @@ pub(super) use self::{
 pub(super) const BLOCKS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("blocks");
 /// Table from a group to its runs of versions.
 pub(super) const RUNS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("runs");
-
-/// Bytes of a [`Run`] at the start of a block's key.
-const RUN_BYTES: usize = 16;
 
 /// Whether a key of the history belongs to an event.
 pub(super) fn is_event_key(key: &[u8]) -> bool {
@@ -52,9 +49,13 @@ impl Run {
         Run { group, number: 0 }
     }
 
+    fn id(self) -> RunId {
+        (u128::from(self.group.0) << 64 | u128::from(self.number)).to_be_bytes()
+    }
+
     /// The key in [`BLOCKS`] of a block that ends with `last`.
     fn key(self, last: &[u8]) -> Vec<u8> {
-        [&self.group.0.to_be_bytes()[..], &self.number.to_be_bytes(), last].concat()
+        key_of_block(self.id(), last)
     }
 
     /// A key after all blocks of the run.

@@ -2,13 +2,18 @@
 
 use std::{collections::BTreeMap, ops::Bound};
 
-use redb::{Range, ReadOnlyTable, ReadTransaction, ReadableTable};
+use redb::{ReadOnlyTable, ReadTransaction, ReadableTable};
 use types::{GroupId, limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
-use super::{BLOCKS, RUN_BYTES, RUNS, Run, RunEntry, block::Reader, decode_runs, is_event_key};
+use super::{BLOCKS, RUNS, Run, RunEntry, decode_runs, is_event_key};
 use crate::{
     StoreError,
-    store::{engine::engine_error, format::Head},
+    store::{
+        block::{RUN_BYTES, Reader},
+        cursor::Cursor,
+        engine::engine_error,
+        format::Head,
+    },
 };
 
 /// The packed history of all groups, in one read transaction.
@@ -60,9 +65,7 @@ impl Packed {
         else {
             return Ok(None);
         };
-        let mut block = Reader::new(last.value(), block.value())?;
-        let is_found = block.seek(key)? && block.key() == key;
-        Ok(is_found.then(|| block.row()).map(|(head, inline)| (head, inline.to_vec())))
+        Reader::new(last.value(), block.value())?.find(key)
     }
 
     /// Returns a cursor at the first row from `start` on, for each run that may have rows before `end`.
@@ -97,48 +100,9 @@ impl Packed {
     /// Returns a cursor at the run's first row from `start` on.
     fn seek(&self, run: Run, start: &[u8]) -> Result<Option<Cursor>, StoreError> {
         let (first, end) = (run.key(start), run.end());
-        let mut blocks =
-            self.blocks.range::<&[u8]>(first.as_slice()..end.as_slice()).map_err(engine_error)?;
-        while let Some(mut block) = next_block(&mut blocks)? {
-            if block.seek(start)? {
-                return Ok(Some(Cursor { blocks, block }));
-            }
-        }
-        Ok(None)
-    }
-}
-
-type Blocks<'a> = Range<'a, &'static [u8], &'static [u8]>;
-
-/// Takes the next block of a range.
-pub(super) fn next_block(blocks: &mut Blocks<'_>) -> Result<Option<Reader>, StoreError> {
-    let Some((key, block)) = blocks.next().transpose().map_err(engine_error)? else { return Ok(None) };
-    Reader::new(key.value(), block.value()).map(Some)
-}
-
-/// A position at a row of a run.
-pub(in crate::store) struct Cursor {
-    /// The blocks after the current block.
-    blocks: Blocks<'static>,
-    block: Reader,
-}
-
-impl Cursor {
-    /// Moves to the next row. Returns false after the run's last row.
-    pub fn advance(&mut self) -> Result<bool, StoreError> {
-        while !self.block.advance()? {
-            let Some(block) = next_block(&mut self.blocks)? else { return Ok(false) };
-            self.block = block;
-        }
-        Ok(true)
-    }
-
-    pub fn key(&self) -> &[u8] {
-        self.block.key()
-    }
-
-    /// The head of the row, and its inline value.
-    pub fn row(&self) -> (Head, &[u8]) {
-        self.block.row()
+        Cursor::seek(
+            self.blocks.range::<&[u8]>(first.as_slice()..end.as_slice()).map_err(engine_error)?,
+            start,
+        )
     }
 }

@@ -5,15 +5,12 @@ use std::ops::Bound;
 use redb::{ReadableTable, Table, WriteTransaction};
 use types::GroupId;
 
-use super::{
-    BLOCKS, RUNS, Run, RunEntry,
-    block::{Block, Builder, Reader},
-    decode_runs, encode_runs, is_event_key,
-    read::next_block,
-};
+use super::{BLOCKS, RUNS, Run, RunEntry, decode_runs, encode_runs, is_event_key};
 use crate::{
     StoreError,
     store::{
+        block::{Block, Builder, Reader},
+        cursor::next_block,
         engine::engine_error,
         format::{Head, Place},
     },
@@ -38,23 +35,23 @@ impl<'txn> Packer<'txn> {
         Ok(Packer { blocks, runs: write.open_table(RUNS).map_err(engine_error)? })
     }
 
-    /// Removes the rows with these ascending keys, where they exist. `freed` gets the places of their values.
+    /// Removes the rows with these ascending keys, where they exist. `removed` gets each such row.
     pub fn remove<'a>(
         &mut self,
         group: GroupId,
         mut keys: Vec<&'a [u8]>,
-        freed: &mut Vec<(Place, &'a [u8])>,
+        removed: &mut dyn FnMut(&'a [u8], Head),
     ) -> Result<(), StoreError> {
         let mut versions = keys.split_off(keys.partition_point(|key| is_event_key(key)));
-        self.remove_from(Run::events(group), &mut keys, freed)?;
+        self.remove_from(Run::events(group), &mut keys, removed)?;
         if versions.is_empty() {
             return Ok(());
         }
         // Compaction removes the oldest versions, so no keys are left for the newer runs.
         let mut runs = self.listed(group)?;
         for run in &mut runs {
-            let removed = self.remove_from(Run { group, number: run.number }, &mut versions, freed)?;
-            run.rows = run.rows.saturating_sub(removed);
+            let count = self.remove_from(Run { group, number: run.number }, &mut versions, removed)?;
+            run.rows = run.rows.saturating_sub(count);
         }
         runs.retain(|run| run.rows > 0);
         self.list(group, &runs)
@@ -65,11 +62,11 @@ impl<'txn> Packer<'txn> {
         &mut self,
         run: Run,
         keys: &mut Vec<&'a [u8]>,
-        freed: &mut Vec<(Place, &'a [u8])>,
+        removed: &mut dyn FnMut(&'a [u8], Head),
     ) -> Result<u64, StoreError> {
         let changes = std::mem::take(keys);
         self.merge(run, changes.iter().map(|key| (*key, None)), |key, old| match old {
-            Some(old) => freed.extend(old.place.map(|place| (place, key))),
+            Some(old) => removed(key, old),
             None => keys.push(key),
         })?;
         Ok((changes.len() - keys.len()) as u64)
@@ -116,7 +113,7 @@ impl<'txn> Packer<'txn> {
         changes: impl Iterator<Item = (&'a [u8], Option<(&'r Head, &'r [u8])>)>,
         mut changed: impl FnMut(&'a [u8], Option<Head>),
     ) -> Result<(), StoreError> {
-        let (mut changes, mut out, mut previous) = (changes.peekable(), Builder::new(run), Vec::new());
+        let (mut changes, mut out, mut previous) = (changes.peekable(), Builder::new(run.id()), Vec::new());
         while let Some(&(key, _)) = changes.peek() {
             let mut block = self.first_block(run, Bound::Excluded(&previous))?;
             if block.as_ref().is_some_and(|block| block.key() < key) {
@@ -229,7 +226,7 @@ impl<'txn> Appender<'txn> {
     pub fn new(packer: Packer<'txn>, group: GroupId) -> Appender<'txn> {
         let run = RunEntry { number: 1, rows: 0 };
         let (events, versions) =
-            (Builder::new(Run::events(group)), Builder::new(Run { group, number: run.number }));
+            (Builder::new(Run::events(group).id()), Builder::new(Run { group, number: run.number }.id()));
         Appender { packer, group, events, versions, run }
     }
 

@@ -5,6 +5,7 @@ mod blocks;
 mod crash;
 mod faults;
 mod history;
+mod levels;
 mod model;
 mod reclaim;
 mod shrink;

@@ -18,7 +18,7 @@ enum Op {
     Put { group: u64, key: Vec<u8>, bytes: usize, keep: bool },
     Delete { group: u64, key: Vec<u8>, keep: bool },
     Forget { group: u64, row: prop::sample::Index, again: bool },
-    Upgrade,
+    Upgrade(Format),
     BeginCheckpoint,
     BeginInstall { group: u64 },
     RunJob,
@@ -47,7 +47,7 @@ fn op() -> impl Strategy<Value = Op> {
         4 => (group(), key(), any::<bool>()).prop_map(|(group, key, keep)| Op::Delete { group, key, keep }),
         4 => (group(), any::<(prop::sample::Index, bool)>())
             .prop_map(|(group, (row, again))| Op::Forget { group, row, again }),
-        1 => Just(Op::Upgrade),
+        1 => prop_oneof![Just(Format::PackedHistory), Just(Format::Levels)].prop_map(Op::Upgrade),
         4 => Just(Op::BeginCheckpoint),
         1 => group().prop_map(|group| Op::BeginInstall { group }),
         4 => Just(Op::RunJob),
@@ -198,7 +198,7 @@ impl World {
             Op::Put { group, key, bytes, keep } => self.apply(group, &key, Some(bytes), keep),
             Op::Delete { group, key, keep } => self.apply(group, &key, None, keep),
             Op::Forget { group, row, again } => self.forget(GroupId(group), row, again),
-            Op::Upgrade => self.store.allow_format(Format::PackedHistory),
+            Op::Upgrade(format) => self.store.allow_format(format),
             Op::BeginCheckpoint => {
                 if let Some(job) = self.store.begin_checkpoint() {
                     let mut model = self.current.clone();
@@ -269,7 +269,7 @@ proptest! {
     fn the_store_equals_a_plain_table(ops in proptest::collection::vec(op(), 1..80), upgraded: bool) {
         let mut world = World::new();
         if upgraded {
-            world.step(Op::Upgrade);
+            world.step(Op::Upgrade(Format::Levels));
         }
         for op in ops {
             world.step(op);

@@ -15,7 +15,7 @@ use types::{
 pub const OPTIONS: StoreOptions = StoreOptions { cache_bytes: 64 * 1024 };
 
 pub fn open(files: &MemFiles) -> Result<Store, StoreError> {
-    open_with(files, Format::PackedHistory)
+    open_with(files, Format::Levels)
 }
 
 /// Opens a store whose jobs may write this format.

@@ -7,7 +7,6 @@ use std::ops::Range;
 use prost::encoding::{decode_varint, encode_varint};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{RUN_BYTES, Run};
 use crate::{
     RowMeta, StoreError,
     rows::{lease_number, lease_of_number},
@@ -24,13 +23,24 @@ const BLOCK_BYTES: usize = 4_064;
 const LENGTHS_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 4;
 
+/// Bytes of a [`RunId`].
+pub(super) const RUN_BYTES: usize = 16;
+
+/// The start of the keys of a run's blocks.
+pub(super) type RunId = [u8; RUN_BYTES];
+
+/// The key in its table of a block that ends with `last`.
+pub(super) fn key_of_block(run: RunId, last: &[u8]) -> Vec<u8> {
+    [&run[..], last].concat()
+}
+
 /// A finished block: its key in the table, and its bytes.
 pub(super) type Block = (Vec<u8>, Vec<u8>);
 
 /// Collects rows with ascending keys into blocks.
 #[derive(Debug)]
 pub(super) struct Builder {
-    run: Run,
+    run: RunId,
     /// The first key is encoded at the end, relative to the last key.
     first: Vec<u8>,
     last: Vec<u8>,
@@ -41,7 +51,7 @@ pub(super) struct Builder {
 }
 
 impl Builder {
-    pub fn new(run: Run) -> Builder {
+    pub fn new(run: RunId) -> Builder {
         Builder { run, first: Vec::new(), last: Vec::new(), revision: 0, body: Vec::new() }
     }
 
@@ -67,12 +77,22 @@ impl Builder {
         full
     }
 
+    /// The last key of the current block, if it has rows.
+    pub fn last(&self) -> Option<&[u8]> {
+        (!self.body.is_empty()).then_some(&self.last)
+    }
+
+    /// Approximate room for further rows in the current block, in bytes.
+    pub fn free_bytes(&self) -> usize {
+        BLOCK_BYTES.saturating_sub(RUN_BYTES + self.first.len() + self.last.len() + self.body.len())
+    }
+
     /// Ends the current block, if it has rows.
     pub fn finish(&mut self) -> Option<Block> {
         if self.body.is_empty() {
             return None;
         }
-        let (key, mut bytes) = (self.run.key(&self.last), Vec::with_capacity(BLOCK_BYTES));
+        let (key, mut bytes) = (key_of_block(self.run, &self.last), Vec::with_capacity(BLOCK_BYTES));
         encode_key(&mut bytes, &self.last, &self.first);
         bytes.append(&mut self.body);
         bytes.extend_from_slice(&checksum(&key, &bytes).to_le_bytes());
@@ -169,6 +189,12 @@ impl Reader {
         }
         self.skip_below(start).ok_or_else(|| damaged(start, "a row is malformed"))?;
         self.advance()
+    }
+
+    /// Returns the head and the inline value of the row with this key.
+    pub fn find(mut self, key: &[u8]) -> Result<Option<(Head, Vec<u8>)>, StoreError> {
+        let is_found = self.seek(key)? && self.key() == key;
+        Ok(is_found.then(|| self.row()).map(|(head, inline)| (head, inline.to_vec())))
     }
 
     /// Skips the rows below `start`, without building their keys. The current row is such a row. Afterwards, the reader
@@ -276,7 +302,7 @@ fn skip_numbers(rest: &mut &[u8], count: usize) -> Option<()> {
 }
 
 fn damaged(key: &[u8], reason: &str) -> StoreError {
-    corrupt(format!("block of the history at {}: {reason}", key[..key.len().min(64)].escape_ascii()))
+    corrupt(format!("block at {}: {reason}", key[..key.len().min(64)].escape_ascii()))
 }
 
 #[cfg(test)]
@@ -284,12 +310,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use proptest::{collection::vec, prelude::*};
-    use types::GroupId;
 
     use super::*;
     use crate::Row;
 
-    const RUN: Run = Run { group: GroupId(7), number: 9 };
+    const RUN: RunId = (7_u128 << 64 | 9).to_be_bytes();
 
     type Rows = BTreeMap<Vec<u8>, (Head, Vec<u8>)>;
 
@@ -330,7 +355,7 @@ mod tests {
             for (key, mut block) in blocks {
                 let before = found.len();
                 read(&key, &block, &mut found).unwrap();
-                prop_assert_eq!(&key, &RUN.key(found.last_key_value().unwrap().0));
+                prop_assert_eq!(&key, &key_of_block(RUN, found.last_key_value().unwrap().0));
                 prop_assert!(found.len() == before + 1 || key.len() + block.len() <= BLOCK_BYTES);
                 let at = damage.0.index(block.len());
                 block[at] ^= damage.1.max(1);
@@ -372,7 +397,7 @@ mod tests {
         fn any_bytes_with_a_valid_checksum_are_rows_or_an_error(
             mut block in vec(prop_oneof![3 => 0..4_u8, 1 => any::<u8>()], 0..80),
         ) {
-            let (key, length) = (RUN.key(b"key"), block.len());
+            let (key, length) = (key_of_block(RUN, b"key"), block.len());
             block.extend_from_slice(&checksum(&key, &block).to_le_bytes());
             let mut rows = Rows::new();
             let result = read(&key, &block, &mut rows);

@@ -1,0 +1,113 @@
+//! The bytes that each kind of a group's state takes on disk. Format 3 records them, and each job keeps them current.
+
+use std::{iter::Sum, ops::Add};
+
+use redb::TableDefinition;
+use types::{GroupId, limits::is_history_key, rows::RaftRow};
+
+use super::{
+    engine::corrupt,
+    format::{HEAD_BYTES, Head, checksum, u64_at},
+};
+use crate::{
+    StoreError,
+    segments::{Block, is_stream_key},
+};
+
+/// Table from a group to its [`DiskUsage`].
+pub(super) const USAGE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("usage");
+
+const IDEMPOTENCY_KINDS: [RaftRow; 4] =
+    [RaftRow::IdempotencyKey, RaftRow::IdempotencyOrder, RaftRow::AutomaticKeyOrder, RaftRow::OutcomeChunk];
+
+/// Sizes of stored rows, without the unused space of their pages. All fields are in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskUsage {
+    /// Keys with their values, and all records that no other field counts.
+    pub data_bytes: u64,
+    /// Events and old versions.
+    pub history_bytes: u64,
+    /// Remembered idempotency keys.
+    pub idempotency_bytes: u64,
+    /// The index, groups and producers of streams.
+    pub stream_row_bytes: u64,
+    /// The records of streams, which are in files of their own.
+    pub segment_bytes: u64,
+}
+
+impl DiskUsage {
+    /// The part that is in the state file.
+    pub fn state_file_bytes(&self) -> u64 {
+        self.data_bytes + self.history_bytes + self.idempotency_bytes + self.stream_row_bytes
+    }
+
+    /// The rows and the records of streams.
+    pub fn streams_bytes(&self) -> u64 {
+        self.stream_row_bytes + self.segment_bytes
+    }
+
+    /// Counts a new row with `sign` 1, and a removed row with -1.
+    pub(super) fn count(&mut self, sign: i64, key: &[u8], head: &Head, inline: &[u8]) {
+        let add = |sum: &mut u64, bytes: u64| *sum = sum.wrapping_add_signed(sign * bytes.cast_signed());
+        let bytes = key.len() as u64 + head.meta.value_bytes;
+        if is_history_key(key) {
+            return add(&mut self.history_bytes, bytes);
+        }
+        let sum = if is_stream_key(key) {
+            add(
+                &mut self.segment_bytes,
+                Block::of_row(key, inline).map_or(0, |(block, _)| block.bytes.into()),
+            );
+            &mut self.stream_row_bytes
+        } else if IDEMPOTENCY_KINDS.iter().any(|kind| kind.suffix(key).is_some()) {
+            &mut self.idempotency_bytes
+        } else {
+            &mut self.data_bytes
+        };
+        add(sum, bytes + HEAD_BYTES as u64);
+    }
+
+    pub(super) fn encode(self, group: GroupId) -> Vec<u8> {
+        let mut bytes = self.fields().map(u64::to_le_bytes).concat();
+        bytes.extend_from_slice(&checksum(&group.0.to_be_bytes(), &bytes).to_le_bytes());
+        bytes
+    }
+
+    pub(super) fn decode(group: GroupId, stored: &[u8]) -> Result<DiskUsage, StoreError> {
+        let usage =
+            stored.first_chunk::<40>().map(|fields| DiskUsage::from_fields(|at| u64_at(fields, 8 * at)));
+        usage
+            .filter(|usage| usage.encode(group) == stored)
+            .ok_or_else(|| corrupt(format!("usage of group {group}: its checksum does not match")))
+    }
+
+    fn fields(self) -> [u64; 5] {
+        [
+            self.data_bytes,
+            self.history_bytes,
+            self.idempotency_bytes,
+            self.stream_row_bytes,
+            self.segment_bytes,
+        ]
+    }
+
+    fn from_fields(field: impl Fn(usize) -> u64) -> DiskUsage {
+        let [data_bytes, history_bytes, idempotency_bytes, stream_row_bytes, segment_bytes] =
+            std::array::from_fn(field);
+        DiskUsage { data_bytes, history_bytes, idempotency_bytes, stream_row_bytes, segment_bytes }
+    }
+}
+
+impl Add for DiskUsage {
+    type Output = DiskUsage;
+
+    fn add(self, other: DiskUsage) -> DiskUsage {
+        DiskUsage::from_fields(|at| self.fields()[at].wrapping_add(other.fields()[at]))
+    }
+}
+
+impl Sum for DiskUsage {
+    fn sum<I: Iterator<Item = DiskUsage>>(all: I) -> DiskUsage {
+        all.fold(DiskUsage::default(), Add::add)
+    }
+}
