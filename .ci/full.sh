@@ -2,7 +2,7 @@
 
 # These steps measure time or use all processors. The full tier runs them last, with nothing beside them.
 on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join large_backup revocation
-    access_bugs queues long_work large_ui fuzz)
+    access_bugs queues long_work large_node churn large_ui fuzz)
 
 # The commits of the releases 0.1.0, 0.2.0 and 0.3.0.
 releases=(b7708da 66cad2e 2b346ad)
@@ -357,6 +357,18 @@ step_backups() {
 step large_backup "a large backup, its restore and a large rewind in bounded memory" quorate python-client
 step_large_backup() {
     process_in_venv backups/large
+}
+
+step large_node "a join, a backup, its restore, a defragmentation and the console on a node with many keys" \
+    quorate chromium playwright
+step_large_node() {
+    local keys=${LARGE_NODE_KEYS:-1000000}
+    process_in_venv size/large_node --keys "$keys" --idempotency-keys $((keys / 2))
+}
+
+step churn "disk space, memory and latency stay flat while data comes and goes" quorate kafka-libraries
+step_churn() {
+    process_in_venv size/churn --minutes "${CHURN_MINUTES:-30}"
 }
 
 # `fuzz_target FILE` runs the target with this source file. It prints libFuzzer's summary, or the report of a finding.
