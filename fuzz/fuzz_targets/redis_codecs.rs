@@ -1,4 +1,4 @@
-//! Reads any bytes as a program, as its result, and as its log entry. Decoded input survives a round trip.
+//! Reads any bytes as a program, its result, its log entry, and a reply. Decoded input survives a round trip.
 #![no_main]
 
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use keyspace::{
     codec::{decode_command, encode_command},
     program::origin_in,
 };
-use redis::{Program, ProgramResult};
+use redis::{Program, ProgramResult, Protocol, ReplyReader};
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     if let Ok(program) = Program::decode(Bytes::copy_from_slice(input)) {
@@ -22,6 +22,16 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     if let Ok(result) = ProgramResult::decode(Bytes::copy_from_slice(input)) {
         assert_eq!(ProgramResult::decode(result.encode().into()).as_ref(), Ok(&result));
         std::hint::black_box(result.wait.map(|wait| (wait.keys().len(), wait.rivals())));
+    }
+    let (mut reader, mut again) = (ReplyReader::default(), ReplyReader::default());
+    reader.buffer().extend_from_slice(input);
+    while let Ok(Some(reply)) = reader.take() {
+        // Replacing invalid UTF-8 can take an error beyond the limit of a line.
+        let encoded = reply.encoded(Protocol::Two);
+        if encoded.len() < redis::LINE_BYTES_MAX {
+            again.buffer().extend_from_slice(&encoded);
+            assert_eq!(again.take().unwrap().unwrap().encoded(Protocol::Two), encoded);
+        }
     }
     std::hint::black_box(origin_in(input));
     if let Ok(command @ Command::Program(entry)) = &decode_command(input) {

@@ -27,7 +27,7 @@ pub fn describe(arguments: &[Bytes]) -> Answer {
         }
         Some(what) if is(what, "docs") => Ok(Reply::Map(COMMANDS.iter().map(docs).collect())),
         Some(what) if is(what, "getkeys") && arguments.len() > 2 => keys(&arguments[2..]),
-        Some(what) => Err(Failure::new(format!("ERR unknown subcommand '{}'", what.escape_ascii()))),
+        Some(what) => Err(Failure::unknown_subcommand("COMMAND", what)),
     }
 }
 

@@ -3,6 +3,9 @@
 //! Redis' own message is used wherever it has a fitting one, since clients match on it. Other errors have Quorate's
 //! code, whether the command was applied, and the next step. Redis' clients have no idempotency keys, so an unknown
 //! outcome is reported as unknown.
+//!
+//! Workers exit at an error code that they do not know, so an outage has Redis' code `LOADING`. Many clients repeat a
+//! command after that code. An unknown outcome therefore gets it only if a repetition adds nothing.
 
 use std::borrow::Cow;
 
@@ -35,6 +38,12 @@ impl Failure {
         Failure(format!("ERR wrong number of arguments for '{command}' command").into())
     }
 
+    /// The command, in capitals, lacks this subcommand.
+    pub fn unknown_subcommand(command: &str, name: &[u8]) -> Failure {
+        let name = name[..name.len().min(128)].escape_ascii();
+        Failure::new(format!("ERR unknown subcommand '{name}'. Try {command} HELP."))
+    }
+
     /// An error that Redis does not have.
     pub fn new(text: impl Into<String>) -> Failure {
         Failure(Cow::Owned(text.into()))
@@ -49,6 +58,14 @@ impl From<Failure> for Reply {
 
 impl From<&Problem> for Failure {
     fn from(problem: &Problem) -> Failure {
+        Failure::of(problem, false)
+    }
+}
+
+impl Failure {
+    /// The error for commands, which may all be [repeatable](crate::ParsedCommand::is_repeatable).
+    pub fn of(problem: &Problem, are_repeatable: bool) -> Failure {
+        use ErrorCode::{DeadlineExceeded, NoQuorum, NotLeader, Unavailable};
         let code = match problem.code {
             // Clients know these codes.
             ErrorCode::QuotaExceeded | ErrorCode::NoSpace => "OOM",
@@ -61,6 +78,13 @@ impl From<&Problem> for Failure {
             Applied::Applied => "carried out",
             Applied::Unknown => "OUTCOME UNKNOWN, it may have been carried out, or may still be carried out",
         };
+        let is_outage = matches!(problem.code, DeadlineExceeded | NoQuorum | NotLeader | Unavailable);
+        if is_outage && (are_repeatable || problem.applied == Applied::NotApplied) {
+            return Failure::new(format!(
+                "LOADING {applied}: {code}: {}; {}",
+                problem.message, problem.next_step
+            ));
+        }
         Failure::new(format!("{code} {applied}: {}; {}", problem.message, problem.next_step))
     }
 }
@@ -94,6 +118,9 @@ mod tests {
             Failure::from(&late).0,
             "DEADLINE_EXCEEDED OUTCOME UNKNOWN, it may have been carried out, or may still be carried out: no answer in time; read the key first"
         );
+        assert!(Failure::of(&late, true).0.starts_with("LOADING OUTCOME UNKNOWN"));
+        let alone = Problem::not_applied(ErrorCode::NoQuorum, "no leader", "wait");
+        assert_eq!(Failure::from(&alone).0, "LOADING not carried out: NO_QUORUM: no leader; wait");
         let full = Problem::not_applied(ErrorCode::NoSpace, "the disk is full", "make room");
         assert!(Failure::from(&full).0.starts_with("OOM not carried out: "));
     }

@@ -6,6 +6,7 @@
 
 pub mod acl;
 mod arguments;
+mod bits;
 mod collection;
 mod command;
 mod content;
@@ -23,6 +24,7 @@ mod program;
 mod reading;
 mod refused;
 mod reply;
+mod reply_reader;
 mod request;
 mod sets;
 mod sorted_sets;
@@ -45,8 +47,9 @@ pub use program::{
     ScriptCommands, ScriptContext, ScriptRights, Scripts, Stopped, TimeSource, Wait, run,
 };
 pub use reading::{KEYS_MAX, KeyRead, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, reading, rows, unchanged};
-pub use refused::why_refused;
+pub use refused::{unknown_command, why_refused};
 pub use reply::{Protocol, Reply};
+pub use reply_reader::{MalformedReply, ReplyReader};
 pub use request::{
     ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, LINE_BYTES_MAX, ProtocolError, REQUEST_BYTES_MAX, Requests,
 };

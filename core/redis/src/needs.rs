@@ -57,6 +57,7 @@ impl Command {
             | Server::Quit
             | Server::Quorate
             | Server::Reset
+            | Server::Role
             | Server::Time
             | Server::Unsubscribe
             | Server::Unwatch => Vec::new(),

@@ -1,5 +1,14 @@
 //! Redis commands that are not supported, each with the reason and an alternative.
 
+use bytes::Bytes;
+
+use crate::Failure;
+
+/// Redis' reason for the commands of Redis Cluster. Tools compare the whole error before they continue.
+const NO_CLUSTER: &str = "This instance has cluster support disabled";
+/// Most bytes of a name, and of the arguments, that an error repeats.
+const QUOTED_BYTES_MAX: usize = 128;
+
 /// Unsupported commands in lower case, each with the reason.
 const REFUSED: &[(&str, &str)] = &[
     ("fcall fcall_ro", "functions are not supported; use EVAL or EVALSHA"),
@@ -8,10 +17,6 @@ const REFUSED: &[(&str, &str)] = &[
         "channels belong to the whole cluster, not to shards; use SUBSCRIBE and PUBLISH",
     ),
     ("waitaof", "every write is synced to disks before its response; WAIT returns the number of disks"),
-    (
-        "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
-        "bit operations are not supported; GETRANGE and SETRANGE work on bytes",
-    ),
     ("pfadd pfcount pfmerge pfdebug pfselftest", "HyperLogLog is not supported"),
     (
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
@@ -25,8 +30,9 @@ const REFUSED: &[(&str, &str)] = &[
         "bgrewriteaof bgsave lastsave save",
         "there is nothing to save: acknowledged writes are on the disks of a majority",
     ),
+    ("asking cluster readonly readwrite", NO_CLUSTER),
     (
-        "asking cluster failover psync readonly readwrite replconf replicaof role slaveof sync",
+        "failover psync replconf replicaof slaveof sync",
         "the cluster manages replication itself, and any node accepts any command; see `quorate status`",
     ),
     (
@@ -40,4 +46,22 @@ pub fn why_refused(name: &[u8]) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let found = REFUSED.iter().find(|(names, _)| names.split(' ').any(|one| one.as_bytes() == name))?;
     Some(found.1)
+}
+
+/// The error for a command that is not in the table.
+pub fn unknown_command(name: &[u8], arguments: &[Bytes]) -> Failure {
+    let start = |text: &[u8], bytes: usize| text[..text.len().min(bytes)].escape_ascii().to_string();
+    let shown = start(name, QUOTED_BYTES_MAX);
+    Failure::new(match why_refused(name) {
+        Some(NO_CLUSTER) => format!("ERR {NO_CLUSTER}"),
+        Some(why) => format!("ERR quorate: {} is not supported: {why}", shown.to_uppercase()),
+        None => {
+            let mut quoted = String::new();
+            for argument in arguments {
+                let left @ 1.. = QUOTED_BYTES_MAX.saturating_sub(quoted.len()) else { break };
+                quoted += &format!("'{}' ", start(argument, left));
+            }
+            format!("ERR unknown command '{shown}', with args beginning with: {quoted}")
+        }
+    })
 }

@@ -11,7 +11,7 @@ use super::{
     view::{Expiry, View},
 };
 
-const TOO_LONG: Failure = Failure::known(
+pub(super) const TOO_LONG: Failure = Failure::known(
     "ERR string exceeds maximum allowed size (proto-max-bulk-len): a value of this store has at most 1572864 bytes",
 );
 

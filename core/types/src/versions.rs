@@ -108,6 +108,10 @@ features! {
         else "a transaction cannot tell a recreated stream from the original";
     9 StoreLevels: "format 3 of the state file, with levels for scattered changes",
         else "a checkpoint rewrites a page for each scattered key, and `status` does not show what takes the disk";
+    9 SecondRedisCommands: "Redis API: bit commands in programs",
+        else "they run as conditional transactions, and are rejected in scripts";
+    9 RedisDatabases: "Redis API: databases that the first write creates", else "these databases reject writes";
+    9 SubscriberCounts: "Redis API: counts of the cluster's subscribers", else "each node counts its own subscribers";
     9 IdempotencyTime: "idempotency keys that last their time at any rate of writes",
         else "a shard remembers 100,000 keys, and a restore keeps the keys of the writes that it removes";
     9 RewindDeadlines: "rewinds that bring back the expiries of Redis keys",

@@ -259,6 +259,7 @@ mod tests {
             requests_per_s: Some(2),
             at_least: Some(4),
             collections: Collections::Paged,
+            redis_database: true,
             ..Contract::default()
         };
         for contract in [Contract::default(), full.resolved(3)] {

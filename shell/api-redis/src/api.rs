@@ -30,6 +30,8 @@ const COMPILATIONS_MAX: usize = 2;
 pub struct RedisOptions {
     /// Keyspaces by the numbers of their databases.
     pub databases: BTreeMap<u32, String>,
+    /// Whether the first write creates the keyspace of a database other than 0.
+    pub creates_databases: bool,
     /// Whether a degraded node serves stale reads and provisional writes.
     pub may_degrade: bool,
     /// Whether clients may send scripts.
@@ -59,6 +61,13 @@ pub(crate) struct RedisApi {
 pub(crate) struct SharedState {
     gateway: Gateway,
     databases: BTreeMap<u32, String>,
+    creates_databases: bool,
+    /// Held while a database's keyspace is created.
+    creation: tokio::sync::Mutex<()>,
+    /// The address on which the API listens.
+    address: SocketAddr,
+    /// A random name of this start of the server.
+    run_id: String,
     may_degrade: bool,
     allows_scripts: bool,
     expires_by_leases: bool,
@@ -76,12 +85,22 @@ pub(crate) struct SharedState {
 }
 
 impl SharedState {
-    pub(super) fn new(gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> SharedState {
-        let RedisOptions { databases, may_degrade, allows_scripts, expires_by_leases } = options;
+    pub(super) fn new(
+        gateway: Gateway,
+        address: SocketAddr,
+        options: RedisOptions,
+        channels: Arc<Channels>,
+    ) -> SharedState {
+        let RedisOptions { databases, creates_databases, may_degrade, allows_scripts, expires_by_leases } =
+            options;
         let cursors = Cursors::new(gateway.node_id());
         SharedState {
             gateway,
             databases,
+            creates_databases,
+            creation: tokio::sync::Mutex::default(),
+            address,
+            run_id: (0..40).map(|_| fastrand::digit(16)).collect(),
             may_degrade,
             allows_scripts,
             expires_by_leases,
@@ -155,6 +174,22 @@ impl RedisApi {
     /// Keyspaces by the numbers of their databases.
     pub(super) fn databases(&self) -> &BTreeMap<u32, String> {
         &self.shared.databases
+    }
+
+    pub(super) fn creates_databases(&self) -> bool {
+        self.shared.creates_databases
+    }
+
+    pub(super) fn creation(&self) -> &tokio::sync::Mutex<()> {
+        &self.shared.creation
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        self.shared.address
+    }
+
+    pub(super) fn run_id(&self) -> &str {
+        &self.shared.run_id
     }
 
     pub(super) fn read_ahead(&self) -> &ReadAheadMemory {

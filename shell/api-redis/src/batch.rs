@@ -95,6 +95,6 @@ pub(super) fn concerns_one(problem: &Problem) -> bool {
 
 /// The same error for all commands.
 pub(super) fn failed(commands: &[ParsedCommand], problem: &Problem) -> CommandResults {
-    let reply = Reply::from(Failure::from(problem));
+    let reply = Reply::from(Failure::of(problem, commands.iter().all(ParsedCommand::is_repeatable)));
     CommandResults { replies: vec![reply; commands.len()], receipt: None }
 }

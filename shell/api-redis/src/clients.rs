@@ -21,6 +21,9 @@ use super::RedisApi;
 
 /// Longest name of a client or its library, in bytes.
 const NAME_BYTES_MAX: usize = 256;
+const SUBCOMMANDS: [&str; 11] = [
+    "CAPA", "GETNAME", "HELP", "ID", "INFO", "LIST", "NO-EVICT", "NO-TOUCH", "SETINFO", "SETNAME", "UNBLOCK",
+];
 
 /// The open connections.
 #[derive(Debug, Default)]
@@ -110,7 +113,8 @@ impl ClientDetails {
 }
 
 impl Client {
-    fn line(&self) -> String {
+    /// The line of `CLIENT LIST`. Parsers expect all fields of Redis, so those of its buffers are there, and 0.
+    fn line(&self, api: &RedisApi) -> String {
         let details = lock(&self.details);
         let (command, active) = details.last_command.unwrap_or(("NULL", self.began));
         let flags = match (details.is_subscriber(), details.is_blocked()) {
@@ -120,10 +124,13 @@ impl Client {
             (false, false) => "N",
         };
         format!(
-            "id={} addr={} name={} age={} idle={} flags={flags} db={} sub={} psub={} cmd={command} resp={} \
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub=0 \
+             multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
+             cmd={command} redir=-1 resp={} \
              lib-name={} lib-ver={} user={}\n",
             self.id,
             self.address,
+            api.address(),
             String::from_utf8_lossy(&details.name),
             self.began.elapsed().as_secs(),
             active.elapsed().as_secs(),
@@ -184,16 +191,19 @@ impl ClientEntry {
                 }
                 Ok(Reply::OK)
             }
-            (b"info", []) => Ok(Reply::text(self.client.line())),
+            (b"info", []) => Ok(Reply::text(self.client.line(api))),
             (b"list", filter) => self.list(api, filter),
             (b"unblock", [id]) => self.unblock(api, id, b"timeout"),
             (b"unblock", [id, way]) => self.unblock(api, id, way),
             // Clients are never evicted, and keys have no access times, so these settings have no effect.
             (b"no-evict" | b"no-touch", [_]) => Ok(Reply::OK),
-            _ => Err(Failure::new(format!(
-                "ERR quorate: CLIENT {} is not supported, or has other arguments",
-                arguments[1].escape_ascii()
-            ))),
+            // Valkey's clients announce that they can follow redirections, which no node sends.
+            (b"capa", [_, ..]) => Ok(Reply::OK),
+            (b"help", []) => Ok(Reply::Array(SUBCOMMANDS.map(Reply::Simple).into())),
+            (name, _) if SUBCOMMANDS.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes())) => {
+                Err(Failure::wrong_count(&format!("client|{}", name.escape_ascii())))
+            }
+            _ => Err(Failure::unknown_subcommand("CLIENT", &arguments[1])),
         }
     }
 
@@ -227,7 +237,7 @@ impl ClientEntry {
             }
             _ => return Err(Failure::SYNTAX),
         }
-        Ok(Reply::text(clients.iter().map(|client| client.line()).collect::<String>()))
+        Ok(Reply::text(clients.iter().map(|client| client.line(api)).collect::<String>()))
     }
 
     /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`

@@ -9,7 +9,7 @@ use access::{Action, Kind, Need};
 use bytes::Bytes;
 use redis::{ARGUMENT_BYTES_MAX, Answer, Failure, Reply, VERSION, glob};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
-use types::{SessionToken, contract::Replication};
+use types::contract::Replication;
 
 use super::{RedisApi, api::KeyspaceSession};
 
@@ -60,9 +60,11 @@ pub(super) fn config(api: &RedisApi, arguments: &[Bytes]) -> Answer {
     let known = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
+        ("cluster-enabled", "no"),
         ("databases", &databases),
         ("maxmemory", "0"),
         ("maxmemory-policy", "noeviction"),
+        ("notify-keyspace-events", ""),
         ("proto-max-bulk-len", &ARGUMENT_BYTES_MAX.to_string()),
         ("save", ""),
         ("timeout", "0"),
@@ -105,14 +107,25 @@ pub(super) fn function(arguments: &[Bytes]) -> Answer {
 /// The fields of `INFO memory`. The data is on disk, so the sizes are those of the whole process.
 fn memory() -> Vec<(&'static str, String)> {
     let bytes = resident_bytes().unwrap_or(0);
+    let peak_bytes = peak_bytes().unwrap_or(0).max(bytes);
+    let human = |bytes: u64| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
     vec![
         ("used_memory", bytes.to_string()),
-        ("used_memory_human", format!("{:.2}M", bytes as f64 / f64::from(1 << 20))),
+        ("used_memory_human", human(bytes)),
         ("used_memory_rss", bytes.to_string()),
+        ("used_memory_rss_human", human(bytes)),
+        ("used_memory_peak", peak_bytes.to_string()),
+        ("used_memory_peak_human", human(peak_bytes)),
         ("maxmemory", "0".to_owned()),
         ("maxmemory_human", "0B".to_owned()),
         ("maxmemory_policy", "noeviction".to_owned()),
     ]
+}
+
+/// The most memory that the process has had. Only Linux reports it.
+fn peak_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    Some(status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
 }
 
 fn resident_bytes() -> Option<u64> {
@@ -123,8 +136,8 @@ fn resident_bytes() -> Option<u64> {
 }
 
 impl RedisApi {
-    /// `INFO [section ...]`. Keys are counted only if the client requests that section or all sections.
-    pub(super) async fn info(&self, session: &SessionToken, arguments: &[Bytes]) -> Answer {
+    /// `INFO [section ...]`.
+    pub(super) async fn info(&self, session: KeyspaceSession<'_>, arguments: &[Bytes]) -> Answer {
         let named: Vec<Vec<u8>> = arguments[1..].iter().map(|section| section.to_ascii_lowercase()).collect();
         let everything = named.iter().any(|section| matches!(section.as_slice(), b"all" | b"everything"));
         let by_default = named.is_empty() || named.iter().any(|section| section == b"default");
@@ -138,11 +151,15 @@ impl RedisApi {
                 vec![
                     ("redis_version", VERSION.to_owned()),
                     ("redis_mode", "standalone".to_owned()),
+                    ("server_mode", "standalone".to_owned()),
                     ("quorate_version", env!("CARGO_PKG_VERSION").to_owned()),
                     ("quorate_node", state.node_id().to_string()),
                     ("os", std::env::consts::OS.to_owned()),
                     ("arch_bits", usize::BITS.to_string()),
                     ("process_id", std::process::id().to_string()),
+                    ("run_id", self.run_id().to_owned()),
+                    ("tcp_port", self.address().port().to_string()),
+                    ("server_time_usec", since_epoch().as_micros().to_string()),
                     ("uptime_in_seconds", (state.uptime_ms() / 1_000).to_string()),
                     ("uptime_in_days", (state.uptime_ms() / 86_400_000).to_string()),
                 ],
@@ -163,8 +180,23 @@ impl RedisApi {
                     ("evicted_keys", "0".to_owned()),
                 ],
             ),
-            ("Persistence", vec![("loading", u8::from(state.view().is_err()).to_string())]),
-            ("Replication", vec![("role", "master".to_owned())]),
+            (
+                "Persistence",
+                vec![
+                    ("loading", u8::from(self.check_serving(session.keyspace).is_err()).to_string()),
+                    ("rdb_bgsave_in_progress", "0".to_owned()),
+                    ("aof_enabled", "1".to_owned()),
+                    ("aof_rewrite_in_progress", "0".to_owned()),
+                ],
+            ),
+            (
+                "Replication",
+                vec![
+                    ("role", "master".to_owned()),
+                    ("connected_slaves", "0".to_owned()),
+                    ("master_repl_offset", "0".to_owned()),
+                ],
+            ),
             ("Cluster", vec![("cluster_enabled", "0".to_owned())]),
         ];
         for (name, fields) in sections {
@@ -174,24 +206,47 @@ impl RedisApi {
                 text += "\r\n";
             }
         }
-        if everything || named.iter().any(|section| section == b"keyspace") {
-            text += "# Keyspace\r\n";
-            let view = state.view().map_err(|problem| Failure::from(&problem))?;
-            // Only keyspaces that exist and have a leader are counted.
-            let is_counted = |name: &str| {
-                view.contract(name).is_some_and(|contract| contract.replication == Replication::Raft)
-            };
-            for (number, keyspace) in self.databases().iter().filter(|(_, keyspace)| is_counted(keyspace)) {
-                // The numbers would include other users' keys.
-                if !self.may(&Need::all(Action::Read, keyspace, Kind::Keys)) {
-                    continue;
-                }
-                let (keys, expires) = self.tally(KeyspaceSession { keyspace, token: session }).await?;
-                if keys > 0 {
-                    text += &format!("db{number}:keys={keys},expires={expires}\r\n");
-                }
-            }
+        if is_wanted("Keyspace") {
+            let is_exact = everything || named.iter().any(|section| section == b"keyspace");
+            text += &Box::pin(self.keyspace_section(session, is_exact)).await?;
         }
         Ok(Reply::text(text))
+    }
+
+    /// Many clients send a plain `INFO` when they connect. Its numbers are those of this node's replicas, which need
+    /// neither a scan nor a majority.
+    async fn keyspace_section(
+        &self,
+        session: KeyspaceSession<'_>,
+        is_exact: bool,
+    ) -> Result<String, Failure> {
+        let (mut text, mut replicas) = ("# Keyspace\r\n".to_owned(), None);
+        if is_exact {
+            self.gateway().view().map_err(|problem| Failure::from(&problem))?;
+        }
+        for (number, keyspace) in self.databases() {
+            let is_raft = self
+                .database_contract(keyspace)
+                .is_some_and(|contract| contract.replication == Replication::Raft);
+            // Without the permission, the numbers would include other users' keys.
+            if !is_raft || !self.may(&Need::all(Action::Read, keyspace, Kind::Keys)) {
+                continue;
+            }
+            let (keys, expires) = if is_exact {
+                self.tally(KeyspaceSession { keyspace, ..session }).await?
+            } else {
+                if replicas.is_none() {
+                    replicas = self.gateway().probe_status().await.ok().map(|status| status.groups);
+                }
+                let shards = replicas.iter().flatten().filter(|group| group.keyspace == *keyspace);
+                shards.fold((0, 0), |(keys, expires), shard| {
+                    (keys + shard.keys as usize, expires + shard.redis.deadlines as usize)
+                })
+            };
+            if keys > 0 {
+                text += &format!("db{number}:keys={keys},expires={expires},avg_ttl=0\r\n");
+            }
+        }
+        Ok(text)
     }
 }

@@ -10,6 +10,7 @@ mod channels;
 mod clients;
 mod connection;
 mod cursors;
+mod databases;
 mod degraded;
 mod info;
 mod leaderless;

@@ -132,7 +132,7 @@ impl RedisApi {
         }
     }
 
-    /// Sends the messages of a committed program. Only this node can count the recipients of a `PUBLISH`.
+    /// Sends the messages of a committed program. The reply to a `PUBLISH` gets its count here.
     fn deliver(&self, commands: &[ParsedCommand], result: ProgramResult, receipt: Receipt) -> CommandResults {
         let mut recipients = BTreeMap::new();
         for published @ (channel, message) in &result.published {

@@ -17,7 +17,7 @@ use super::{
 };
 
 /// Longest wait for a catalog that this node is known to lack.
-const CATALOG_WAIT: Duration = Duration::from_secs(5);
+pub(super) const CATALOG_WAIT: Duration = Duration::from_secs(5);
 /// Wait before a command is rejected for the cluster's version, which another node may just have raised.
 const FINALIZATION_WAIT: Duration = Duration::from_millis(200);
 const CHECK_EVERY: Duration = Duration::from_millis(10);
@@ -195,7 +195,7 @@ fn needed_version(commands: &[ParsedCommand]) -> u32 {
 }
 
 /// Returns whether the condition became true in time.
-async fn wait_until(time_limit: Duration, condition: impl Fn() -> bool) -> bool {
+pub(super) async fn wait_until(time_limit: Duration, condition: impl Fn() -> bool) -> bool {
     let mut began = None;
     while !condition() {
         if began.get_or_insert_with(Instant::now).elapsed() >= time_limit {

@@ -130,10 +130,7 @@ impl RedisApi {
                 Err(Failure::wrong_count(&format!("script|{}", name.escape_ascii())))
             }
             (b"debug", _) => Err(Failure::known("ERR quorate: SCRIPT DEBUG is not supported")),
-            (name, _) => Err(Failure::new(format!(
-                "ERR unknown subcommand '{}'. Try SCRIPT HELP.",
-                arguments[1][..name.len().min(128)].escape_ascii()
-            ))),
+            _ => Err(Failure::unknown_subcommand("SCRIPT", &arguments[1])),
         }
     }
 
@@ -178,7 +175,7 @@ impl RedisApi {
         let script = Script { sha: script.sha.clone(), text: Bytes::copy_from_slice(&script.text) };
         let _turn = self.compilations().acquire().await;
         let checked = spawn_blocking(move || lua::check(&script.text).map(|()| script)).await;
-        let stopping = Failure::known("UNAVAILABLE not carried out: the node is stopping; use another node");
+        let stopping = Failure::known("LOADING not carried out: the node is stopping; use another node");
         self.cached_scripts().insert(checked.unwrap_or(Err(stopping))?);
         Ok(())
     }

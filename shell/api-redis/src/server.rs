@@ -20,7 +20,8 @@ const DENIED: &[u8] =
 
 /// Serves the Redis API on this port.
 pub fn serve(port: Port, gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> Server {
-    Server::start(port, |_| Redis(Arc::new(SharedState::new(gateway, options, channels))))
+    let address = port.address();
+    Server::start(port, |_| Redis(Arc::new(SharedState::new(gateway, address, options, channels))))
 }
 
 #[derive(Clone)]

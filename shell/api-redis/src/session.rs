@@ -8,7 +8,7 @@ use std::{
 
 use access::Need;
 use bytes::Bytes;
-use redis::{Answer, Command, Failure, Protocol, Reply, ServerCommand, VERSION, describe};
+use redis::{Answer, Command, Failure, ParsedCommand, Protocol, Reply, ServerCommand, VERSION, describe};
 use tokio::task::coop::consume_budget;
 use types::{Problem, Receipt, SessionToken};
 
@@ -17,6 +17,7 @@ use super::{
     api::KeyspaceSession,
     channels::{Listener, SubscriptionKind},
     clients::{ClientDetails, ClientEntry, checked_name},
+    databases::uses_database,
     info,
     login::{Login, NO_LOGIN},
     subscriptions::SubscriptionGuard,
@@ -32,6 +33,8 @@ pub(super) struct Session {
     pub(super) entry: Arc<ClientEntry>,
     pub(super) protocol: Protocol,
     database: u32,
+    /// Whether the client has asked for another database without success. Some clients ignore that error.
+    has_left_database: bool,
     /// Receipt of the last command on keys that was committed.
     receipt: Option<Receipt>,
     pub(super) transaction: Transaction,
@@ -58,6 +61,7 @@ impl Session {
             login: Login::new(api.caller().clone()),
             protocol: Protocol::Two,
             database: api.databases().keys().next().copied().unwrap_or(0),
+            has_left_database: false,
             receipt: None,
             transaction: Transaction::default(),
             listener: Listener::new(api.channels().clone(), entry.id()),
@@ -96,6 +100,26 @@ impl Session {
     /// The selected keyspace, with the client's session token.
     pub(super) fn in_keyspace(&self) -> KeyspaceSession<'_> {
         KeyspaceSession { keyspace: self.keyspace(), token: token_of(&self.receipt) }
+    }
+
+    /// Notes the arrival of a `SELECT`, before anything can refuse it.
+    pub(super) fn leave_database(&mut self, number: Option<&Bytes>) {
+        self.has_left_database |= number.is_none_or(|number| *number != self.database.to_string());
+    }
+
+    /// Refuses a command that would reach the wrong database, and a `PING` at a node that cannot serve.
+    pub(super) fn check_database(&self, command: &Command) -> Result<(), Failure> {
+        // `ACL SETUSER` grants keys of the selected database.
+        if self.has_left_database && (uses_database(command) || matches!(command.name, "acl" | "flushall")) {
+            return Err(Failure::known(
+                "ERR quorate: not carried out: this connection has no database, since its last SELECT was refused; \
+                 SELECT a database that exists",
+            ));
+        }
+        if command.name == "ping" {
+            self.api.check_serving(self.keyspace()).map_err(|problem| Failure::from(&problem))?;
+        }
+        Ok(())
     }
 
     /// Receipt of the last command on keys.
@@ -146,7 +170,7 @@ impl Session {
     /// Runs a command that names no keys.
     pub(super) async fn does(
         &mut self,
-        command: &Command,
+        command: &'static Command,
         server_command: ServerCommand,
         arguments: &[Bytes],
     ) -> Answer {
@@ -162,6 +186,13 @@ impl Session {
         drop(needs);
         permitted.map_err(|problem| Failure::from(&problem))?;
         let session = self.in_keyspace();
+        if uses_database(command) {
+            let parsed = [ParsedCommand::new(command, arguments.to_vec())];
+            let opened = self.api.open_database(session.keyspace, &parsed).await;
+            if let Some(done) = opened.map_err(|problem| Failure::from(&problem))? {
+                return Ok(Reply::Several(done.replies));
+            }
+        }
         match server_command {
             ServerCommand::Acl => Box::pin(self.api.acl(session.keyspace, arguments)).await,
             ServerCommand::Auth => match &arguments[1..] {
@@ -181,11 +212,14 @@ impl Session {
                 self.keep(receipt);
                 answer
             }
-            ServerCommand::FlushAll => self.api.flush(&self.api.existing_keyspaces(), session.token).await,
+            ServerCommand::FlushAll => {
+                let keyspaces = Box::pin(self.api.existing_keyspaces()).await;
+                self.api.flush(&keyspaces.map_err(|problem| Failure::from(&problem))?, session.token).await
+            }
             ServerCommand::FlushDb => self.api.flush(&[session.keyspace], session.token).await,
             ServerCommand::Function => info::function(arguments),
             ServerCommand::Hello => self.hello(&arguments[1..]).await,
-            ServerCommand::Info => self.api.info(session.token, arguments).await,
+            ServerCommand::Info => self.api.info(session, arguments).await,
             ServerCommand::Keys => self.api.keys(session, &arguments[1]).await,
             ServerCommand::Multi => self.transaction.open(),
             ServerCommand::PSubscribe => self.subscribe(SubscriptionKind::Pattern, command, arguments),
@@ -210,6 +244,9 @@ impl Session {
                 *self.entry.details() = ClientDetails::default();
                 *self = Session::with_entry(api, self.entry.clone());
                 Ok(Reply::Simple("RESET"))
+            }
+            ServerCommand::Role => {
+                Ok(Reply::Array(vec![Reply::text("master"), Reply::Int(0), Reply::Array(vec![])]))
             }
             ServerCommand::Scan => self.api.scan(session, arguments).await,
             ServerCommand::Script => Box::pin(self.api.script(session.keyspace, arguments)).await,
@@ -298,9 +335,10 @@ impl Session {
         let number = number.ok_or(Failure::known("ERR value is not an integer or out of range"))?;
         match u32::try_from(number).ok().filter(|number| databases.contains_key(number)) {
             Some(number) => {
-                self.database = number;
+                (self.database, self.has_left_database) = (number, false);
                 Ok(Reply::OK)
             }
+            None if self.api.creates_databases() => Err(Failure::known("ERR DB index is out of range")),
             None => {
                 let describe = |(number, keyspace): (&u32, &String)| {
                     let is_visible = self.api.may(&Need::Visible(keyspace.as_str().into()));

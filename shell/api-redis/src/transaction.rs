@@ -182,10 +182,17 @@ let fits = queue.batch.has_room(&parsed, &limits);
         {
             return (Err(Failure::from(&problem)), None);
         }
-        match api.run_atomically(session, protocol, queue.batch.commands(), &watched).await {
+        let commands = queue.batch.commands();
+        let done = match api.open_database(keyspace, commands).await {
+            Ok(None) => api.run_atomically(session, protocol, commands, &watched).await,
+            answered => answered,
+        };
+        match done {
             Ok(Some(done)) => (Ok(Reply::Array(done.replies)), done.receipt),
             Ok(None) => (Ok(Reply::NullArray), None),
-            Err(problem) => (Err(Failure::from(&problem)), None),
+            Err(problem) => {
+                (Err(Failure::of(&problem, commands.iter().all(ParsedCommand::is_repeatable))), None)
+            }
         }
     }
 }

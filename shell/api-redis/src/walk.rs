@@ -190,12 +190,6 @@ impl RedisApi {
         Ok(Reply::maybe(page.items.into_iter().next().map(|item| item.key.into())))
     }
 
-    /// The keyspaces of `FLUSHALL`. A keyspace that does not exist has nothing to delete.
-    pub(super) fn existing_keyspaces(&self) -> Vec<&str> {
-        let is_missing = |name: &str| self.gateway().view().is_ok_and(|node| node.contract(name).is_none());
-        self.databases().values().map(String::as_str).filter(|name| !is_missing(name)).collect()
-    }
-
     /// Empties keyspaces one after the other, since no step can cover two. It deletes nothing if one of them is
     /// protected, or if the client may not change all its keys.
     pub(super) async fn flush(&self, keyspaces: &[&str], session: &SessionToken) -> Answer {

@@ -79,6 +79,9 @@ pub struct Contract {
     /// it or it outgrows a value. With `paged`, every large collection gets pages. A response omits `whole`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub collections: Option<String>,
+    /// Whether a keyspace with the name `redis-N` is database N of the Redis API. A response omits `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redis_database: Option<bool>,
     /// Settings of a later release. They are kept, so that a program which writes the contract back does not reset them.
     #[serde(flatten)]
     #[schemars(skip)]

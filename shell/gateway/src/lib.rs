@@ -34,6 +34,7 @@ pub mod seldom;
 pub mod sites;
 mod state;
 pub mod streams;
+mod subscribers;
 pub mod tasks;
 pub mod tls;
 mod traffic;
@@ -56,7 +57,7 @@ pub use host::{
 };
 pub use join_token::{JoinToken, JoinTokenError};
 pub use mismatch::unexpected;
-pub use peers::{PeerInbox, StatusSource};
+pub use peers::{PeerInbox, StatusSource, SubscribersSink};
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
 pub use traffic::Traffic;
 pub use typed_calls::{CallResult, LeasePage, LiveLease, LockState, Scope};

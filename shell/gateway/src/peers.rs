@@ -41,12 +41,18 @@ pub(crate) enum Question {
     Report,
     /// A node answers with the result of its [`StatusSource`]. The answer is large, so the question is never repeated.
     Status,
+    /// A node answers with the result of its [`SubscribersSink`] for this update. The question is never repeated.
+    Subscribers(Value),
 }
 
 pub(crate) type Answers = BTreeMap<NodeId, Value>;
 
 /// A function that describes this node for other nodes. Its result is `None` if the node has no status now.
 pub type StatusSource = Box<dyn Fn() -> BoxFuture<'static, Option<Value>> + Send + Sync>;
+
+/// A function that takes a peer's update of its Redis subscribers, and returns whether it has accepted the update. Its
+/// result is `None` if it cannot read the update.
+pub type SubscribersSink = Box<dyn Fn(Value) -> Option<bool> + Send + Sync>;
 
 /// Takes the questions and answers of other nodes.
 #[derive(Clone, Debug)]
@@ -63,6 +69,7 @@ impl PeerInbox {
 pub(crate) struct Peers {
     pub(crate) handle: OnceLock<PeerHandle>,
     pub(crate) status_source: OnceLock<StatusSource>,
+    pub(crate) subscribers_sink: OnceLock<SubscribersSink>,
     pub(crate) inbox: PeerInbox,
     arrivals: tokio::sync::Mutex<mpsc::Receiver<(NodeId, Bytes)>>,
     open: Mutex<HashMap<u64, watch::Sender<Answers>>>,
@@ -80,6 +87,7 @@ impl Peers {
         Peers {
             handle: OnceLock::new(),
             status_source: OnceLock::new(),
+            subscribers_sink: OnceLock::new(),
             inbox: PeerInbox(sender),
             arrivals: arrivals.into(),
             open: Mutex::default(),
@@ -113,7 +121,7 @@ impl Peers {
             open.retain(|_, asker| !asker.is_closed());
             open.insert(number, sender);
         }
-        let is_repeated = !matches!(question, Question::Status);
+        let is_repeated = !matches!(question, Question::Status | Question::Subscribers(_));
         let (message, [mut pause, pause_max]) = (Message::Ask { number, question }, REPEAT_AFTER);
         let is_complete = |answers: &Answers| nodes.iter().all(|node| answers.contains_key(node));
         loop {

@@ -22,13 +22,15 @@ pub(crate) fn recover(
     files: Arc<dyn Files>,
     clock: Clock,
     claim: Option<InvitationClaim>,
+    channels: Arc<api_redis::Channels>,
 ) -> Result<RecoveredNode, ServerError> {
     let failed = |source: DiskError| ServerError::Disk {
         data_dir: config.data_dir.display().to_string(),
         source: source.into(),
     };
-    let recovered =
-        reserve::with_room(&*files, reserve::RESERVE_BYTES, || open(config, files.clone(), clock, claim));
+    let recovered = reserve::with_room(&*files, reserve::RESERVE_BYTES, || {
+        open(config, files.clone(), clock, claim, channels.clone())
+    });
     let recovered = recovered.map_err(failed)??;
     reserve::fill(&*files).map_err(failed)?;
     Ok(recovered)
@@ -41,6 +43,7 @@ fn open(
     files: Arc<dyn Files>,
     clock: Clock,
     claim: Option<InvitationClaim>,
+    channels: Arc<api_redis::Channels>,
 ) -> Result<RecoveredNode, ServerError> {
     let data_dir = || config.data_dir.display().to_string();
     let identity = Identity { cluster: config.cluster_id()?, node: config.node_id() };
@@ -91,7 +94,9 @@ fn open(
     node_config.timing = config.timing.timing();
     node_config.limits = limits;
     node_config.lanes = config.limits.lanes();
-    node_config.scripts = Some(|cpu_ms| Box::new(lua::Engine::new(lua::Limits::with_cpu_ms(cpu_ms))));
+    node_config.scripts = Some(node::ScriptsFactory::new(move |cpu_ms| {
+        channels.clone().counting_in(lua::Engine::new(lua::Limits::with_cpu_ms(cpu_ms)))
+    }));
     let node = Node::recover(clock.now(), node_config, recovered, store)
         .map_err(|source| ServerError::Recover { data_dir: data_dir(), source })?;
     roster.follow(node.topology(), node.cluster_version());

@@ -150,6 +150,7 @@ async fn serve(
     if let Some((port, redis)) = ports.redis.zip(config.redis.as_ref()) {
         let options = RedisOptions {
             databases: redis.keyspaces()?,
+            creates_databases: redis.databases.is_none(),
             may_degrade: redis.provisional,
             allows_scripts: redis.scripts,
             expires_by_leases: redis.expiry_leases,
@@ -158,8 +159,8 @@ async fn serve(
     }
 
     let recovered = {
-        let (config, files) = (config.clone(), data_dir.files());
-        spawn_blocking(move || guard("recovery", || recover(&config, files, clock, claim)))
+        let (config, files, channels) = (config.clone(), data_dir.files(), channels.clone());
+        spawn_blocking(move || guard("recovery", || recover(&config, files, clock, claim, channels)))
     };
     let recovered = recovered.await.expect("recovery does not panic, it ends the process")?;
     let peer_address =
@@ -178,6 +179,7 @@ async fn serve(
         channels.connect(transport.handle());
     }
     let node = gateway.open(&host);
+    background.spawn(channels.share_counts(gateway.clone()));
     background.spawn(gateway.clone().keep_users());
     gateway.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     background.spawn(crate::shard_counts::follow(gateway.clone(), config.data_dir.clone()));

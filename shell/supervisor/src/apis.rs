@@ -38,9 +38,12 @@ impl Apis {
         config.etcd = Some(ports.etcd(node).to_string());
         config.etcd_member_changes = true;
         let mut redis = RedisDoor::new(ports.redis(node).to_string());
-        redis
-            .databases
-            .extend(self.redis_databases.iter().map(|(number, name)| (number.to_string(), name.clone())));
+        if !self.redis_databases.is_empty() {
+            // Database 0 keeps its default unless a flag names it.
+            let all =
+                redis.keyspaces().unwrap_or_default().into_iter().take(1).chain(self.redis_databases.clone());
+            redis.databases = Some(all.map(|(number, name)| (number.to_string(), name)).collect());
+        }
         config.redis = Some(redis);
         config.kafka =
             ports.kafka(node).map(|listen| KafkaDoor { listen: listen.to_string(), ..self.kafka.clone() });

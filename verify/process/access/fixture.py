@@ -120,7 +120,7 @@ class AccessCluster(Servers):
     """The nodes run inside a `with` block, where `root` is the login of the user `admin`.
 
     The etcd and Kafka APIs serve the keyspace `default`, and `databases` are the keyspaces of Redis' databases from 0
-    on. `tables` end each configuration, and `options` are those of `Servers`.
+    on; none leave the default. `tables` end each configuration, and `options` are those of `Servers`.
     """
 
     root: Login | None = None
@@ -160,7 +160,8 @@ class AccessCluster(Servers):
 
     def _api_tables(self, node: int) -> str:
         databases = ", ".join(f'{number} = "{name}"' for number, name in enumerate(self._databases))
-        redis = ["[redis]", 'listen = "{}:{}"'.format(*self.redis_address(node)), f"databases = {{ {databases} }}"]
+        redis = ["[redis]", 'listen = "{}:{}"'.format(*self.redis_address(node))]
+        redis += [f"databases = {{ {databases} }}"] if databases else []
         kafka = ["[kafka]", 'listen = "{}:{}"'.format(*self.kafka_address(node)), "initial_rebalance_delay_ms = 0"]
         return "\n".join(redis + kafka)
 

@@ -265,14 +265,52 @@ SORTED_SETS = {
 CONNECTION = {
     "ping": lambda d: option(d, ["hello"], ["too", "many"]),
     "echo": lambda d: [value(d)],
-    "select": lambda d: [d.choice([0, "x"])],
+    "select": lambda _: [0],
 }
 
-GROUPS = [(5, STRINGS), (4, GENERIC), (4, HASHES), (4, SETS), (8, SORTED_SETS), (0.3, CONNECTION)]
+
+def bit_offset(dice):
+    return dice.choice([-1, "x", 2**32, "#1"]) if dice.random() < 0.05 else dice.randrange(90)
+
+
+def bit_range(dice):
+    ends = [dice.choice([index(dice), dice.randrange(-50, 50), number(dice)]) for _ in "ab"]
+    return [*ends, dice.choice(["BIT", "bit", "BYTE", "x"]), "more"][: dice.choice([0, 1, 2, 2, 3, 3, 3, 4])]
+
+
+def bit_fields(dice, names):
+    words = []
+    for name in dice.choices(names, k=dice.randrange(4)):
+        kind = dice.choice(["u1", "i1", "u4", "i5", "u8", "i8", "u16", "i33", "u63", "i64"] * 5 + ["u64", "i0", "U8"])
+        words += option(dice, ["OVERFLOW", dice.choice(["WRAP", "SAT", "fail"] * 9 + ["x"])])
+        words += [name, kind, dice.choice([bit_offset(dice), f"#{dice.randrange(3)}"])]
+        if name != "GET":
+            words.append(dice.choice([dice.randrange(-300, 300), dice.randrange(-(2**62), 2**62)] * 9 + ["x"]))
+    return words[:-1] if dice.random() < 0.05 else words
+
+
+BITS = {
+    "getbit": lambda d: [key(d), bit_offset(d)],
+    "setbit": lambda d: [key(d), bit_offset(d), d.choice([0, 0, 1, 1, 1, 2, "x"])],
+    "bitcount": lambda d: [key(d), *bit_range(d)],
+    "bitpos": lambda d: [key(d), d.choice([0, 1] * 9 + [2, "x"]), *bit_range(d)],
+    "bitop": lambda d: [d.choice(["AND", "or", "XOR", "NOT", "x"]), *(key(d) for _ in range(d.randrange(2, 5)))],
+    "bitfield": lambda d: [key(d), *bit_fields(d, ["GET", "SET", "INCRBY"])],
+    "bitfield_ro": lambda d: [key(d), *bit_fields(d, ["GET"] * 9 + ["SET"])],
+}
+
+GROUPS = [(5, STRINGS), (3, BITS), (4, GENERIC), (4, HASHES), (4, SETS), (8, SORTED_SETS), (0.3, CONNECTION)]
 
 
 # Commands whose replies must be identical in every digit, in this order.
 EDGES = [
+    *(["SELECT", number] for number in ("x", -1, 16, 15)),
+    # Reads of a database that no write has created.
+    *(line.split() for line in ("GET a", "LRANGE a 0 -1", "HGETALL a", "TTL a", "XREAD STREAMS a 0", "XINFO STREAM a")),
+    *(line.split() for line in ("DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "FLUSHDB", "ZRANGE a 0 1 WITHSCORES")),
+    *(line.split() for line in ("MULTI", "LLEN a", "DBSIZE", "PUBLISH a b", "EXEC", "SELECT 0")),
+    *(line.split() for line in ("READONLY", "READWRITE", "ASKING", "CLUSTER INFO", "ROLE", "LATER", "LATER a b")),
+    *(line.split() for line in ("CLIENT later", "CLIENT SETNAME", "COMMAND later", "CONFIG GET cluster-enabled")),
     ["ZADD", "z", "1e400", "a"],
     ["ZADD", "z", "-1e400", "a"],
     ["ZADD", "z", "1e-400", "a"],

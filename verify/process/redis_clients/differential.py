@@ -200,6 +200,7 @@ def compare_seed(ports, seed, operations):
     dice = random.Random(seed)
     with closing(Comparison(ports, 2 + seed % 2)) as both:
         both.check(commands_scripts.SETUP)
+        compare_random(both, dice, [(1, commands.STRINGS), (6, commands.BITS)], operations // 2)
         compare_random(both, dice, commands.GROUPS, operations)
         compare_random(both, dice, commands_queues.GROUPS, 2 * operations)
         compare_random(both, dice, commands.GROUPS + commands_queues.GROUPS[:2], operations // 2)

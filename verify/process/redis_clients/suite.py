@@ -37,6 +37,8 @@ UNITS = [
     "type/list-3",
     "type/stream",
     "type/stream-cgroups",
+    "bitops",
+    "bitfield",
     "scripting",
     "keyspace",
     "scan",

@@ -14,6 +14,8 @@
 //! The leader keeps a waiter's place for [`PLACE_KEPT_MS`] between two requests. The ticket restores the place later,
 //! and at another leader.
 
+use std::{fmt, sync::Arc};
+
 use bytes::Bytes;
 use keyspace::Placement;
 pub use redis::TimeSource;
@@ -30,8 +32,27 @@ pub(crate) const FORWARDED_RESULT_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// Name of the [fact](crate::Fact) whose revision changes with each [`ScriptOp::Flush`].
 pub const SCRIPTS_FLUSHED_FACT: &str = "redis-scripts-flushed";
 
-/// Creates a script engine that stops scripts after this CPU time.
-pub type ScriptsFactory = fn(cpu_ms: u64) -> Box<dyn Scripts>;
+/// Creates script engines.
+#[derive(Clone)]
+pub struct ScriptsFactory(Arc<dyn Fn(u64) -> Box<dyn Scripts> + Send + Sync>);
+
+impl ScriptsFactory {
+    /// A factory that calls this function.
+    pub fn new(create: impl Fn(u64) -> Box<dyn Scripts> + Send + Sync + 'static) -> ScriptsFactory {
+        ScriptsFactory(Arc::new(create))
+    }
+
+    /// A new engine that stops scripts after this CPU time.
+    pub fn create(&self, cpu_ms: u64) -> Box<dyn Scripts> {
+        self.0(cpu_ms)
+    }
+}
+
+impl fmt::Debug for ScriptsFactory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScriptsFactory").finish_non_exhaustive()
+    }
+}
 
 /// One run of a program at a leader.
 #[derive(Debug)]

@@ -246,7 +246,7 @@ impl Cluster {
             newest_version: self.knows.get(&id).copied().unwrap_or(versions::NEWEST),
             finalize_after_s: self.finalize_after_s,
             seed: 1_000 * self.boots + id.0,
-            scripts: Some(|_| Box::new(programs::SlowScripts::default())),
+            scripts: Some(node::ScriptsFactory::new(|_| Box::new(programs::SlowScripts::default()))),
             #[cfg(feature = "planted")]
             planted: self.planted,
         };

@@ -41,6 +41,7 @@ pub enum ServerCommand {
     Quorate,
     RandomKey,
     Reset,
+    Role,
     Scan,
     Script,
     Select,
@@ -109,6 +110,10 @@ impl Command {
 
     const fn stream(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
         Command::data(name, arity, keys, run).of("stream").only_in_programs()
+    }
+
+    const fn bitmap(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
+        Command::data(name, arity, keys, run).of("bitmap").since(Feature::SecondRedisCommands)
     }
 
     const fn script(name: &'static str) -> Command {

@@ -42,6 +42,16 @@ impl ParsedCommand {
         self.command.writes && self.command.reads(&self.arguments)
     }
 
+    /// Whether running the command twice leaves the same keys and members as running it once.
+    pub fn is_repeatable(&self) -> bool {
+        match self.command.name {
+            "del" | "hdel" | "hmset" | "hset" | "hsetnx" | "mset" | "persist" | "sadd" | "setnx" | "srem"
+            | "unlink" | "xack" | "zrem" | "zremrangebyscore" => true,
+            "zadd" => !self.arguments.iter().any(|word| word.eq_ignore_ascii_case(b"incr")),
+            _ => self.command.sets_expiry || !self.command.writes,
+        }
+    }
+
     /// Whether the command is `PUBLISH`.
     pub fn is_publish(&self) -> bool {
         matches!(self.command.kind, Kind::Server(ServerCommand::Publish))

@@ -1,7 +1,9 @@
 //! The table of all supported commands.
 
+use types::Feature;
+
 use super::{Command, NONE, ServerCommand, echo, ping};
-use crate::{hashes, keys, lists, sets, sorted_sets, streams, strings};
+use crate::{bits, hashes, keys, lists, sets, sorted_sets, streams, strings};
 
 /// One key, the first argument.
 const ONE: (i32, i32, i32) = (1, 1, 1);
@@ -11,6 +13,8 @@ const SECOND: (i32, i32, i32) = (2, 2, 1);
 const TWO: (i32, i32, i32) = (1, 2, 1);
 /// All arguments.
 const ALL: (i32, i32, i32) = (1, -1, 1);
+/// All arguments after an operator.
+const BUT_FIRST: (i32, i32, i32) = (2, -1, 1);
 /// Every second argument.
 const PAIRS: (i32, i32, i32) = (1, -1, 2);
 /// All arguments before a timeout.
@@ -21,6 +25,11 @@ pub const COMMANDS: &[Command] = &[
     Command::server_command("acl", -2, "server", ServerCommand::Acl),
     Command::data("append", 3, ONE, strings::append).writes(),
     Command::server_command("auth", -2, "connection", ServerCommand::Auth),
+    Command::bitmap("bitcount", -2, ONE, bits::bitcount),
+    Command::bitmap("bitfield", -2, ONE, bits::bitfield).writes(),
+    Command::bitmap("bitfield_ro", -2, ONE, bits::bitfield),
+    Command::bitmap("bitop", -4, BUT_FIRST, bits::bitop).stores(0),
+    Command::bitmap("bitpos", -3, ONE, bits::bitpos),
     Command::list("blmove", 6, TWO, lists::blmove).writes().blocks(),
     Command::list("blmpop", -5, NONE, lists::blmpop).writes().blocks().counted_at(2),
     Command::list("blpop", -3, BUT_LAST, lists::blpop).writes().blocks(),
@@ -52,6 +61,7 @@ pub const COMMANDS: &[Command] = &[
     Command::server_command("flushdb", -1, "server", ServerCommand::FlushDb).writes(),
     Command::server_command("function", -2, "scripting", ServerCommand::Function),
     Command::data("get", 2, ONE, strings::get),
+    Command::bitmap("getbit", 3, ONE, bits::getbit),
     Command::data("getdel", 2, ONE, strings::getdel).writes(),
     Command::data("getex", -2, ONE, strings::getex).sets_expiry(),
     Command::data("getrange", 4, ONE, strings::getrange),
@@ -114,6 +124,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("rename", 3, TWO, keys::rename).of("generic").writes(),
     Command::data("renamenx", 3, TWO, keys::renamenx).of("generic").writes(),
     Command::server_command("reset", 1, "connection", ServerCommand::Reset),
+    Command::server_command("role", 1, "server", ServerCommand::Role).since(Feature::SecondRedisCommands),
     Command::list("rpop", -2, ONE, lists::rpop).writes(),
     Command::list("rpoplpush", 3, TWO, lists::rpoplpush).writes(),
     Command::list("rpush", -3, ONE, lists::rpush).writes(),
@@ -126,6 +137,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("sdiffstore", -3, ALL, sets::sdiffstore).of("set").stores(0),
     Command::server_command("select", 2, "connection", ServerCommand::Select),
     Command::data("set", -3, ONE, strings::set).sets_expiry().blind_up_to(3),
+    Command::bitmap("setbit", 4, ONE, bits::setbit).writes(),
     Command::data("setex", 4, ONE, strings::setex).sets_expiry(),
     Command::data("setnx", 3, ONE, strings::setnx).writes(),
     Command::data("setrange", 4, ONE, strings::setrange).writes(),

@@ -27,7 +27,7 @@ fn time(view: &mut View<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).into()))
 }
 
-/// `PUBLISH channel message`: the message is sent after the commit, so no client has received it yet.
+/// `PUBLISH channel message`: the message is sent after the commit. The server replaces the count of recipients.
 fn publish(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     view.publish(&arguments[1], &arguments[2])?;
     Ok(Reply::Int(0))

@@ -135,4 +135,6 @@ contract! {
     at_least: Option<u64> = None, "Minimum of counters", unset: "none", needs: Feature::Degrade;
     /// Storage of Redis' large hashes, sets and sorted sets: one value each, or pages, which make changes cheap.
     collections: Collections = Collections::Whole, "Redis collections", needs: Feature::Pages;
+    /// Whether a keyspace with the name redis-N is database N of the Redis API, on nodes without a list of databases.
+    redis_database: bool = false, "Redis database", needs: Feature::RedisDatabases;
 }

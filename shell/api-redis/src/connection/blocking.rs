@@ -90,6 +90,10 @@ impl Connection {
     /// Runs a blocking command for the first time. Returns a waiter unless the command has its reply.
     pub(super) async fn begin_blocking(&mut self, parsed: ParsedCommand) -> Option<Box<Waiter>> {
         let (began, api, session) = (Instant::now(), &self.session.api, self.session.in_keyspace());
+        if let Err(problem) = api.open_database(session.keyspace, std::slice::from_ref(&parsed)).await {
+            self.reply(Failure::from(&problem).into());
+            return None;
+        }
         api.await_version(session.keyspace, parsed.command.since).await;
         if api.is_degraded(session.keyspace, self.session.last_receipt())
             && let Err(problem) = api.await_pending(session.keyspace, &parsed, session.token).await
@@ -119,7 +123,8 @@ impl Connection {
             Ok(RedisAnswer::Woken | RedisAnswer::NotWoken) => Err(unexpected()),
             Err(problem) => Err(problem),
         };
-        self.reply(reply.map_or_else(|problem| Failure::from(&problem).into(), Reply::Encoded));
+        // A worker repeats its blocking command in any case.
+        self.reply(reply.map_or_else(|problem| Failure::of(&problem, true).into(), Reply::Encoded));
         None
     }
 

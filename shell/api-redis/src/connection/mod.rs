@@ -14,7 +14,7 @@ use futures_util::StreamExt;
 use gateway::connections::Stopped;
 use redis::{
     Command, Failure, Kind, ParsedCommand, ProtocolError, REQUEST_BYTES_MAX, Reply, Requests, ServerCommand,
-    find, why_refused,
+    find, unknown_command,
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink},
@@ -27,7 +27,7 @@ pub(super) use read_ahead::ReadAheadMemory;
 
 use super::{
     RedisApi,
-    batch::{Batch, BatchLimits},
+    batch::{Batch, BatchLimits, failed},
     session::Session,
 };
 use blocking::Waiter;
@@ -169,6 +169,7 @@ impl Connection {
     /// Writes the finished replies. A client that does not read is disconnected when its session is
     /// [interrupted](Session::interrupted).
     async fn send(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        self.session.listener.await_counted().await;
         while let Some(piece) = self.replies.take_piece() {
             let write = async {
                 stream.write_all(&piece).await?;
@@ -259,6 +260,9 @@ impl Connection {
             self.session.ends = true;
             return;
         }
+        if arguments[0].eq_ignore_ascii_case(b"select") {
+            self.session.leave_database(arguments.get(1));
+        }
         let found = match known(&arguments) {
             Ok(command) if self.session.needs_login(command) => self.session.admit().await.map(|()| command),
             found => found,
@@ -281,6 +285,7 @@ impl Connection {
                 )))),
             }
         }
+        let found = found.and_then(|command| self.session.check_database(command).map(|()| command));
         if self.session.transaction.is_open() {
             return self.queue(found, arguments).await;
         }
@@ -321,7 +326,7 @@ impl Connection {
         self.reply(reply);
     }
 
-    async fn does(&mut self, command: &Command, server_command: ServerCommand, arguments: &[Bytes]) {
+    async fn does(&mut self, command: &'static Command, server_command: ServerCommand, arguments: &[Bytes]) {
         self.run_together().await;
         let answer = self.session.does(command, server_command, arguments).await;
         self.session.update_entry();
@@ -353,10 +358,13 @@ impl Connection {
         self.may_use_all_keys = None;
         let commands @ [_, ..] = self.together.commands() else { return };
         let (api, session, protocol) = (&self.session.api, self.session.in_keyspace(), self.session.protocol);
-        let done = if api.is_degraded(session.keyspace, self.session.last_receipt()) {
-            Box::pin(api.run_degraded(session, protocol, commands)).await
-        } else {
-            api.run(session, protocol, commands).await
+        let done = match api.open_database(session.keyspace, commands).await {
+            Ok(Some(done)) => done,
+            Ok(None) if api.is_degraded(session.keyspace, self.session.last_receipt()) => {
+                Box::pin(api.run_degraded(session, protocol, commands)).await
+            }
+            Ok(None) => api.run(session, protocol, commands).await,
+            Err(problem) => failed(commands, &problem),
         };
         self.together.clear();
         self.session.keep(done.receipt);
@@ -394,16 +402,6 @@ fn speaks_http(name: &[u8]) -> bool {
 
 /// The requested command, if it exists and allows this number of arguments.
 fn known(arguments: &[Bytes]) -> Result<&'static Command, Failure> {
-    let name = &arguments[0];
-    let Some(command) = find(name) else {
-        let name = name[..name.len().min(128)].escape_ascii();
-        return Err(match why_refused(&arguments[0]) {
-            Some(why) => Failure::new(format!(
-                "ERR quorate: {} is not supported: {why}",
-                name.to_string().to_uppercase()
-            )),
-            None => Failure::new(format!("ERR unknown command '{name}'")),
-        });
-    };
+    let command = find(&arguments[0]).ok_or_else(|| unknown_command(&arguments[0], &arguments[1..]))?;
     command.check_form(arguments).map(|()| command)
 }

@@ -41,7 +41,7 @@ pub struct Dev {
         value_parser = clap::value_parser!(u16).range(1..=i64::from(DEV_HTTP_PORT_MAX))
     )]
     pub http_port: u16,
-    /// Keyspace of a Redis database; repeat for each [default: 0=default]
+    /// Keyspace of a Redis database; repeat for each [default: 0=default, and N=redis-N up to 15]
     #[arg(long = "redis-database", value_name = "N=KEYSPACE", action = ArgAction::Append, value_parser = parse_database)]
     pub redis_databases: Vec<(u32, String)>,
     /// Setting of the table `[kafka]`, such as sasl=true; repeat for each [default: auto_create_topics=true,

@@ -18,4 +18,5 @@ export const CONTRACT_FIELDS = {
   reconcile: { label: "Reconcile", unset: "default" },
   at_least: { label: "Minimum of counters", unset: "none" },
   collections: { label: "Redis collections", omitted: "whole" },
+  redis_database: { label: "Redis database", omitted: "false" },
 };

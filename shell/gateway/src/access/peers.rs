@@ -27,6 +27,7 @@ impl AccessState {
         match question {
             Question::Has { fact, revision } => self.has_applied(&fact, revision).then_some(Value::Null),
             Question::Report => serde_json::to_value(self.report()).ok(),
+            Question::Subscribers(update) => self.peers.subscribers_sink.get()?(update).map(Value::Bool),
             Question::Status => {
                 let source = self.peers.status_source.get()?;
                 source().await

@@ -18,7 +18,7 @@ impl ServerConfig {
             etcd_keyspace: self.etcd_keyspace.clone(),
             etcd_requires_certificates: is_required(&self.etcd_tls),
             redis: self.redis.as_ref().map(|redis| RedisSetup {
-                keyspaces: redis.databases.values().cloned().collect(),
+                keyspaces: redis.keyspaces().unwrap_or_default().into_values().collect(),
                 has_password: redis.password_file.is_some(),
                 requires_login: redis.login_required,
                 requires_certificates: is_required(&redis.tls),

@@ -6,15 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use super::{ConfigError, DoorCertificates, KEYSPACE_DEFAULT, value};
 
+/// Number of databases without the setting `databases`, as in Redis.
+const DATABASES_DEFAULT: u32 = 16;
+
 /// Configuration of the Redis API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedisDoor {
     /// `host:port` of the Redis API.
     pub listen: String,
-    /// Maps each Redis database number to a keyspace.
-    #[serde(default = "databases_default")]
-    pub databases: BTreeMap<String, String>,
+    /// Maps each Redis database number to a keyspace. Without it, database 0 is the keyspace `default`, and the first
+    /// write to a database from 1 to 15 creates the keyspace `redis-N`.
+    pub databases: Option<BTreeMap<String, String>>,
     /// File with the password that clients must send. Without the file, a client is accepted only if it has a
     /// certificate, runs on this machine, or logs in as a stored user.
     pub password_file: Option<PathBuf>,
@@ -39,20 +42,16 @@ pub struct RedisDoor {
     pub tls: Option<DoorCertificates>,
 }
 
-fn databases_default() -> BTreeMap<String, String> {
-    [("0".to_owned(), KEYSPACE_DEFAULT.to_owned())].into()
-}
-
 fn scripts_default() -> bool {
     true
 }
 
 impl RedisDoor {
-    /// A Redis API on this address with one database: the keyspace of a new cluster.
+    /// A Redis API on this address, with the default settings.
     pub fn new(listen: String) -> RedisDoor {
         RedisDoor {
             listen,
-            databases: databases_default(),
+            databases: None,
             password_file: None,
             login_required: false,
             provisional: false,
@@ -67,9 +66,13 @@ impl RedisDoor {
     /// # Errors
     /// If a number or name is invalid, or there is no database.
     pub fn keyspaces(&self) -> Result<BTreeMap<u32, String>, ConfigError> {
+        let Some(databases) = &self.databases else {
+            let created = (1..DATABASES_DEFAULT).map(|number| (number, format!("redis-{number}")));
+            return Ok(created.chain([(0, KEYSPACE_DEFAULT.to_owned())]).collect());
+        };
         let wrong = |reason| value("redis.databases", reason);
         let mut keyspaces = BTreeMap::new();
-        for (number, name) in &self.databases {
+        for (number, name) in databases {
             let parsed = number.parse().ok().filter(|parsed: &u32| parsed.to_string() == *number);
             let parsed = parsed.ok_or_else(|| {
                 wrong(format!("{number:?} is not a database number; write it as in 0 = \"default\""))

@@ -31,7 +31,7 @@ impl Door {
             std::fs::write(&path, format!("{password}\n")).unwrap();
             redis.password_file = Some(path);
         }
-        redis.databases = [("0".into(), "default".into()), ("1".into(), "loose".into())].into();
+        redis.databases = Some([("0".into(), "default".into()), ("1".into(), "loose".into())].into());
         config.redis = Some(redis);
         let node = start(config).await.unwrap();
         let address = node.ready.redis.expect("the door is open");
@@ -61,7 +61,7 @@ impl Door {
 async fn replies_are_in_order_whatever_comes_together() {
     let door = Door::open(None).await;
     let together = b"SET a 1\r\nINCR a\r\nPING\r\n*2\r\n$3\r\nGET\r\n$1\r\na\r\nNONSENSE\r\nINCR a\r\nHSET a b c\r\nQUIT\r\n";
-    let wrong = "-ERR unknown command 'NONSENSE'|:3|\
+    let wrong = "-ERR unknown command 'NONSENSE', with args beginning with: |:3|\
                  -WRONGTYPE Operation against a key holding the wrong kind of value|+OK|";
     assert_eq!(door.said(&[together]).await, format!("+OK|:2|+PONG|$1|2|{wrong}"));
     let pieces: Vec<&[u8]> = together.chunks(1).collect();
@@ -234,7 +234,7 @@ async fn expiries_end_with_their_keys_whatever_deletes_them() {
     let door = Door::open(None).await;
     let expiries = || async {
         let said = door.said(&[b"INFO keyspace\r\nQUIT\r\n"]).await;
-        said.split_once("expires=").map_or(0, |(_, rest)| rest.split('|').next().unwrap().parse().unwrap())
+        said.split_once("expires=").map_or(0, |(_, rest)| rest.split(',').next().unwrap().parse().unwrap())
     };
     let key = door.node.url("/v1/keyspaces/default/keys/a");
     let fill = b"SET a 1 EX 10000\r\nSETEX b 10000 1\r\nSET c 1 PX 10000000\r\nEXPIRE c 9000\r\n";

@@ -2,7 +2,7 @@
 """Tests that job queues, locks and rate limiters for Redis work unchanged on a cluster of three nodes.
 
 Each queue has its producer on one node, and a worker on each other node. The Python libraries come from
-PyPI, BullMQ from npm, and Sidekiq from Debian (`ruby-sidekiq`).
+PyPI, BullMQ and Socket.IO from npm, and Sidekiq from Debian (`ruby-sidekiq`).
 """
 
 import argparse
@@ -23,8 +23,9 @@ sys.path[:0] = [str(HERE.parent), str(HERE.parents[1])]
 import harness
 import programs
 from clients import REDIS_PORT_OFFSET
-from cluster import Cluster
+from cluster import Cluster, wait_until
 from redis_server import RedisServer
+from resp import Connection
 
 RUN_SECONDS = 180
 # Workers log some errors of the server, and continue.
@@ -69,6 +70,10 @@ def bullmq(scratch: Path) -> Commands:
 
 def lock(scratch: Path) -> Commands:
     return [python(scratch), "with_lock.py"], None
+
+
+def socketio(scratch: Path) -> Commands:
+    return programs.javascript(str(HERE / "socketio"), str(scratch / "npm-socketio")), None
 
 
 def limits(scratch: Path) -> Commands:
@@ -118,10 +123,34 @@ def run(library: Callable[[Path], Commands], options: argparse.Namespace, folder
     return logs[0].read_text().splitlines()[-1]
 
 
+def outage(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
+    """Idle workers lose the majority until each has logged an error. They must then pass their library's test."""
+    with Cluster(options.binary, os.path.join(folder, "quorate")).start() as cluster, contextlib.ExitStack() as clients:
+        port, tests, workers = cluster.base + REDIS_PORT_OFFSET, [], {}
+        for database, library in enumerate((celery, rq), 1):
+            (test, worker), urls = library(Path(folder).parent), [f"redis://127.0.0.1:{port}/{database}"] * 3
+            tests.append(started(test, urls, 0, Path(folder, f"{library.__name__}.log")))
+            for node in (1, 2):
+                log = Path(folder, f"{library.__name__}-{node}.log")
+                workers[log] = clients.enter_context(started(worker or [], urls, node, log))
+        probe = clients.enter_context(contextlib.closing(Connection(port)))
+        wait_until("idle workers", lambda: b"blocked_clients:4" in probe.one("INFO", "clients"), RUN_SECONDS, 0.2)
+        with contextlib.ExitStack() as pause:
+            for node in (1, 2):
+                pause.callback(os.kill, cluster.pids[node], signal.SIGCONT)
+                os.kill(cluster.pids[node], signal.SIGSTOP)
+            wait_until("errors", lambda: all("carried out" in log.read_text() for log in workers), RUN_SECONDS, 0.2)
+        wait_until("workers again", lambda: b"blocked_clients:4" in probe.one("INFO", "clients"), RUN_SECONDS, 0.2)
+        assert [clients.enter_context(test).wait(RUN_SECONDS) for test in tests] == [0, 0]
+        assert all(process.poll() is None for process in workers.values()), "a worker has exited"
+    return "the workers of Celery and RQ outlast the loss of the majority, in databases 1 and 2"
+
+
 def arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--on-redis", action="store_true", help="use redis-server instead, to check the tests")
 
 
 if __name__ == "__main__":
-    parts = {one.__name__: functools.partial(run, one) for one in (celery, rq, arq, sidekiq, bullmq, lock, limits)}
+    libraries = celery, rq, arq, sidekiq, bullmq, lock, limits, socketio
+    parts = {**{one.__name__: functools.partial(run, one) for one in libraries}, "outage": outage}
     harness.main_of_parts("redis_libraries", __doc__, parts, arguments)

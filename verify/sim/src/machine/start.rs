@@ -52,7 +52,7 @@ impl World {
             } else {
                 releases::FINALIZE_AFTER_S
             },
-            scripts: Some(script_engine),
+            scripts: Some(node::ScriptsFactory::new(script_engine)),
             seed: self.dice.next(),
             #[cfg(feature = "planted")]
             planted: self.options.planted,

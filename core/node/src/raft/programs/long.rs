@@ -88,13 +88,13 @@ impl RaftGroups {
         let (fork, mut pending) =
             (context.store.fork(group.id()), std::mem::take(&mut group.programs.pending));
         let (leases, time) = (group.leases.all_remaining_ms(context.now.mono_ms), self.time.clone());
-        let (scripts, cluster_version) = (context.config.scripts, context.cluster_version);
+        let (scripts, cluster_version) = (context.config.scripts.clone(), context.cluster_version);
         let limits = limits_of(context, BASE_WORK_US + WORK_US_PER_CPU_MS * cpu_ms);
         let work = Box::new(move || {
             let (rows, lease_left_ms) = (pending.over(fork.store()), |lease| leases.get(&lease).copied());
             let context =
                 Context { limits, time: time.as_deref(), ..shard.with(&rows, started.id, &lease_left_ms) };
-            let mut engine = scripts.map(|create| create(cpu_ms));
+            let mut engine = scripts.as_ref().map(|factory| factory.create(cpu_ms));
             let run = run_counted(started.program(), context, engine.as_mut(), cluster_version)?;
             Ok(JobResult::Program(number, Box::new(run)))
         });

@@ -35,9 +35,11 @@ impl ScriptEngines {
 
     /// The engine for the trials of a group's programs; `None` if this node runs no scripts.
     pub(super) fn of(&mut self, config: &NodeConfig, group: GroupId) -> Option<&mut Box<dyn Scripts>> {
-        let create = config.scripts?;
-        let engine =
-            self.0.entry(config.lane_of(group)).or_insert_with(|| Mutex::new(create(TRIAL_US_MAX / 1_000)));
+        let factory = config.scripts.as_ref()?;
+        let engine = self
+            .0
+            .entry(config.lane_of(group))
+            .or_insert_with(|| Mutex::new(factory.create(TRIAL_US_MAX / 1_000)));
         Some(engine.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
 }

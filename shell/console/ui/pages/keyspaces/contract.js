@@ -24,7 +24,9 @@ export const FIELDS = Object.fromEntries(
   ]),
 );
 /** The values of the fields that a response omits. */
-const OMITTED = Object.fromEntries(Object.entries(FIELDS).map(([id, { omitted }]) => [id, omitted ?? null]));
+const OMITTED = Object.fromEntries(
+  Object.entries(FIELDS).map(([id, { omitted }]) => [id, omitted === 'false' ? false : (omitted ?? null)]),
+);
 
 /** The levels of reads that the console offers. */
 export const READ_LEVELS = ['strong', 'causal', 'bounded(200ms)', 'bounded(1s)', 'bounded(5s)', 'eventual'];

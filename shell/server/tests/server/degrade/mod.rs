@@ -35,7 +35,7 @@ async fn a_cut_off_node_serves_and_its_writes_are_reconciled() {
     let mut configs = configs(directory.path());
     configs[2].etcd = Some("127.0.0.1:0".to_owned());
     configs[2].etcd_keyspace = "cache".to_owned();
-    configs[2].redis.as_mut().unwrap().databases = [("0".to_owned(), "cache".to_owned())].into();
+    configs[2].redis.as_mut().unwrap().databases = Some([("0".to_owned(), "cache".to_owned())].into());
     let [first, second, third] = start_all(&configs).await;
     fill(&third).await;
 

@@ -5,6 +5,8 @@
 //! is at a node that cannot be reached, as Redis' clients expect. Messages that one connection publishes arrive in
 //! order.
 
+mod counts;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fmt,
@@ -19,12 +21,15 @@ use access::Need;
 use bytes::Bytes;
 use gateway::PeerHandle;
 use redis::{Answer, Failure, Reply, channel_need, glob, pattern_need};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use types::{
-    GroupId,
+    GroupId, NodeId,
     limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
 };
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
+
+use counts::{PeerCounts, Subscription};
 
 /// Limit of a client's messages that it has not received yet, in bytes. At the limit it is disconnected.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -40,7 +45,7 @@ const NAMES_BYTES_MAX: usize = 64 * 1024 * 1024;
 const NAME_BYTES: usize = 256;
 
 /// Kinds of subscriptions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum SubscriptionKind {
     /// To one channel.
     Name,
@@ -55,6 +60,10 @@ pub struct Channels {
     /// Size of the messages in all mailboxes.
     waiting_bytes: Arc<AtomicUsize>,
     peers: OnceLock<PeerHandle>,
+    /// Number of changes of this node's subscriptions.
+    changes: watch::Sender<u64>,
+    /// Number of these changes that each peer has confirmed.
+    confirmed: watch::Sender<BTreeMap<NodeId, u64>>,
 }
 
 /// Messages that other nodes publish, on their way to this node's clients. The peer connection does not wait for
@@ -94,6 +103,10 @@ struct Listeners {
     patterns: Names,
     /// Size of all names, counted for each client.
     bytes: usize,
+    /// Subscribers at the other nodes.
+    peers: BTreeMap<u64, PeerCounts>,
+    /// Subscriptions whose counts each peer lacks. A peer without an entry lacks all.
+    unsent: BTreeMap<NodeId, BTreeSet<Subscription>>,
 }
 
 /// Subscribers of each name, by client number.
@@ -114,30 +127,33 @@ impl Channels {
         assert!(self.peers.set(peers).is_ok(), "a server has one transport");
     }
 
-    /// Publishes to all nodes. Returns the number of this node's clients that receive the message.
+    /// Publishes to all nodes. Returns the number of the cluster's subscribers of the message.
     pub(super) fn publish(&self, channel: &Bytes, message: &Bytes) -> Answer {
         if channel.len() > KEY_BYTES_MAX || message.len() > VALUE_BYTES_MAX {
             return Err(Failure::new(format!(
                 "ERR quorate: a channel's name has at most {KEY_BYTES_MAX} bytes, and a message {VALUE_BYTES_MAX}"
             )));
         }
+        // Counted first, since a subscriber may leave as soon as it has the message.
+        let recipients = self.listeners().recipients(channel);
         let published = ChannelMessage { channel: channel.clone(), message: message.clone() };
         if let Some(peers) = self.peers.get() {
             let body = Some(PeerBody::Published(published.clone()));
             peers.broadcast_spare(&PeerMessage { group: GroupId::META.0, body, ..PeerMessage::default() });
         }
-        Ok(Reply::count(self.deliver(&published)))
+        self.deliver(&published);
+        Ok(Reply::count(recipients))
     }
 
-    /// Delivers a message to this node's clients. Returns the number of deliveries.
-    fn deliver(&self, ChannelMessage { channel, message }: &ChannelMessage) -> usize {
+    /// Delivers a message to this node's clients.
+    fn deliver(&self, ChannelMessage { channel, message }: &ChannelMessage) {
         let text = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
-        let (listeners, mut recipients) = (self.listeners(), 0);
+        let listeners = self.listeners();
         let by_name = listeners.names.get(channel);
         let is_of = |(pattern, _): &(&Bytes, _)| glob::matches(pattern, channel);
         let by_pattern: Vec<_> = listeners.patterns.iter().filter(is_of).collect();
         if by_name.is_none() && by_pattern.is_empty() {
-            return 0;
+            return;
         }
         // Copies, since the originals would keep the whole received buffer in memory.
         let own = |bytes: &Bytes| Reply::Bulk(Bytes::copy_from_slice(bytes));
@@ -145,20 +161,17 @@ impl Channels {
         for mailbox in by_name.into_iter().flat_map(BTreeMap::values) {
             let reply = Reply::Push(vec![text("message"), name.clone(), said.clone()]);
             mailbox.push(reply, channel.len() + message.len());
-            recipients += 1;
         }
         for (pattern, clients) in by_pattern {
             for mailbox in clients.values() {
                 let by = Reply::Bulk(pattern.clone());
                 let reply = Reply::Push(vec![text("pmessage"), by, name.clone(), said.clone()]);
                 mailbox.push(reply, pattern.len() + channel.len() + message.len());
-                recipients += 1;
             }
         }
-        recipients
     }
 
-    /// `PUBSUB`: the subscriptions at this node that the client `may` make itself.
+    /// `PUBSUB`: the cluster's subscriptions that the client `may` make itself.
     pub(super) fn show(&self, arguments: &[Bytes], may: impl Fn(&Need<'_>) -> bool) -> Answer {
         let listeners = self.listeners();
         let subcommand = arguments[1].to_ascii_lowercase();
@@ -168,16 +181,18 @@ impl Channels {
                     may(&channel_need(name))
                         && arguments.get(2).is_none_or(|pattern| glob::matches(pattern, name))
                 };
-                Ok(Reply::Array(listeners.names.keys().filter(wanted).cloned().map(Reply::Bulk).collect()))
+                Ok(Reply::Array(
+                    listeners.all_names().into_iter().filter(wanted).cloned().map(Reply::Bulk).collect(),
+                ))
             }
             (b"numsub", names) => {
-                let count = |name| Reply::count(listeners.names.get(name).map_or(0, BTreeMap::len));
+                let count = |name| Reply::count(listeners.subscribers(name));
                 Ok(Reply::Array(
                     names.iter().flat_map(|name| [Reply::Bulk(name.clone()), count(name)]).collect(),
                 ))
             }
             (b"numpat", []) => Ok(Reply::count(
-                listeners.patterns.keys().filter(|pattern| may(&pattern_need(pattern))).count(),
+                listeners.all_patterns().into_iter().filter(|pattern| may(&pattern_need(pattern))).count(),
             )),
             _ => Err(Failure::known("ERR quorate: PUBSUB has CHANNELS, NUMSUB and NUMPAT")),
         }
@@ -252,6 +267,8 @@ pub(super) struct Listener {
     mailbox: Arc<Mailbox>,
     names: BTreeSet<Bytes>,
     patterns: BTreeSet<Bytes>,
+    /// Whether the other nodes may lack a change of these subscriptions.
+    has_changed: bool,
 }
 
 impl Listener {
@@ -260,7 +277,7 @@ impl Listener {
         let (waiting, arrived, overflowed, names, patterns) = Default::default();
         let mailbox =
             Arc::new(Mailbox { waiting, arrived, overflowed, all_bytes: channels.waiting_bytes.clone() });
-        Listener { channels, client, mailbox, names, patterns }
+        Listener { channels, client, mailbox, names, patterns, has_changed: false }
     }
 
     /// Number of subscribed names and patterns.
@@ -300,6 +317,8 @@ impl Listener {
                 listeners.bytes += bytes;
                 listeners.by(by).entry(name.clone()).or_default().insert(self.client, self.mailbox.clone());
                 self.own(by).insert(name.clone());
+                channels.note_change(&mut listeners, by, name);
+                self.has_changed = true;
             }
             answers.push(self.changed(word, Reply::Bulk(name.clone())));
         }
@@ -317,10 +336,18 @@ impl Listener {
         for name in names {
             if self.own(by).remove(&name) {
                 self.forget(by, &name);
+                self.has_changed = true;
             }
             answers.push(self.changed(word, Reply::Bulk(name)));
         }
         Ok(Reply::Several(answers))
+    }
+
+    /// Waits until the other nodes count the current subscriptions.
+    pub(super) async fn await_counted(&mut self) {
+        if std::mem::take(&mut self.has_changed) {
+            Box::pin(self.channels.await_peers()).await;
+        }
     }
 
     /// Completes when there is a message.
@@ -379,6 +406,7 @@ impl Listener {
         if clients.is_empty() {
             all.remove(name);
         }
+        self.channels.note_change(&mut listeners, by, name);
     }
 }
 

@@ -1,0 +1,239 @@
+//! The numbers of subscribers at the other nodes.
+//!
+//! Each node sends its changed numbers to each peer, one update at a time. A peer that has missed an update refuses the
+//! next, and then gets all numbers again. The reply to `SUBSCRIBE` waits for the peers that answer, so a later `PUBLISH`
+//! counts the subscriber at any of them, and needs no round trip itself.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use gateway::Gateway;
+use redis::{Reply, ScriptCall, ScriptCommands, Scripts, Stopped, glob};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep_until, timeout};
+use types::NodeId;
+
+use super::{Channels, Listeners, NAME_BYTES, SubscriptionKind};
+
+/// Longest pause between the updates of a node with subscribers.
+const RENEW_EVERY: Duration = Duration::from_millis(500);
+/// Time after its last update for which a node's subscribers count.
+const COUNTED_FOR: Duration = Duration::from_secs(3);
+/// Longest wait for a peer's confirmation.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(1);
+/// Size of the names at which an update is full.
+const UPDATE_BYTES: usize = 128 * 1024;
+/// The number of an update that follows no other. It only asks whether a silent peer is back.
+const PROBE: u64 = u64::MAX;
+
+pub(super) type Subscription = (SubscriptionKind, Bytes);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Update {
+    from: u64,
+    /// Update 0 replaces all earlier numbers of its sender.
+    number: u64,
+    counts: Vec<(Subscription, u32)>,
+}
+
+/// The subscribers at one other node. That node limits their names.
+pub(super) struct PeerCounts {
+    names: BTreeMap<Bytes, u32>,
+    patterns: BTreeMap<Bytes, u32>,
+    next_update: u64,
+    ends: Instant,
+}
+
+impl Listeners {
+    fn counted_peers(&self) -> impl Iterator<Item = &PeerCounts> {
+        self.peers.values().filter(|peer| peer.ends > Instant::now())
+    }
+
+    /// The cluster's subscribed channels.
+    pub(super) fn all_names(&self) -> BTreeSet<&Bytes> {
+        self.names.keys().chain(self.counted_peers().flat_map(|peer| peer.names.keys())).collect()
+    }
+
+    /// The cluster's subscribed patterns.
+    pub(super) fn all_patterns(&self) -> BTreeSet<&Bytes> {
+        self.patterns.keys().chain(self.counted_peers().flat_map(|peer| peer.patterns.keys())).collect()
+    }
+
+    /// The cluster's subscribers of a channel, without those of patterns.
+    pub(super) fn subscribers(&self, channel: &Bytes) -> usize {
+        let elsewhere = self.counted_peers().filter_map(|peer| peer.names.get(channel));
+        self.names.get(channel).map_or(0, BTreeMap::len)
+            + elsewhere.map(|count| *count as usize).sum::<usize>()
+    }
+
+    /// The number of deliveries of a message in the cluster.
+    pub(super) fn recipients(&self, channel: &Bytes) -> usize {
+        let here = self.patterns.iter().map(|(pattern, clients)| (pattern, clients.len()));
+        let elsewhere = self.counted_peers().flat_map(|peer| &peer.patterns);
+        let patterns = here.chain(elsewhere.map(|(pattern, count)| (pattern, *count as usize)));
+        let matching = patterns.filter(|(pattern, _)| glob::matches(pattern, channel));
+        self.subscribers(channel) + matching.map(|(_, count)| count).sum::<usize>()
+    }
+
+    /// Applies a peer's update, unless an earlier update is missing.
+    fn accept(&mut self, Update { from, number, counts }: Update) -> bool {
+        let now = Instant::now();
+        self.peers.retain(|_, peer| peer.ends > now);
+        if number == 0 {
+            let (names, patterns) = Default::default();
+            self.peers.insert(from, PeerCounts { names, patterns, next_update: 0, ends: now });
+        }
+        let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.next_update == number) else {
+            return false;
+        };
+        (peer.next_update, peer.ends) = (number + 1, now + COUNTED_FOR);
+        for ((kind, name), count) in counts {
+            let known = if kind == SubscriptionKind::Name { &mut peer.names } else { &mut peer.patterns };
+            match count {
+                0 => known.remove(&name),
+                _ => known.insert(name, count),
+            };
+        }
+        true
+    }
+
+    /// The counts of the update with this number, and whether the peer lacks no others.
+    fn take_unsent(&mut self, peer: NodeId, number: u64) -> (Vec<(Subscription, u32)>, bool) {
+        let mut unsent = self.unsent.remove(&peer).unwrap_or_default();
+        if number == PROBE {
+            return (Vec::new(), false);
+        }
+        if number == 0 {
+            for kind in [SubscriptionKind::Name, SubscriptionKind::Pattern] {
+                unsent.extend(self.by(kind).keys().map(|name| (kind, name.clone())));
+            }
+        }
+        let (mut counts, mut bytes) = (Vec::new(), 0);
+        while bytes < UPDATE_BYTES
+            && let Some((kind, name)) = unsent.pop_first()
+        {
+            bytes += name.len() + NAME_BYTES;
+            let count = self.by(kind).get(&name).map_or(0, BTreeMap::len);
+            counts.push(((kind, name), count as u32));
+        }
+        let is_complete = unsent.is_empty();
+        self.unsent.insert(peer, unsent);
+        (counts, is_complete)
+    }
+}
+
+impl Channels {
+    /// Exchanges the numbers of subscribers with the peers of a running node, until the future is dropped.
+    pub fn share_counts(self: Arc<Channels>, gateway: Gateway) -> BoxFuture<'static, ()> {
+        let channels = self.clone();
+        gateway.receive_subscribers(Box::new(move |update| {
+            Some(channels.listeners().accept(serde_json::from_value(update).ok()?))
+        }));
+        Box::pin(async move {
+            let Ok(mut topology) = gateway.view().map(|view| view.topology().clone()) else { return };
+            loop {
+                let peers: Vec<NodeId> = topology.borrow_and_update().peers_of(gateway.node_id()).collect();
+                self.listeners().unsent.clear();
+                self.confirmed.send_replace(peers.iter().map(|peer| (*peer, 0)).collect());
+                tokio::select! {
+                    _ = join_all(peers.iter().map(|peer| self.update_peer(&gateway, *peer))), if !peers.is_empty() => {}
+                    changed = topology.changed() => if changed.is_err() { return },
+                }
+            }
+        })
+    }
+
+    async fn update_peer(&self, gateway: &Gateway, peer: NodeId) {
+        let confirm = |change| self.confirmed.send_modify(|confirmed| _ = confirmed.insert(peer, change));
+        let (mut changes, mut number) = (self.changes.subscribe(), 0);
+        // A node that never had a subscriber sends nothing. Waiting cannot fail, since `self` has the sender.
+        let _ = changes.wait_for(|change| *change > 0).await;
+        loop {
+            let change = *changes.borrow_and_update();
+            let (counts, is_complete) = {
+                let mut listeners = self.listeners();
+                if number != PROBE && !listeners.unsent.contains_key(&peer) {
+                    number = 0;
+                }
+                listeners.take_unsent(peer, number)
+            };
+            let update = Update { from: gateway.node_id().0, number, counts };
+            let update = serde_json::to_value(update).expect("an update is plain data");
+            let deadline = Instant::now() + CONFIRMATION_WAIT;
+            match gateway.send_subscribers(peer, update, deadline).await {
+                Some(true) if is_complete => {
+                    number += 1;
+                    confirm(change);
+                    let is_idle = self.listeners().bytes == 0;
+                    let _ =
+                        timeout(if is_idle { Duration::MAX } else { RENEW_EVERY }, changes.changed()).await;
+                }
+                Some(true) => number += 1,
+                Some(false) => {
+                    number = 0;
+                    confirm(0);
+                }
+                None => {
+                    number = PROBE;
+                    // No client waits for a silent peer.
+                    confirm(u64::MAX);
+                    sleep_until(deadline).await;
+                }
+            }
+        }
+    }
+
+    /// Records that the number of a subscription's clients has changed.
+    pub(super) fn note_change(&self, listeners: &mut Listeners, kind: SubscriptionKind, name: &Bytes) {
+        // A peer that lags by many ended subscriptions gets all numbers again, which bounds the memory.
+        let most = listeners.names.len() + listeners.patterns.len() + UPDATE_BYTES / NAME_BYTES;
+        listeners.unsent.retain(|_, unsent| {
+            unsent.insert((kind, name.clone()));
+            unsent.len() <= most
+        });
+        self.changes.send_modify(|change| *change += 1);
+    }
+
+    /// Waits until the peers that answer have all changes so far.
+    pub(super) async fn await_peers(&self) {
+        let (change, mut confirmed) = (*self.changes.borrow(), self.confirmed.subscribe());
+        let all = confirmed.wait_for(|confirmed| confirmed.values().all(|known| *known >= change));
+        let _ = timeout(CONFIRMATION_WAIT, all).await;
+    }
+
+    /// An engine whose scripts get the cluster's number of recipients from `PUBLISH`.
+    pub fn counting_in(self: Arc<Channels>, engine: lua::Engine) -> Box<dyn Scripts> {
+        Box::new(CountingEngine { engine, channels: self })
+    }
+}
+
+struct CountingEngine {
+    engine: lua::Engine,
+    channels: Arc<Channels>,
+}
+
+impl Scripts for CountingEngine {
+    fn run(&mut self, call: ScriptCall<'_>, commands: &mut ScriptCommands<'_>) -> Result<Reply, Stopped> {
+        self.engine.run(call, &mut |arguments, protocol| {
+            let channel = match &arguments[..] {
+                [name, channel, _] if name.eq_ignore_ascii_case(b"publish") => Some(channel.clone()),
+                _ => None,
+            };
+            Ok(match (commands(arguments, protocol)?, channel) {
+                (Reply::Int(_), Some(channel)) => {
+                    Reply::count(self.channels.listeners().recipients(&channel))
+                }
+                (reply, _) => reply,
+            })
+        })
+    }
+
+    fn take_work(&mut self) -> u64 {
+        self.engine.take_work()
+    }
+}

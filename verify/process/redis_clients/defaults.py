@@ -1,0 +1,131 @@
+#!/usr/bin/env python3
+"""Tests that three nodes without settings act as one Redis: its databases, its subscribers, and its outages.
+
+usage: defaults.py BINARY [--only PART...]
+"""
+
+import signal
+import sys
+from argparse import Namespace
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "access"))
+
+from fixture import AccessCluster  # Extends the search path for the other modules.
+
+# isort: split
+import harness
+from cluster import wait_until
+from permissions import grant
+from queues import NODES, equal, fails
+from servers import key_path, timing
+
+
+def created(nodes: AccessCluster) -> list[str]:
+    names = (keyspace["name"] for keyspace in nodes.admin("GET", "/v1/keyspaces")["keyspaces"])
+    return sorted(name for name in names if name.startswith("redis-"))
+
+
+def databases(nodes: AccessCluster) -> str:
+    client, other = nodes.redis(nodes.root, 0), nodes.redis(nodes.root, 1)
+    equal(client.all(["SET", "job", 0], ["SELECT", 1], ["GET", "job"], ["FLUSHDB"]), ["OK", "OK", None, "OK"])
+    equal(created(nodes), [])
+    pool = [nodes.redis(nodes.root, number % 3) for number in range(30)]
+    for connection in pool:
+        connection.send(["SELECT", 1], ["INCR", "job"])
+    equal({(connection.read(), connection.read()) for connection in pool}, {("OK", count + 1) for count in range(30)})
+    equal(client.one("SELECT", 15), "OK")
+    client.send(["BLPOP", "jobs", 0])
+    wait_until("the keyspace of a blocked client", lambda: created(nodes) == ["redis-1", "redis-15"])
+    equal(other.all(["SELECT", 15], ["RPUSH", "jobs", "a"]), ["OK", 1])
+    equal(client.read(), [b"jobs", b"a"])
+
+    for refused in [["SELECT", 16]], [["SELECT", "x"]], [["MULTI"], ["SELECT", 1], ["EXEC"]]:
+        client.all(["SELECT", 0], *refused)
+        for reply in client.all(["FLUSHDB"], ["FLUSHALL"], ["DEL", "job"], ["EVAL", "return 1", 0], ["SCAN", 0]):
+            fails(reply, "SELECT was refused")
+        equal(client.all(["PING"], ["SELECT", 0], ["GET", "job"]), ["PONG", "OK", b"0"])
+    assert nodes.root
+    late_login = nodes.redis(None).all(["SELECT", 1], ["AUTH", nodes.root.token], ["FLUSHDB"])
+    fails(late_login[-1], "SELECT was refused")
+
+    nodes.admin("PUT", "/v1/keyspaces/redis-2", {})
+    nodes.admin("PUT", key_path("own", "redis-2"), b"kept")
+    for reply in other.all(["SELECT", 2], ["GET", "own"], ["SET", "own", 1], ["FLUSHDB"])[1:]:
+        fails(reply, "not created as a Redis database")
+    equal(client.all(["FLUSHALL"], ["INFO", "keyspace"]), ["OK", b"# Keyspace\r\n"])
+    nodes.admin("PATCH", "/v1/keyspaces/redis-2", {"redis_database": True})
+    equal(client.all(["SELECT", 2], ["GET", "own"]), ["OK", b"kept"])
+    wait_until("the keys in a plain INFO", lambda: b"db2:keys=1,expires=0,avg_ttl=0" in client.one("INFO"))
+
+    grants = [grant("read", "redis-3", "keys"), grant("read", "redis-4", "keys"), grant("write", "redis-4", "keys")]
+    ann = nodes.redis(nodes.add_user("ann", grants))
+    equal(ann.all(["SELECT", 3], ["GET", "a"]), ["OK", None])
+    for reply in ann.all(["SET", "a", 1], ["WATCH", "a"], ["XREAD", "BLOCK", 1, "STREAMS", "a", 0]):
+        fails(reply, "NOPERM")
+    equal(ann.all(["SELECT", 4], ["MULTI"], ["INCR", "a"], ["EXEC"])[-1], [1])
+    equal(created(nodes), ["redis-1", "redis-15", "redis-2", "redis-4"])
+    return "only permitted writers create a database, and no command reaches another keyspace"
+
+
+def subscribers(nodes: AccessCluster) -> str:
+    clients, listeners = ([nodes.redis(nodes.root, node) for node in NODES] for _ in range(2))
+    for count, listener in enumerate(listeners, 1):
+        listener.one("SUBSCRIBE", "news")
+        equal([client.one("PUBSUB", "NUMSUB", "news") for client in clients], [[b"news", count]] * 3)
+    listeners[2].one("PSUBSCRIBE", "n*")
+    script = ["EVAL", "return 10 * redis.call('PUBLISH', 'news', 1)", 0]
+    for client in clients:
+        equal(client.all(["PUBLISH", "news", 1], script, ["PUBSUB", "NUMPAT"]), [4, 40, 1])
+        equal(client.all(["MULTI"], ["DEL", "a"], ["PUBLISH", "news", 1], ["EXEC"])[-1], [0, 4])
+
+    # These names need several updates.
+    names, many = [b"\xff%04d" % number for number in range(2000)], nodes.redis(nodes.root, 1)
+    many.one("SUBSCRIBE", *names)
+    nodes.kill(2)
+    wait_until("the end of a dead node's subscribers", lambda: clients[0].one("PUBLISH", "news", 1) == 2)
+    nodes.start(2).wait_ready()
+    restarted = nodes.redis(nodes.root, 2)
+    wait_until("all names", lambda: restarted.one("PUBSUB", "CHANNELS") == [b"news", *names], every=0.2)
+    many.close()
+    wait_until("the end of the names", lambda: restarted.one("PUBSUB", "CHANNELS") == [b"news"], every=0.2)
+    return "each node counts all subscribers at once, also after a restart, and forgets those of a dead node"
+
+
+def outage(nodes: AccessCluster) -> str:
+    leader = nodes.wait_leader()
+    client, worker, setter, adder = (nodes.redis(nodes.root, leader) for _ in range(4))
+    worker.send(["BRPOP", "jobs", 0])
+    wait_until("a blocked client", lambda: b"blocked_clients:1" in client.one("INFO", "clients"))
+    for node in set(NODES) - {leader}:
+        nodes.signal(node, signal.SIGSTOP)
+    setter.send(["SET", "a", 1])
+    adder.send(["INCR", "b"])
+    fails(setter.read(), "LOADING OUTCOME UNKNOWN")
+    added = adder.read()
+    assert "OUTCOME UNKNOWN" in added and "LOADING" not in added, f"a client would repeat the INCR: {added}"
+    fails(worker.read(), "LOADING not carried out")
+    wait_until("a failed health check", lambda: client.one("PING") != "PONG")
+    for command in ["PING"], ["INCR", "b"], ["GET", "a"]:
+        fails(client.one(*command), "LOADING not carried out")
+    assert b"loading:1" in client.one("INFO")
+    for node in NODES:
+        nodes.signal(node, signal.SIGCONT)
+    wait_until("a healthy node", lambda: client.one("PING") == "PONG")
+    return "errors have the code LOADING, unless a repetition could count twice, and PING fails meanwhile"
+
+
+def on_nodes(check: Callable[[AccessCluster], str]) -> harness.Part:
+    def part(options: Namespace, folder: str, _dice: Random) -> str:
+        tables = timing(election_min_ms=1000, no_quorum_after_ms=5000)
+        with AccessCluster(options.binary, folder, len(NODES), databases=(), tables=tables) as nodes:
+            return check(nodes)
+
+    return part
+
+
+if __name__ == "__main__":
+    parts = {check.__name__: on_nodes(check) for check in (databases, subscribers, outage)}
+    harness.main_of_parts("redis_defaults", __doc__, parts)
