@@ -146,9 +146,9 @@ step_etcd_diff() {
     process etcd_diff "${common[@]}" --seed 1 --about users
 }
 
-step redis "random commands on Redis and on Quorate, tools, client libraries" quorate redis-server redis-cli npm
+step redis "random commands on Redis and on Quorate, tools, clients, migration" quorate redis-server redis-cli npm
 step_redis() {
-    each process redis_clients/{differential,clients}
+    each process redis_clients/{differential,clients,defaults,migrate}
 }
 
 step libraries "Celery, RQ, arq, Sidekiq, BullMQ, redis-py's lock and limits" quorate npm sidekiq

@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::Args;
 use cli_support::args::{Connection, DEV_ENDPOINTS, DEV_HTTP_PORT, ETCD_PORT_OFFSET, units};
 
-use crate::etcd_client::Access;
+use crate::{etcd_client::Access, from_redis::args::RedisSides};
 
 /// Connection to the cluster's etcd API.
 #[derive(Clone, Debug, Args)]
@@ -63,13 +63,23 @@ Examples:
   quorate migrate --from-etcd 10.0.0.1:2379 --resume          continues after an interruption
   quorate migrate --from-etcd 10.0.0.1:2379 --from-etcd-cacert ca.pem --from-etcd-cert me.pem --from-etcd-key me.key
                                                               an etcd with TLS and client certificates
+  quorate migrate --from-redis 10.0.0.1:6379 --to-redis 10.0.1.1:6379
+                                                              copies all databases of Redis
 
-Copies every key and lease, then every change as it happens. The cut-over makes the copy equal to etcd's keys at
-one revision, and compares a hash of both. Later writes to etcd are not copied, so stop its writers first.
-Revisions are not preserved: see docs/operating/migrate-from-etcd.md.")]
+From etcd: copies every key and lease, then every change as it happens. The cut-over makes the copy equal to etcd's
+keys at one revision, and compares a hash of both. Later writes to etcd are not copied, so stop its writers first.
+Revisions are not preserved: see docs/operating/migrate-from-etcd.md.
+
+From Redis: copies the keys that differ, then compares both sides. Stop the writers, and repeat it with --resume.
+See docs/operating/migrate-from-redis.md.")]
 pub struct Migrate {
     /// Client addresses of etcd, HOST:PORT, separated by commas; the first that responds is used
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,HOST:PORT", required = true)]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        value_name = "HOST:PORT,HOST:PORT",
+        required_unless_present = "from_redis"
+    )]
     pub from_etcd: Vec<String>,
     /// User and password for etcd, if it has users
     #[arg(long, env = "QUORATE_FROM_ETCD_USER", hide_env_values = true, value_name = "NAME:PASSWORD")]
@@ -86,7 +96,7 @@ pub struct Migrate {
     /// Only keys with this prefix
     #[arg(long, value_name = "PREFIX", default_value = "")]
     pub prefix: OsString,
-    /// Write even if there are keys already: keys that etcd does not have are deleted, and different ones are
+    /// Write even if there are keys already: keys that the source does not have are deleted, and different ones are
     /// replaced
     #[arg(long)]
     pub resume: bool,
@@ -99,6 +109,9 @@ pub struct Migrate {
     /// Connection to the target.
     #[command(flatten)]
     pub to: EtcdConnection,
+    /// Connections for a migration from Redis.
+    #[command(flatten)]
+    pub redis: RedisSides,
 }
 
 impl Migrate {

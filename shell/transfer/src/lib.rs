@@ -1,9 +1,10 @@
-//! The commands that copy data between a cluster and other systems: directory trees, lines of records, and etcd.
+//! The commands that copy data between a cluster and other systems: directory trees, lines of records, etcd and Redis.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod args;
 mod etcd_client;
+mod from_redis;
 mod identity;
 mod migrate;
 mod records;
@@ -30,7 +31,11 @@ pub fn export<'a>(args: &'a Export, expected: ExpectedData<'a>, json: bool) -> C
 
 /// Runs `quorate migrate`.
 pub fn migrate(args: Migrate, json: bool) -> CommandFuture<'static> {
-    Box::pin(migrate::run(args, json))
+    if args.redis.from_redis.is_some() {
+        Box::pin(from_redis::run(args, json))
+    } else {
+        Box::pin(migrate::run(args, json))
+    }
 }
 
 /// Runs `quorate stream put`.

@@ -23,12 +23,12 @@ def find(program):
 class RedisServer:
     """Use it as `with RedisServer(folder) as port`."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, *settings):
         with socket.socket() as free:
             free.bind(("127.0.0.1", 0))
             self.port = free.getsockname()[1]
         command = [find("redis-server"), "--port", str(self.port), "--bind", "127.0.0.1"]
-        command += ["--save", "", "--appendonly", "no", "--dir", folder, "--daemonize", "no"]
+        command += ["--save", "", "--appendonly", "no", "--dir", folder, "--daemonize", "no", *settings]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
 
     def __enter__(self):

@@ -206,7 +206,7 @@ space until their history is compacted: see `quorate compact`.")]
     /// List, check and prune the backups in a directory or in S3.
     #[command(display_order = Purpose::Backups)]
     Repository(RepositoryArgs),
-    /// Migrate from a running etcd: copy its keys and leases, follow its changes, cut over.
+    /// Migrate from a running etcd or Redis: copy its data, and compare both sides.
     #[command(display_order = Purpose::Backups)]
     Migrate(Migrate),
     /// Show every node: role, term, commit and applied index, lag.

@@ -11,7 +11,7 @@
 mod copy;
 mod follow;
 pub mod pages;
-mod report;
+pub mod report;
 mod target;
 
 use std::time::Duration;

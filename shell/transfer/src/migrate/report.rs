@@ -29,6 +29,15 @@ impl Report {
 
     /// Reports the start of a pass over `keys` keys.
     pub fn begin(&self, event: &str, words: &str, revision: i64, keys: u64) {
+        self.restart(words, keys);
+        self.tell(
+            json!({ "event": event, "revision": revision, "keys": keys }),
+            &format!("{words}: {keys} keys of revision {revision}"),
+        );
+    }
+
+    /// Shows an empty bar for `keys` keys.
+    pub fn restart(&self, words: &str, keys: u64) {
         let template = "{prefix} [{bar:30}] {pos}/{len} keys  {msg}  {elapsed} (left {eta})";
         let style = ProgressStyle::with_template(template).expect("a valid template");
         self.bar.set_style(style.progress_chars("=> "));
@@ -37,10 +46,6 @@ impl Report {
         self.bar.reset_elapsed();
         self.bar.set_prefix(words.to_owned());
         self.bytes.store(0, Ordering::Relaxed);
-        self.tell(
-            json!({ "event": event, "revision": revision, "keys": keys }),
-            &format!("{words}: {keys} keys of revision {revision}"),
-        );
     }
 
     /// Counts one compared key.

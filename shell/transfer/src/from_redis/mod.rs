@@ -1,0 +1,238 @@
+//! `quorate migrate --from-redis`: copies a running Redis into the databases of the Redis API.
+//!
+//! Guarantee: exit code 0 means that nothing was left out, and that a second pass has read each key at both sides and
+//! found it equal. Redis has no snapshot for its clients, so the copy is exact only if the writers had stopped. The
+//! command keeps no state, and writes only the keys that differ.
+
+pub mod args;
+mod pass;
+mod server;
+mod streams;
+mod values;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use cli_support::{args::bytes_of, failure::Failure};
+use serde_json::json;
+
+use self::{
+    pass::{Pass, Scan},
+    server::{Server, error, words},
+};
+use crate::{args::Migrate, migrate::report::Report};
+
+/// Largest difference between the wall clocks of the two sides, and between two expiries that count as equal.
+const CLOCKS_DIFFER_MS_MAX: i64 = 1_000;
+/// Most differing keys that are named.
+const NAMED_DIFFERENCES_MAX: u64 = 20;
+/// The field of `INFO` that grows with each write to Redis.
+const CHANGES_FIELD: &str = "rdb_changes_since_last_save";
+
+/// The numbers of a line of `INFO keyspace`, by name.
+type DatabaseCounts = BTreeMap<String, u64>;
+
+struct Migration {
+    source: Server,
+    target: Server,
+    /// Whether the source has the commands of Redis 7.
+    is_recent: bool,
+    prefix: Vec<u8>,
+    /// The database that both connections have selected.
+    database: u32,
+    /// Keys that cannot be copied, by database. `None` stands for something other than a key.
+    left_out: BTreeSet<(u32, Option<Bytes>)>,
+    /// Keys that were written or deleted.
+    written: u64,
+    differences: u64,
+    report: Report,
+}
+
+/// Runs the migration.
+///
+/// # Errors
+/// If a side fails, the target has keys already, something is left out, or the sides differ at the end.
+pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
+    let mut source = Server::connect(args.redis.source()).await?;
+    let mut target = Server::connect(args.redis.target()).await?;
+    let about = source.info("default").await?;
+    check_sides(&about, &mut source, &mut target).await?;
+    let major = about.get("redis_version").and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+    let mut migration = Migration {
+        source,
+        target,
+        is_recent: major >= Some(7),
+        prefix: bytes_of(&args.prefix),
+        database: 0,
+        left_out: BTreeSet::new(),
+        written: 0,
+        differences: 0,
+        report: Report::new(json),
+    };
+    if !args.resume {
+        migration.refuse_occupied().await?;
+    }
+    if let Some(count) = about.get("number_of_functions").filter(|count| *count != "0") {
+        migration.leave_out(None, &format!("{count} functions, which are not supported"));
+    }
+    migration.pass_over_all(Pass::Copy).await?;
+    let changes = migration.source.info("persistence").await?.remove(CHANGES_FIELD);
+    let keys = migration.pass_over_all(Pass::Compare).await?;
+    let has_writers = migration.source.info("persistence").await?.remove(CHANGES_FIELD) != changes;
+    migration.finish(keys, has_writers)
+}
+
+async fn check_sides(
+    about: &BTreeMap<String, String>,
+    source: &mut Server,
+    target: &mut Server,
+) -> Result<(), Failure> {
+    if about.contains_key("quorate_version") || !target.info("server").await?.contains_key("quorate_version")
+    {
+        return Err(Failure::usage(
+            "--from-redis must name Redis, and --to-redis a node of Quorate; nothing was done",
+        )
+        .next("check both addresses; to copy between clusters, use quorate backup and quorate restore"));
+    }
+    if let Some(mode) =
+        about.get("redis_mode").or(about.get("server_mode")).filter(|mode| *mode != "standalone")
+    {
+        return Err(Failure::usage(format!(
+            "Redis runs in the mode {mode}, and lacks some keys; nothing was done"
+        ))
+        .next("name a single server that has all keys"));
+    }
+    let (before_ms, target_ms, after_ms) =
+        (source.now_ms().await?, target.now_ms().await?, source.now_ms().await?);
+    let skew_ms = (before_ms - target_ms).max(target_ms - after_ms);
+    if skew_ms > CLOCKS_DIFFER_MS_MAX {
+        let message = format!(
+            "the two wall clocks differ by {skew_ms} ms, which would move all expiries; nothing was done"
+        );
+        return Err(
+            Failure::error(message).next(format!("synchronize them to within {CLOCKS_DIFFER_MS_MAX} ms"))
+        );
+    }
+    Ok(())
+}
+
+/// The databases with keys.
+async fn databases(server: &mut Server) -> Result<BTreeMap<u32, DatabaseCounts>, Failure> {
+    let count = |text: &str| {
+        text.split_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)))
+    };
+    let line = |(name, counts): (String, String)| {
+        Some((name.strip_prefix("db")?.parse().ok()?, counts.split(',').filter_map(count).collect()))
+    };
+    Ok(server.info("keyspace").await?.into_iter().filter_map(line).collect())
+}
+
+impl Migration {
+    /// The databases that have keys at either side, with the source's counts.
+    async fn databases(&mut self) -> Result<BTreeMap<u32, DatabaseCounts>, Failure> {
+        let copies =
+            databases(&mut self.target).await?.into_keys().map(|number| (number, DatabaseCounts::new()));
+        let mut all = BTreeMap::from_iter(copies);
+        all.extend(databases(&mut self.source).await?);
+        Ok(all)
+    }
+
+    /// Selects a database, and returns whether both sides have it.
+    async fn select(&mut self, database: u32) -> Result<bool, Failure> {
+        self.database = database;
+        let select = words!["SELECT", database.to_string()];
+        let replies = [self.source.attempt(select.clone()).await?, self.target.attempt(select).await?];
+        Ok(replies.iter().all(|reply| error(reply).is_none()))
+    }
+
+    async fn refuse_occupied(&mut self) -> Result<(), Failure> {
+        for database in self.databases().await?.into_keys() {
+            if self.select(database).await? && Scan::new(&self.prefix).next(&mut self.target).await?.is_some()
+            {
+                let message = format!(
+                    "database {database} already has keys, which a migration would replace or delete"
+                );
+                return Err(Failure::error(message)
+                    .next("use empty databases; or, to repeat a migration, add --resume"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of keys that both sides have.
+    async fn pass_over_all(&mut self, pass: Pass) -> Result<u64, Failure> {
+        let (event, mut common) = (if pass == Pass::Copy { "copying" } else { "comparing" }, 0);
+        for (database, counts) in self.databases().await? {
+            let count = |name: &str| counts.get(name).copied().unwrap_or(0);
+            let keys = count("keys");
+            if !self.select(database).await? {
+                if pass == Pass::Compare && keys > 0 {
+                    self.leave_out(None, &format!("all {keys} keys, since the Redis API lacks the database"));
+                }
+                continue;
+            }
+            // The names of Redis and of Valkey.
+            if let (Pass::Compare, hashes @ 1..) =
+                (pass, count("subexpiry").max(count("keys_with_volatile_items")))
+            {
+                self.leave_out(None, &format!("the expiries of single fields, in {hashes} hashes"));
+            }
+            self.report.restart(event, keys);
+            let words = format!("{event}: {keys} keys of database {database}");
+            self.report.tell(json!({ "event": event, "database": database, "keys": keys }), &words);
+            common += self.pass(pass).await?;
+        }
+        Ok(common)
+    }
+
+    /// Names something that cannot be copied. Returns false for a key that was named before.
+    fn leave_out(&mut self, key: Option<&Bytes>, reason: &str) -> bool {
+        let is_new = self.left_out.insert((self.database, key.cloned())) || key.is_none();
+        if is_new {
+            self.name("left_out", key, reason);
+        }
+        is_new
+    }
+
+    fn note_difference(&mut self, key: &Bytes, reason: &str) {
+        self.differences += 1;
+        if self.differences <= NAMED_DIFFERENCES_MAX {
+            self.name("different", Some(key), reason);
+        }
+    }
+
+    fn name(&self, event: &str, key: Option<&Bytes>, reason: &str) {
+        let (database, key) = (self.database, key.map(|key| key.escape_ascii().to_string()));
+        let named = key.as_ref().map(|key| format!(", key \"{key:.200}\"")).unwrap_or_default();
+        let words = format!("{}: database {database}{named}: {reason}", event.replace('_', " "));
+        self.report
+            .tell(json!({ "event": event, "database": database, "key": key, "reason": reason }), &words);
+    }
+
+    fn finish(self, keys: u64, has_writers: bool) -> Result<(), Failure> {
+        let Migration { written, differences, left_out, report, .. } = self;
+        let (left_out, seconds) = (left_out.len(), report.seconds());
+        let event = if differences == 0 { "migrated" } else { "copied" };
+        let mut words = format!(
+            "{event} {keys} keys; {written} written, {differences} different, {left_out} left out; {seconds:.1} s"
+        );
+        if has_writers {
+            words +=
+                "\nRedis' count of writes has changed during the comparison: later writes are not copied";
+        }
+        let event = json!({
+            "event": event, "keys": keys, "written": written, "different": differences, "left_out": left_out,
+            "source_changed": has_writers, "seconds": seconds,
+        });
+        report.finish(event, &words);
+        if differences > 0 {
+            return Err(Failure::error(format!("{differences} keys differ between Redis and Quorate"))
+                .next("stop the writers at both sides, and run the command again with --resume"));
+        }
+        if left_out > 0 {
+            return Err(Failure::error("some data was left out, and all other keys are equal")
+                .next("check that the applications work without the data that is named above"));
+        }
+        Ok(())
+    }
+}

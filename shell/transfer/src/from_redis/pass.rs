@@ -1,0 +1,169 @@
+//! One pass over the selected database: it finds the keys that differ, and either corrects or names them.
+
+use bytes::Bytes;
+use cli_support::failure::Failure;
+use types::limits::KEY_BYTES_MAX;
+
+use super::{
+    CLOCKS_DIFFER_MS_MAX, Migration,
+    server::{Server, Words, all_words, error, parsed, tuple, words},
+    values::{self, KeyStart, ReadError, are_equal},
+};
+
+/// Keys in a step of `SCAN`.
+const SCAN_COUNT: &str = "256";
+/// Size at which collected writes are sent.
+const WRITES_BYTES: usize = 4 * 1024 * 1024;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pass {
+    Copy,
+    Compare,
+}
+
+/// A scan of the keys with a prefix.
+pub(super) struct Scan {
+    pattern: Vec<u8>,
+    cursor: Option<u64>,
+}
+
+impl Scan {
+    pub(super) fn new(prefix: &[u8]) -> Scan {
+        let escaped = |byte: &u8| b"*?[]\\".contains(byte).then_some(b'\\').into_iter().chain([*byte]);
+        Scan { pattern: prefix.iter().flat_map(escaped).chain([b'*']).collect(), cursor: Some(0) }
+    }
+
+    /// Some distinct keys; `None` at the end.
+    pub(super) async fn next(&mut self, server: &mut Server) -> Result<Option<Vec<Bytes>>, Failure> {
+        while let Some(cursor) = self.cursor {
+            let scan = words!["SCAN", cursor.to_string(), "MATCH", self.pattern, "COUNT", SCAN_COUNT];
+            let [cursor, keys] = tuple(server.ask(scan).await?)?;
+            self.cursor = Some(parsed(&cursor)?).filter(|cursor| *cursor != 0);
+            let mut keys = all_words(keys)?;
+            keys.sort_unstable();
+            keys.dedup();
+            if !keys.is_empty() {
+                return Ok(Some(keys));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Migration {
+    /// Returns the number of keys that both sides have.
+    pub(super) async fn pass(&mut self, pass: Pass) -> Result<u64, Failure> {
+        let mut scan = Scan::new(&self.prefix);
+        while let Some(mut keys) = scan.next(&mut self.source).await? {
+            for key in keys.extract_if(.., |key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
+                self.leave_out(Some(&key), &format!("a key must have 1 to {KEY_BYTES_MAX} bytes"));
+            }
+            keys.retain(|key| !self.left_out.contains(&(self.database, Some(key.clone()))));
+            self.examine(pass, &keys).await?;
+        }
+        let (mut scan, mut common) = (Scan::new(&self.prefix), 0);
+        while let Some(keys) = scan.next(&mut self.target).await? {
+            let found = self.source.ask_all(keys.iter().map(|key| words!["EXISTS", key]).collect()).await?;
+            let mut surplus = Vec::new();
+            for (key, exists) in keys.into_iter().zip(found) {
+                if parsed::<u8>(&exists)? == 0 { surplus.push(key) } else { common += 1 }
+            }
+            if !surplus.is_empty() {
+                self.examine(pass, &surplus).await?;
+            }
+        }
+        Ok(common)
+    }
+
+    async fn examine(&mut self, pass: Pass, keys: &[Bytes]) -> Result<(), Failure> {
+        let (originals, copies) = tokio::try_join!(
+            values::start(&mut self.source, keys, self.is_recent),
+            values::start(&mut self.target, keys, true)
+        )?;
+        let (mut writes, mut bytes) = (Vec::new(), 0);
+        for ((key, original), copy) in keys.iter().zip(originals).zip(copies) {
+            let sides = [&original, &copy].into_iter().filter(|side| side.exists());
+            let last_end_ms = sides.map(|side| side.ends_ms.unwrap_or(i64::MAX)).max().unwrap_or(0);
+            let commands = self.corrections(pass, key, original, copy).await?;
+            if commands.is_empty() {
+                continue;
+            }
+            if pass == Pass::Copy {
+                self.written += 1;
+                bytes += size(&commands);
+                writes.extend(commands.into_iter().map(|command| (key, command)));
+                if bytes >= WRITES_BYTES {
+                    self.write(std::mem::take(&mut writes)).await?;
+                    bytes = 0;
+                }
+            } else if last_end_ms == i64::MAX
+                || last_end_ms > self.source.now_ms().await? + CLOCKS_DIFFER_MS_MAX
+            {
+                // Otherwise the key is expiring, which the two sides do not do at the same moment.
+                self.note_difference(key, "the value or the expiry differs");
+            }
+        }
+        self.write(writes).await
+    }
+
+    /// The commands that make a copy equal to its original.
+    async fn corrections(
+        &mut self,
+        pass: Pass,
+        key: &Bytes,
+        original: KeyStart,
+        copy: KeyStart,
+    ) -> Result<Vec<Words>, Failure> {
+        let (ends_ms, mut copy_ends_ms) = (original.ends_ms, copy.ends_ms);
+        let delete = Vec::from_iter(copy.exists().then(|| words!["DEL", key]));
+        let wanted = match original.finish(&mut self.source, self.is_recent).await {
+            Ok(commands) => commands,
+            Err(ReadError::Failed(failure)) => return Err(failure),
+            Err(ReadError::Unsupported(reason)) => {
+                self.leave_out(Some(key), &reason);
+                return Ok(delete);
+            }
+            Err(ReadError::Refused(reason)) => {
+                if pass == Pass::Compare {
+                    self.note_difference(key, &reason);
+                }
+                return Ok(Vec::new());
+            }
+        };
+        self.report.key(size(&wanted));
+        let mut commands = match copy.finish(&mut self.target, self.is_recent).await {
+            Ok(found) if are_equal(&wanted, &found) => Vec::new(),
+            Err(ReadError::Failed(failure)) => return Err(failure),
+            _ => {
+                copy_ends_ms = None;
+                delete.into_iter().chain(wanted).collect()
+            }
+        };
+        let tolerance_ms = if pass == Pass::Copy && self.is_recent { 0 } else { CLOCKS_DIFFER_MS_MAX };
+        match (ends_ms, copy_ends_ms) {
+            (None, None) => {}
+            (Some(wanted), Some(found)) if (wanted - found).abs() <= tolerance_ms => {}
+            (Some(wanted), _) => commands.push(words!["PEXPIREAT", key, wanted.to_string()]),
+            (None, Some(_)) => commands.push(words!["PERSIST", key]),
+        }
+        Ok(commands)
+    }
+
+    /// Runs commands, each with its key. A key with a refused part is left out as a whole.
+    async fn write(&mut self, writes: Vec<(&Bytes, Words)>) -> Result<(), Failure> {
+        let (keys, commands): (Vec<&Bytes>, _) = writes.into_iter().unzip();
+        for (key, reply) in keys.into_iter().zip(self.target.pipeline(commands).await?) {
+            if let Some(reason) = error(&reply)
+                && self.leave_out(Some(key), reason)
+            {
+                self.target.ask(words!["DEL", key]).await?;
+                self.written -= 1;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn size(commands: &[Words]) -> usize {
+    commands.iter().flatten().map(Bytes::len).sum()
+}

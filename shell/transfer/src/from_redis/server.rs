@@ -1,0 +1,207 @@
+//! A connection to Redis, or to Quorate's Redis API.
+
+use std::{collections::BTreeMap, fmt::Display, io, str::FromStr, time::Duration};
+
+use bytes::Bytes;
+use cli_support::{
+    client::tls::Tls,
+    failure::{Exit, Failure},
+};
+use percent_encoding::percent_decode_str;
+use redis::{Protocol, Reply, ReplyReader};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    net::TcpStream,
+    time::timeout,
+};
+use tonic::transport::Uri;
+
+use super::args::Endpoint;
+
+const PORT_DEFAULT: u16 = 6379;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest silence of a server.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Size of the commands at which their replies are read, before further commands are sent.
+const PIPELINE_BYTES: usize = 1024 * 1024;
+
+/// A command with its arguments.
+pub(super) type Words = Vec<Bytes>;
+
+/// Builds a command from texts and bytes.
+macro_rules! words {
+    ($($word:expr),+) => { vec![$(bytes::Bytes::copy_from_slice(AsRef::<[u8]>::as_ref(&$word))),+] };
+}
+pub(super) use words;
+
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
+pub(super) struct Server {
+    name: &'static str,
+    socket: Box<dyn Socket>,
+    replies: ReplyReader,
+}
+
+impl Server {
+    /// Connects and logs in. No error repeats the URL, which may have a password.
+    pub(super) async fn connect(endpoint: Endpoint<'_>) -> Result<Server, Failure> {
+        let Endpoint { name, flag, url, password, authority, identity } = endpoint;
+        let malformed = || {
+            Failure::usage(format!("{flag} is not the address of a whole server"))
+                .next("write HOST:PORT or redis://USER:PASSWORD@HOST:PORT, without the number of a database")
+        };
+        let (scheme, rest) = url.split_once("://").unwrap_or(("redis", url));
+        let (login, address) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let address = address.trim_end_matches('/');
+        let has_port = address.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
+        let address = if has_port { address.to_owned() } else { format!("{address}:{PORT_DEFAULT}") };
+        let uri: Uri = address.parse().map_err(|_| malformed())?;
+        if !["redis", "rediss"].contains(&scheme) || uri.port().is_none() {
+            return Err(malformed());
+        }
+        if scheme == "rediss" && authority.is_none() {
+            return Err(Failure::usage(format!(
+                "TLS needs the authority that signed the certificate of {name}"
+            ))
+            .next(format!("name it with {flag}-cacert FILE")));
+        }
+        let tls = authority.map(|authority| Tls::new(authority, identity)).transpose()?;
+        let open = async {
+            if let Some(tls) = tls {
+                return Ok(Box::new(tls.connect(uri).await?.into_inner()) as Box<dyn Socket>);
+            }
+            let stream = TcpStream::connect(&address).await?;
+            stream.set_nodelay(true).map(|()| Box::new(stream) as Box<dyn Socket>)
+        };
+        let socket = timeout(CONNECT_TIMEOUT, open).await.unwrap_or_else(|late| Err(late.into())).map_err(
+            |error| {
+                Failure::new(Exit::Unavailable, format!("{name} does not answer at {address}: {error}"))
+                    .next(format!("check that it runs, and that {flag} has the address for Redis' clients"))
+            },
+        )?;
+        let mut server = Server { name, socket, replies: ReplyReader::default() };
+        let decoded = |text| Vec::from_iter(percent_decode_str(text));
+        let (user, password) = match login.split_once(':') {
+            Some((user, password)) => (user, Some(decoded(password))),
+            None => (login, password.map(Vec::from)),
+        };
+        if let Some(password) = password {
+            let auth = if user.is_empty() {
+                words!["AUTH", password]
+            } else {
+                words!["AUTH", decoded(user), password]
+            };
+            server.ask(auth).await?;
+        }
+        Ok(server)
+    }
+
+    /// Sends commands, and returns their replies. Only an error that concerns one command's data is a reply.
+    pub(super) async fn pipeline(&mut self, commands: Vec<Words>) -> Result<Vec<Reply>, Failure> {
+        let replies = self.exchange(commands).await.map_err(|error| {
+            Failure::new(Exit::Unavailable, format!("the connection to {} failed: {error}", self.name))
+                .next("check the address and the flags for TLS, and run the command again with --resume")
+        })?;
+        let of_data = ["ERR ", "INVALID_ARGUMENT ", "NOGROUP ", "WRONGTYPE "];
+        match replies.iter().filter_map(error).find(|text| !of_data.iter().any(|code| text.starts_with(code)))
+        {
+            Some(text) => Err(self.refusal(text)),
+            None => Ok(replies),
+        }
+    }
+
+    /// Like [`Server::pipeline`], for commands that must succeed.
+    pub(super) async fn ask_all(&mut self, commands: Vec<Words>) -> Result<Vec<Reply>, Failure> {
+        let replies = self.pipeline(commands).await?;
+        match replies.iter().find_map(error) {
+            Some(text) => Err(self.refusal(text)),
+            None => Ok(replies),
+        }
+    }
+
+    pub(super) async fn ask(&mut self, command: Words) -> Result<Reply, Failure> {
+        Ok(self.ask_all(vec![command]).await?.remove(0))
+    }
+
+    pub(super) async fn attempt(&mut self, command: Words) -> Result<Reply, Failure> {
+        Ok(self.pipeline(vec![command]).await?.remove(0))
+    }
+
+    /// The fields of a section of `INFO`.
+    pub(super) async fn info(&mut self, section: &str) -> Result<BTreeMap<String, String>, Failure> {
+        let text: String = parsed(&self.ask(words!["INFO", section]).await?)?;
+        let fields = text.lines().filter_map(|line| line.split_once(':'));
+        Ok(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    /// The server's wall clock, in milliseconds since the Unix epoch.
+    pub(super) async fn now_ms(&mut self) -> Result<i64, Failure> {
+        let [seconds, micros] = tuple(self.ask(words!["TIME"]).await?)?;
+        Ok(i64::from(parsed::<u32>(&seconds)?) * 1_000 + i64::from(parsed::<u32>(&micros)?) / 1_000)
+    }
+
+    async fn exchange(&mut self, commands: Vec<Words>) -> io::Result<Vec<Reply>> {
+        let (total, mut replies, mut unsent) = (commands.len(), Vec::new(), Vec::new());
+        for (count, command) in (1..).zip(commands) {
+            Reply::Array(command.into_iter().map(Reply::Bulk).collect()).encode(Protocol::Two, &mut unsent);
+            if unsent.len() < PIPELINE_BYTES && count < total {
+                continue;
+            }
+            timeout(REPLY_TIMEOUT, self.socket.write_all(&unsent)).await??;
+            timeout(REPLY_TIMEOUT, self.socket.flush()).await??;
+            unsent.clear();
+            while replies.len() < count {
+                if let Some(reply) = self.replies.take().map_err(io::Error::other)? {
+                    replies.push(reply);
+                } else if timeout(REPLY_TIMEOUT, self.socket.read_buf(self.replies.buffer())).await?? == 0 {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+            }
+        }
+        Ok(replies)
+    }
+
+    fn refusal(&self, text: &str) -> Failure {
+        let is_outage = text.starts_with("LOADING") || text.contains("OUTCOME UNKNOWN");
+        Failure::new(
+            if is_outage { Exit::Unavailable } else { Exit::Error },
+            format!("{}: {text}", self.name),
+        )
+        .next("remove the cause, and run the command again; add --resume if it has copied keys")
+    }
+}
+
+pub(super) fn unexpected(expected: impl Display) -> Failure {
+    Failure::error(format!("a server's reply lacks {expected}"))
+        .next("check that the source is Redis or Valkey")
+}
+
+pub(super) fn error(reply: &Reply) -> Option<&str> {
+    if let Reply::Error(text) = reply { Some(text) } else { None }
+}
+
+/// A string, or the digits of a number.
+pub(super) fn word(reply: &Reply) -> Result<Bytes, Failure> {
+    match reply {
+        Reply::Bulk(bytes) | Reply::Status(bytes) => Ok(bytes.clone()),
+        Reply::Int(number) => Ok(number.to_string().into()),
+        _ => Err(unexpected("a string")),
+    }
+}
+
+pub(super) fn parsed<T: FromStr>(reply: &Reply) -> Result<T, Failure> {
+    String::from_utf8_lossy(&word(reply)?).parse().map_err(|_| unexpected("a number"))
+}
+
+pub(super) fn items(reply: Reply) -> Result<Vec<Reply>, Failure> {
+    if let Reply::Array(items) = reply { Ok(items) } else { Err(unexpected("an array")) }
+}
+
+pub(super) fn all_words(reply: Reply) -> Result<Words, Failure> {
+    items(reply)?.iter().map(word).collect()
+}
+
+pub(super) fn tuple<const N: usize>(reply: Reply) -> Result<[Reply; N], Failure> {
+    items(reply)?.try_into().map_err(|_| unexpected(format_args!("an array of {N} items")))
+}

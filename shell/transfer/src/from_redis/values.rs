@@ -1,0 +1,206 @@
+//! Reads a value as the commands that create it. Equal values give equal commands, whichever server has them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cli_support::failure::Failure;
+use redis::{Reply, shortest};
+use types::limits::VALUE_BYTES_MAX;
+
+use super::{
+    server::{Server, Words, all_words, error, items, parsed, tuple, word, words},
+    streams,
+};
+
+/// Elements of a first page. The first pages of many keys are read together.
+const FIRST_PAGE: usize = 32;
+/// Elements of a later page, and of one that fits a reply however large its elements are.
+const PAGES: [usize; 2] = [1_000, 8];
+/// Size at which a command takes no further element, with an overhead for each argument.
+const COMMAND_BYTES: usize = 256 * 1024;
+const ARGUMENT_BYTES: usize = 64;
+
+/// The reason why a key has no commands.
+pub(super) enum ReadError {
+    /// The server refused a read, usually since a client has just replaced the key.
+    Refused(String),
+    /// Quorate cannot store the value.
+    Unsupported(String),
+    Failed(Failure),
+}
+
+impl From<Failure> for ReadError {
+    fn from(failure: Failure) -> ReadError {
+        ReadError::Failed(failure)
+    }
+}
+
+/// The beginning of a key at one server.
+pub(super) struct KeyStart {
+    key: Bytes,
+    kind: String,
+    /// The expiry in milliseconds since the Unix epoch.
+    pub(super) ends_ms: Option<i64>,
+    first_page: Reply,
+}
+
+/// Reads the beginnings of keys. `is_recent`: the server has the commands of Redis 7.
+pub(super) async fn start(
+    server: &mut Server,
+    keys: &[Bytes],
+    is_recent: bool,
+) -> Result<Vec<KeyStart>, Failure> {
+    let (expiry, base_ms) = if is_recent { ("PEXPIRETIME", 0) } else { ("PTTL", server.now_ms().await?) };
+    let asked = keys.iter().flat_map(|key| [words!["TYPE", key], words![expiry, key]]).collect();
+    let mut starts = Vec::new();
+    for (key, replies) in keys.iter().zip(server.ask_all(asked).await?.chunks_exact(2)) {
+        let time_ms: i64 = parsed(&replies[1])?;
+        let kind = if time_ms == -2 { "none".to_owned() } else { parsed(&replies[0])? };
+        let ends_ms = (time_ms >= 0).then(|| time_ms.saturating_add(base_ms));
+        starts.push(KeyStart { key: key.clone(), kind, ends_ms, first_page: Reply::Null });
+    }
+    let pages = server.pipeline(starts.iter().map(|start| start.page(0, FIRST_PAGE)).collect()).await?;
+    Ok(starts.into_iter().zip(pages).map(|(start, first_page)| KeyStart { first_page, ..start }).collect())
+}
+
+impl KeyStart {
+    pub(super) fn exists(&self) -> bool {
+        self.kind != "none"
+    }
+
+    /// The command that reads elements from an index or a cursor on.
+    fn page(&self, from: u64, count: usize) -> Words {
+        let (key, last) = (&self.key, from.saturating_add(count as u64 - 1).to_string());
+        let (from, count) = (from.to_string(), count.to_string());
+        match self.kind.as_str() {
+            // One byte more than a value may have.
+            "string" => words!["GETRANGE", key, "0", VALUE_BYTES_MAX.to_string()],
+            "hash" => words!["HSCAN", key, from, "COUNT", count],
+            "set" => words!["SSCAN", key, from, "COUNT", count],
+            "list" => words!["LRANGE", key, from, last],
+            "zset" => words!["ZRANGE", key, from, last, "WITHSCORES"],
+            "stream" => words!["XINFO", "STREAM", key],
+            _ => words!["PING"],
+        }
+    }
+
+    /// Reads the rest of the value. A missing key has no commands. `has_counters`: see [`streams::read`].
+    pub(super) async fn finish(
+        mut self,
+        server: &mut Server,
+        has_counters: bool,
+    ) -> Result<Vec<Words>, ReadError> {
+        let first_page = std::mem::replace(&mut self.first_page, Reply::Null);
+        let (name, elements) = match self.kind.as_str() {
+            "none" => return Ok(Vec::new()),
+            "string" => return string(&self.key, word(&accepted(first_page)?)?),
+            "stream" => return streams::read(server, &self.key, accepted(first_page)?, has_counters).await,
+            "hash" => ("HSET", self.scanned(server, first_page, 2).await?),
+            "set" => ("SADD", self.scanned(server, first_page, 1).await?),
+            "list" => ("RPUSH", self.ranged(server, first_page, 1).await?),
+            "zset" => ("ZADD", self.ranged(server, first_page, 2).await?),
+            other => return Err(ReadError::Unsupported(format!("the type {other} is not supported"))),
+        };
+        let (mut commands, mut bytes) = (Vec::<Words>::new(), 0);
+        for element in elements {
+            let added: usize = element.iter().map(|word| word.len() + ARGUMENT_BYTES).sum();
+            bytes += added;
+            if let Some(command) = commands.last_mut().filter(|_| bytes <= COMMAND_BYTES) {
+                command.extend(element);
+            } else {
+                commands.push([words![name, self.key], element].concat());
+                bytes = added;
+            }
+        }
+        Ok(commands)
+    }
+
+    /// The elements of a hash or set in byte order, each with `width` words. A scan may repeat an element.
+    async fn scanned(
+        &self,
+        server: &mut Server,
+        first_page: Reply,
+        width: usize,
+    ) -> Result<Vec<Words>, ReadError> {
+        let (mut elements, mut from, mut page) = (BTreeMap::new(), 0, accepted(first_page).ok());
+        loop {
+            let [cursor, found] = tuple(match page.take() {
+                Some(page) => page,
+                None => read_page(server, |count| self.page(from, count)).await?.0,
+            })?;
+            elements.extend(
+                all_words(found)?.chunks_exact(width).map(|words| (words[0].clone(), words.to_vec())),
+            );
+            from = parsed(&cursor)?;
+            if from == 0 {
+                return Ok(elements.into_values().collect());
+            }
+        }
+    }
+
+    /// The elements of a list or sorted set, each with `width` words.
+    async fn ranged(
+        &self,
+        server: &mut Server,
+        first_page: Reply,
+        width: usize,
+    ) -> Result<Vec<Words>, ReadError> {
+        let (mut elements, mut page) = (Vec::new(), accepted(first_page).ok());
+        loop {
+            let (found, count) = match page.take() {
+                Some(page) => (page, FIRST_PAGE),
+                None => read_page(server, |count| self.page(elements.len() as u64, count)).await?,
+            };
+            let found = items(found)?;
+            for element in found.chunks_exact(width) {
+                elements.push(match element {
+                    // Servers print scores with different digits. The addition turns -0 into 0.
+                    [member, score] => vec![shortest(parsed::<f64>(score)? + 0.0).into(), word(member)?],
+                    _ => vec![word(&element[0])?],
+                });
+            }
+            if found.len() < count * width {
+                return Ok(elements);
+            }
+        }
+    }
+}
+
+fn string(key: &Bytes, value: Bytes) -> Result<Vec<Words>, ReadError> {
+    match &value[..] {
+        [b'H', b'Y', b'L', b'L', 0 | 1, 0, 0, 0, ..] => {
+            Err(ReadError::Unsupported("HyperLogLog is not supported".to_owned()))
+        }
+        long if long.len() > VALUE_BYTES_MAX => {
+            Err(ReadError::Unsupported(format!("the string has more than {VALUE_BYTES_MAX} bytes")))
+        }
+        _ => Ok(vec![vec!["SET".into(), key.clone(), value]]),
+    }
+}
+
+/// Reads a page, or a small page if the server refuses. Returns it with the number of requested elements.
+pub(super) async fn read_page(
+    server: &mut Server,
+    page: impl Fn(usize) -> Words,
+) -> Result<(Reply, usize), ReadError> {
+    let [usual, small] = PAGES;
+    match server.attempt(page(usual)).await? {
+        Reply::Error(_) => Ok((accepted(server.attempt(page(small)).await?)?, small)),
+        reply => Ok((reply, usual)),
+    }
+}
+
+pub(super) fn accepted(reply: Reply) -> Result<Reply, ReadError> {
+    match error(&reply) {
+        Some(text) => Err(ReadError::Refused(text.to_owned())),
+        None => Ok(reply),
+    }
+}
+
+/// Whether two values are equal, apart from the idle times of pending entries.
+pub(super) fn are_equal(one: &[Words], other: &[Words]) -> bool {
+    fn lasting(command: &Words) -> &[Bytes] {
+        &command[..command.len() - usize::from(command[0] == "XCLAIM")]
+    }
+    one.iter().map(lasting).eq(other.iter().map(lasting))
+}

@@ -1,0 +1,184 @@
+#!/usr/bin/env python3
+"""Tests `quorate migrate --from-redis` with redis-server. The test reads both sides with other commands than it."""
+
+import json
+import subprocess
+import sys
+import threading
+from argparse import ArgumentParser, Namespace
+from pathlib import Path
+from random import Random
+from typing import Any
+
+sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
+
+import harness
+from clients import REDIS_PORT_OFFSET
+from cluster import Cluster, wait_until
+from redis_server import RedisServer
+from resp import Connection, Error
+
+DATABASES = (0, 1, 15)
+HOUR_MS = 3_600_000
+# Groups with pending entries that are trimmed or deleted, a consumer without entries, and empty streams.
+STREAMS = f"""XGROUP CREATE events workers 0, XGROUP CREATE events idle $, XGROUP CREATECONSUMER events idle cy,
+    XREADGROUP GROUP workers ann COUNT 1100 STREAMS events >, XREADGROUP GROUP workers bob COUNT 5 STREAMS events >,
+    XCLAIM events workers bob 0 9-1 IDLE {2 * HOUR_MS} RETRYCOUNT 7, XACK events workers 8-1, XDEL events 6-1 1200-1,
+    XTRIM events MINID 3, XGROUP CREATE empty new 0 MKSTREAM, XADD drained 5-5 f v, XGROUP CREATE drained g 0,
+    XREADGROUP GROUP g ann STREAMS drained >, XTRIM drained MAXLEN 0"""
+CHANGES = """SET key:0 new, DEL key:1, DEL set, RPUSH set retyped, LSET list 40 changed, HSET hash 7 changed,
+    ZINCRBY zset 1 3, PERSIST session, EXPIRE key:2 9000, XACK events workers 10-1, SELECT 15, FLUSHDB"""
+
+
+def must(connection: Connection, *commands: list[Any]) -> list[Any]:
+    replies: list[Any] = connection.all(*commands)
+    assert not [reply for reply in replies if isinstance(reply, Error)], str(replies)[:500]
+    return replies
+
+
+def fill(redis: Connection, size: int, dice: Random) -> None:
+    must(redis, ["SELECT", 15], ["SET", "last", 15], ["SELECT", 1], ["SADD", "a*b", 1], ["SET", "axb", 1])
+    must(redis, ["SELECT", 0], *(["SET", f"key:{number}", dice.randbytes(number % 99)] for number in range(size)))
+    for number in range(size):
+        adds = [["HSET", "hash", number, "v" * 80], ["SADD", "set", f"m{number}"], ["RPUSH", "list", number % 7]]
+        must(redis, *adds, ["ZADD", "zset", dice.random(), number])
+    must(redis, ["ZADD", "edges", "inf", "a", "-inf", "b", "-0", "c", "1e300", "d"], ["EXPIRE", "list", 9000])
+    must(redis, ["SET", b"\xff\0\r\n", b"\xffqredis\x01h"], ["SET", "session", "x" * 2**20, "PX", 9 * HOUR_MS])
+    must(redis, *(["XADD", "events", f"{number + 1}-1", "f", number, "f", ""] for number in range(1200)))
+    must(redis, *(line.split() for line in STREAMS.split(",")))
+
+
+def fields(reply: list[Any], *names: bytes) -> list[Any]:
+    return [reply[reply.index(name) + 1] for name in names]
+
+
+def content(server: Connection, key: bytes, kind: str) -> Any:
+    if kind == "stream":
+        names = b"last-generated-id", b"entries-added", b"max-deleted-entry-id"
+        found = [fields(server.one("XINFO", "STREAM", key), *names), server.one("XREVRANGE", key, "+", "-")]
+        for group in server.one("XINFO", "GROUPS", key):
+            pending = server.one("XPENDING", key, group[1], "-", "+", 10**6)
+            found += fields(group, b"name", b"consumers", b"last-delivered-id", b"entries-read")
+            found += [(entry, owner, idle_ms > HOUR_MS, count) for entry, owner, idle_ms, count in pending]
+        return found
+    if kind == "zset":
+        pairs = server.one("ZREVRANGE", key, 0, -1, "WITHSCORES")
+        return pairs[::2], [float(score) for score in pairs[1::2]]
+    if kind == "hash":
+        return dict(zip(server.one("HKEYS", key), server.one("HVALS", key), strict=True))
+    return set(server.one("SMEMBERS", key)) if kind == "set" else server.one("LRANGE", key, 0, -1)
+
+
+def dump(server: Connection) -> dict[tuple[int, bytes], Any]:
+    found = {}
+    for database in DATABASES:
+        keys = must(server, ["SELECT", database], ["KEYS", "*"])[1]
+        columns = (server.all(*([name, key] for key in keys)) for name in ("TYPE", "PEXPIRETIME", "GET"))
+        for key, kind, ends_ms, value in zip(keys, *columns, strict=True):
+            found[database, key] = kind, ends_ms, value if kind == "string" else content(server, key, kind)
+    must(server, ["SELECT", 0])
+    return found
+
+
+class Sides:
+    def __init__(self, binary: str, source: int, target: int) -> None:
+        self.binary, self.redis, self.quorate = binary, Connection(source), Connection(target)
+        self.source, self.target = f"127.0.0.1:{source}", f"127.0.0.1:{target}"
+
+    def command(self, *flags: str) -> list[str]:
+        return [self.binary, "migrate", "--json", "--from-redis", self.source, "--to-redis", self.target, *flags]
+
+    def migrate(self, *flags: str, code: int = 0, error: str = "") -> list[Any]:
+        ran = subprocess.run(self.command(*flags), capture_output=True, text=True, timeout=1800, check=False)
+        assert ran.returncode == code and error in ran.stderr, f"{ran.returncode}\n{ran.stdout}\n{ran.stderr}"
+        assert "secret" not in ran.stdout + ran.stderr
+        return [json.loads(line) for line in ran.stdout.splitlines()]
+
+    def check_equal(self) -> int:
+        one, other = dump(self.redis), dump(self.quorate)
+        different = [key for key in one | other if one.get(key) != other.get(key)]
+        assert not different, different[:10]
+        return len(one)
+
+
+def check_writer(sides: Sides) -> None:
+    stop = threading.Event()
+
+    def write() -> None:
+        while not stop.wait(0.002):
+            must(sides.redis, ["INCR", "busy"], ["XADD", "log", "MAXLEN", 9, "*", "f", "v"])
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        events = sides.migrate("--resume", code=1, error="stop the writers")
+    finally:
+        stop.set()
+        writer.join()
+    assert {event["key"] for event in events if event["event"] == "different"} == {"busy", "log"}, events
+    assert events[-1]["source_changed"]
+
+
+def check_omissions(sides: Sides) -> None:
+    large = "x" * 1_600_000
+    keys = {"key:3": ["SET", large], "wide": ["RPUSH", "a", large], "": ["SET", 1], "visitors": ["PFADD", "ann"]}
+    must(sides.redis, *([name, key, *rest] for key, (name, *rest) in keys.items()), ["SELECT", 17], ["SET", "a", 1])
+    events = sides.migrate("--resume", code=1, error="left out")
+    named = {(event["database"], event["key"]) for event in events if event["event"] == "left_out"}
+    assert named == {(17, None), *((0, key) for key in keys)}, named
+    must(sides.redis, ["FLUSHDB"], ["SELECT", 0], ["DEL", *keys])
+    sides.check_equal()
+
+
+def check_login(sides: Sides, folder: str, port: int) -> None:
+    key, certificate = f"{folder}/tls.key", f"{folder}/tls.pem"
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=redis"
+    request += " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    subprocess.run([*request.split(), "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    files = ["tls-cert-file", certificate, "tls-key-file", key, "tls-ca-cert-file", certificate]
+    rules = ["on", ">my secret", "~*", "+@read", "+info", "+time", "+ping", "+select"]
+    must(sides.redis, ["CONFIG", "SET", *files, "tls-port", port], ["ACL", "SETUSER", "ann", *rules])
+    tls = [f"--from-redis-cacert={certificate}", f"--from-redis-cert={certificate}", f"--from-redis-key={key}"]
+    sides.source = f"rediss://ann@127.0.0.1:{port}"
+    sides.migrate(*tls, "--from-redis-password=other secret", code=1, error="WRONGPASS")
+    sides.source = f"rediss://ann:my%20secret@127.0.0.1:{port}"
+    sides.migrate(code=2, error="--from-redis-cacert")
+    assert sides.migrate(*tls, "--resume")[-1]["written"] == 0
+    sides.source += "/1"
+    sides.migrate(*tls, code=2, error="without the number of a database")
+
+
+def run(options: Namespace, scratch: str, dice: Random) -> str:
+    with (
+        RedisServer(scratch, "--databases", "20") as source,
+        Cluster(options.binary, f"{scratch}/quorate").start() as cluster,
+    ):
+        target = cluster.base + REDIS_PORT_OFFSET
+        sides = Sides(options.binary, source, target)
+        fill(sides.redis, options.size, dice)
+        Sides(options.binary, target, source).migrate("--resume", code=2, error="nothing was done")
+        sides.migrate("--prefix", "a*")
+        assert list(dump(sides.quorate)) == [(1, b"a*b")]
+        sides.migrate(code=1, error="database 1 already has keys")
+        with subprocess.Popen(sides.command("--resume"), stdout=subprocess.DEVNULL) as interrupted:
+            wait_until("a part of the stream", lambda: sides.quorate.one("EXISTS", "events"), 600)
+            interrupted.kill()
+        # The node still runs the commands that it has received.
+        wait_until("the end of the connection", lambda: b"connected_clients:1\r" in sides.quorate.one("INFO"), 600)
+        result = sides.migrate("--resume")[-1]
+        assert result["keys"] == sides.check_equal(), result
+        must(sides.redis, *(line.split() for line in CHANGES.split(",")))
+        assert sides.migrate("--resume")[-1]["written"] == 10
+        sides.check_equal()
+        check_writer(sides)
+        check_omissions(sides)
+        check_login(sides, scratch, target + 3)
+    return f"{result['keys']} keys are equal, a repetition writes only the changes, and omissions are named"
+
+
+def arguments(parser: ArgumentParser) -> None:
+    parser.add_argument("--size", type=int, default=2500, help="number of strings, and of each collection's members")
+
+
+if __name__ == "__main__":
+    harness.main("redis_migrate", __doc__, run, arguments)
