@@ -117,12 +117,13 @@ fn of_raft(row: RaftRow, rest: &[u8]) -> Option<Treatment> {
     use RaftRow::*;
     Some(match row {
         AutomaticKeyOrder | IdempotencyClock | IdempotencyKey | IdempotencyOrder | OutcomeChunk => BackedUp,
-        Lease | LeasedKey | Queue | Page | KeyRecord => BackedUp,
+        Lease | LeasedKey | Queue | Page | KeyRecord | Journal => BackedUp,
         Expiry | RedisTotals => Rebuilt,
         Dropped => OfOldCluster("the backup lacks the pages of dropped collections"),
         Incoming | Restore | Frontier | Term | EarlyAck => OWN_LOG,
         Members => OWN_NODES,
-        Event | Version | HistoryFloor => LeftOut(HISTORY),
+        Event | Version | HistoryFloor | RetiredJournal => LeftOut(HISTORY),
+        DeadlineLease => OWN_CLOCK,
         Clock if rest.is_empty() => OWN_CLOCK,
         Clock => match ClockRow::of(rest)? {
             ClockRow::Outage => OWN_CLOCK,

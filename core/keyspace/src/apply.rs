@@ -23,7 +23,7 @@ use crate::history::{self, Recorder};
 use crate::lease::{self, Fence};
 use crate::members;
 use crate::operate;
-use crate::program;
+use crate::program::{self, DeadlinePuts};
 use crate::provisional;
 use crate::remembered::{ExpiryEntry, IdempotencyTable};
 use crate::restore;
@@ -225,6 +225,14 @@ pub(crate) fn run(
             if !holds(expect, old) {
                 return Ok(conflict(state, old));
             }
+            let mut deadlines = DeadlinePuts::default();
+            let (lease, of_deadline) = match lease {
+                Some(id) if deadlines.add(rows, group, &key, id)? => (None, lease),
+                _ => (lease, None),
+            };
+            if let Some(refused) = deadlines.refuse(state.revision) {
+                return Ok(Outcome::Lease(refused));
+            }
             let leased = lease.map(|lease| (key.as_slice(), lease));
             if let Some(refused) = lease::refuse_leased(rows, group, state, leased.into_iter())? {
                 return Ok(Outcome::Lease(refused));
@@ -251,6 +259,9 @@ pub(crate) fn run(
             let new = RowMeta::of(&row);
             add(state, &key, new);
             rows.put(group, &key, row);
+            if let Some(id) = of_deadline {
+                deadlines.write(rows, group, state, (&key, id), false)?;
+            }
             lease::changed(rows, group, state, &key, old, Some(new))?;
             Ok(outcome)
         }

@@ -19,7 +19,7 @@ use types::{
 use crate::{
     codec::{COMMAND, DecodeError, FORMAT_VERSION, encode, kind, strict},
     lease::Records,
-    records,
+    program, records,
 };
 
 const OUTAGES: Series = Series { row: ClockRow::Outage, rows_max: OUTAGES_MAX };
@@ -63,7 +63,8 @@ pub struct LeaseEnd {
     /// The lease.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Index of the entry that granted the lease. A later lease with the same ID is not changed.
+    /// Index of the entry that granted the lease, or 0 for the lease of a deadline. A later lease with the same ID is
+    /// not changed.
     #[prost(uint64, tag = "2")]
     pub granted: u64,
     /// The time on the shard's clock. It only replaces an earlier time.
@@ -115,7 +116,10 @@ impl ClockEntry {
         if let Some(revision) = self.revision {
             REVISION_AGES.push(&mut records, position.index, [self.now_ms, revision])?;
         }
-        self.leases.iter().try_for_each(|end| records.extend(LeaseId(end.id), end.granted, end.ends_ms))
+        self.leases.iter().try_for_each(|end| match end.granted {
+            0 => program::renew_deadline(records.rows, group, records.state, *end, self.now_ms),
+            granted => records.extend(LeaseId(end.id), granted, end.ends_ms),
+        })
     }
 }
 

@@ -31,6 +31,7 @@ pub mod recovery;
 pub mod remembered;
 pub mod restore;
 pub mod rewind;
+mod shown;
 mod streams;
 mod term_table;
 pub mod txn;
@@ -53,6 +54,7 @@ pub use placement::{Placement, checked_shard};
 pub use prefix::prefix_range;
 pub use query::answer;
 pub use restore::Restore;
+pub use shown::with_whole_value;
 pub use streams::shard_of_streams;
 pub use term_table::{TERMS_MAX, TermLookup, acknowledges_early, term_of};
 pub use txn::{

@@ -10,6 +10,7 @@ use crate::history;
 use crate::lease;
 use crate::operate;
 use crate::rewind;
+use crate::shown::ShownRows;
 use crate::txn;
 
 /// Answers `query` from the rows of `group`.
@@ -20,16 +21,16 @@ use crate::txn;
 pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<QueryAnswer, StoreError> {
     let revision = rows.state(group).revision;
     match query {
-        Query::Get { key } => Ok(QueryAnswer::Get { revision, row: rows.get(group, key)? }),
+        Query::Get { key } => Ok(QueryAnswer::Get { revision, row: ShownRows(rows).get(group, key)? }),
         Query::Range { range, limit, keys_only } => {
             let mut page = Page::new(*limit);
             let end = visible_end(range);
             if range.start.as_slice() < end {
                 match keys_only {
-                    true => rows.scan_meta(group, &range.start, Some(end), &mut |key, meta| {
+                    true => ShownRows(rows).scan_meta(group, &range.start, Some(end), &mut |key, meta| {
                         page.visit(key, meta.with_value(Vec::new()), meta.value_bytes)
                     })?,
-                    false => rows.scan(group, &range.start, Some(end), &mut |key, row| {
+                    false => ShownRows(rows).scan(group, &range.start, Some(end), &mut |key, row| {
                         let value_bytes = row.value.len() as u64;
                         page.visit(key, row, value_bytes)
                     })?,

@@ -8,15 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
+pub use keyspace::program::MARK;
 
 use crate::{
     collection::score_value,
     value::{CollectionKind, RAW, Value, WHOLE_HEADER_BYTES},
     whole::Whole,
 };
-
-/// Beginning of the values of hashes, sets and sorted sets. No text begins so, since it is not valid UTF-8.
-pub const MARK: &[u8; 8] = b"\xffqredis\x01";
 
 const HASH: u8 = CollectionKind::Hash.letter();
 const SET: u8 = CollectionKind::Set.letter();

@@ -8,6 +8,7 @@ use super::{
     collection,
     number::whole,
     reply::Reply,
+    value::Head,
     view::{Expiry, View},
 };
 
@@ -26,8 +27,8 @@ pub(super) fn kind(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     Ok(Reply::Simple(view.value(&arguments[1])?.map_or("none", |value| value.type_name())))
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`: size of the key and of its stored value in bytes. The size of members in pages
-/// is estimated.
+/// `MEMORY USAGE key [SAMPLES count]`: size of the key and of its stored value in bytes. The size of members that are
+/// only in pages is estimated.
 pub(super) fn memory(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let (key, options) = match &arguments[1..] {
         [what, key, options @ ..] if is(what, "usage") => (key, options),
@@ -39,6 +40,9 @@ pub(super) fn memory(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
         return Err(Failure::SYNTAX);
     }
     let Some(value) = view.value(key)? else { return Ok(Reply::Null) };
+    if let Value::Paged(Head { journal: Some(journal), .. }) = value {
+        return Ok(Reply::count(key.len() + journal.value_bytes as usize));
+    }
     let member_bytes =
         if let Value::Paged(head) = value { collection::estimate_bytes(view, head)? } else { 0 };
     Ok(Reply::count(key.len() + value.stored_bytes() + member_bytes))
@@ -194,7 +198,7 @@ pub(super) fn copy(view: &mut View<'_>, arguments: &[Bytes]) -> Answer {
     let free = replace || !view.exists(to);
     if free {
         let value = match value {
-            Value::Paged(head) => Value::Paged(collection::copy(view, head)?),
+            Value::Paged(head) => collection::copy(view, head)?,
             whole => whole,
         };
         let expiry = match expiry {

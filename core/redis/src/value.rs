@@ -1,11 +1,12 @@
 //! The value of a key as commands see it. Members stay encoded, so a command decodes only those that it needs.
 //!
 //! [`crate::content`] has the encoding of strings and whole collections. The value of a collection with pages is a
-//! head: [`MARK`], `p`, the letter of its type, and the number of members (64 bits, little-endian).
+//! head: [`MARK`], `p`, the letter of its type, the number of members (64 bits, little-endian), and its journal if any.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use keyspace::program::Journal;
 
 use crate::{MARK, whole::Whole};
 
@@ -46,6 +47,8 @@ pub(crate) struct Head {
     pub count: u64,
     /// The number of the collection, from the key's record.
     pub collection: u64,
+    /// The source of the value that the other APIs read.
+    pub journal: Option<Journal>,
 }
 
 /// The value of a key.
@@ -72,9 +75,11 @@ impl Value {
 
     /// The value of a key whose record names this collection; `None` if it is not a head.
     pub(crate) fn of_head(stored: &[u8], collection: u64) -> Option<Value> {
-        let [HEAD, letter, count @ ..] = stored.strip_prefix(MARK)? else { return None };
-        let (kind, count) = (CollectionKind::of_letter(*letter)?, u64::from_le_bytes(count.try_into().ok()?));
-        Some(Value::Paged(Head { kind, count, collection }))
+        let [HEAD, letter, rest @ ..] = stored.strip_prefix(MARK)? else { return None };
+        let journal = Journal::in_head(stored);
+        let (count, _) = rest.split_first_chunk().filter(|(_, rest)| rest.is_empty() || journal.is_some())?;
+        let (kind, count) = (CollectionKind::of_letter(*letter)?, u64::from_le_bytes(*count));
+        Some(Value::Paged(Head { kind, count, collection, journal }))
     }
 
     /// The bytes of the key's row.
@@ -84,7 +89,8 @@ impl Value {
             Value::String(bytes) => bytes.clone(),
             Value::Whole(whole) => whole.encode(),
             Value::Paged(head) => {
-                [&MARK[..], &[HEAD, head.kind.letter()], &head.count.to_le_bytes()].concat().into()
+                let journal = head.journal.map(Journal::encode).unwrap_or_default();
+                [&MARK[..], &[HEAD, head.kind.letter()], &head.count.to_le_bytes(), &journal].concat().into()
             }
         }
     }
@@ -95,6 +101,7 @@ impl Value {
             Value::String(bytes) if bytes.starts_with(MARK) => WHOLE_HEADER_BYTES + bytes.len(),
             Value::String(bytes) => bytes.len(),
             Value::Whole(whole) => whole.encoded_bytes(),
+            Value::Paged(Head { journal: Some(_), .. }) => Journal::HEAD_BYTES,
             Value::Paged(_) => WHOLE_HEADER_BYTES + 1 + size_of::<u64>(),
         }
     }

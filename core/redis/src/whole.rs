@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use keyspace::program::put_member;
 
 use crate::{
     MARK,
@@ -124,12 +125,7 @@ impl Whole {
                 out.extend_from_slice(&self.encoded[first.name.start - LENGTH_BYTES..last.value.end]);
             }
             let Some((name, value)) = edited else { continue };
-            out.extend_from_slice(&(name.len() as u32).to_le_bytes());
-            out.extend_from_slice(name);
-            if self.kind == CollectionKind::Hash {
-                out.extend_from_slice(&(value.len() as u32).to_le_bytes());
-            }
-            out.extend_from_slice(value);
+            put_member(&mut out, self.kind.letter(), name, Some(value));
         }
         debug_assert_eq!(out.len(), self.bytes);
         out.into()
@@ -151,7 +147,8 @@ impl Whole {
     }
 }
 
-fn member_bytes(kind: CollectionKind, name: &[u8], value: &[u8]) -> usize {
+/// Size of a member in a whole value.
+pub(crate) fn member_bytes(kind: CollectionKind, name: &[u8], value: &[u8]) -> usize {
     let lengths = if kind == CollectionKind::Hash { 2 } else { 1 };
     lengths * LENGTH_BYTES + name.len() + value.len()
 }

@@ -170,6 +170,13 @@ pub fn is_page_key(key: &[u8]) -> bool {
     RaftRow::Page.suffix(key).is_some_and(|numbers| numbers.len() == 16)
 }
 
+/// Whether a key belongs to a part of a Redis collection's journal. Its value may be long. Like the history, it does
+/// not count towards the quota.
+#[inline]
+pub fn is_journal_key(key: &[u8]) -> bool {
+    RaftRow::Journal.suffix(key).is_some_and(|numbers| numbers.len() == 24)
+}
+
 /// Longest key of a row, in bytes: that of a version in the history. It has a prefix of 9 bytes, the escaped key
 /// (at most twice as long, plus 2 bytes at its end), and a revision of 8 bytes.
 pub const ROW_KEY_BYTES_MAX: usize = RESERVED_KEY_PREFIX.len() + 1 + 2 * KEY_BYTES_MAX + 2 + 8;

@@ -136,6 +136,7 @@ pub const MARKS: &[(&str, &str)] = &[
     ("waiter_passed_over", "A blocked client lost its place because it did not return"),
     ("keys_expired", "A leader proposed the deletion of due keys"),
     ("dropped_pages_removed", "A leader proposed the removal of dropped pages"),
+    ("journal_restarted", "The journal of a collection began its next generation"),
 ];
 
 /// Index of a mark, computed at compile time.

@@ -30,6 +30,12 @@ macro_rules! letters {
 letters! {
     /// Rows of a Raft group, after the reserved prefix.
     RaftRow {
+        /// The journal of a Redis collection: its generation, or a part of its bytes.
+        Journal = b'J',
+        /// A journal that only the history refers to.
+        RetiredJournal = b'K',
+        /// A key with a deadline, by the stored ID of its lease.
+        DeadlineLease = b'L',
         /// An automatic idempotency key, by its entry.
         AutomaticKeyOrder = b'a',
         /// The shard's clock, and the [`ClockRow`]s.

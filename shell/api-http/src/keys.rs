@@ -28,6 +28,7 @@ use crate::route::{
 };
 
 const CREATE_REVISION: HeaderName = HeaderName::from_static("quorate-create-revision");
+const LEASE_ID: HeaderName = HeaderName::from_static("quorate-lease");
 const MOD_REVISION: HeaderName = HeaderName::from_static("quorate-mod-revision");
 const VERSION: HeaderName = HeaderName::from_static("quorate-version");
 
@@ -119,6 +120,9 @@ async fn get(state: RequestState, request: extract::Request) -> Result<Response,
     headers.insert(CREATE_REVISION, row.create_revision.into());
     headers.insert(MOD_REVISION, row.mod_revision.into());
     headers.insert(VERSION, row.version.into());
+    if let Some(lease) = row.lease {
+        headers.insert(LEASE_ID, lease.to_string().try_into().expect("an ID has only hexadecimal digits"));
+    }
     Ok(response)
 }
 

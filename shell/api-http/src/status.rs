@@ -1,7 +1,5 @@
 //! Status of this node, and of the cluster as it sees it.
 
-use std::collections::BTreeMap;
-
 use access::Need;
 use axum::{
     Json,
@@ -19,7 +17,7 @@ use quorate_api::{
     keyspaces::ShardLeaders,
     status::{self as api, Status},
 };
-use types::{NodeId, Timing, contract::Collections, limits::VALUE_BYTES_MAX, topology::NodeState};
+use types::{NodeId, Timing, limits::VALUE_BYTES_MAX, topology::NodeState};
 
 use super::{HttpApi, HttpProblem, RequestState, disk_space};
 use crate::{
@@ -66,7 +64,6 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(state.setup_warning());
     warnings.extend(state.access_warnings());
     warnings.extend(state.shards_warning());
-    warnings.extend(costly_collections(state, &status));
     warnings.extend(status.idempotency.iter().filter_map(idempotency::short_window));
     let NodeStatus {
         node,
@@ -149,27 +146,6 @@ pub(super) fn warnings(state: &Gateway, status: Option<&NodeStatus>) -> Vec<Stri
     warnings.extend(status.and_then(|status| wrong_clock(&status.clock)));
     warnings.extend(status.iter().flat_map(|status| &status.leaderless).filter_map(long_values));
     warnings
-}
-
-/// Recommends pages for each keyspace whose whole Redis collections cost much, both in total and on average.
-fn costly_collections(state: &Gateway, status: &NodeStatus) -> Vec<String> {
-    const BYTES_MIN: u64 = 64 * 1024 * 1024;
-    const BYTES_PER_S_MIN: u64 = 64 * 1024;
-    let mut written = BTreeMap::<&str, u64>::new();
-    for group in &status.groups {
-        *written.entry(&group.keyspace).or_default() += group.redis.whole_bytes_written;
-    }
-    let bytes_min = BYTES_MIN.max(state.uptime_ms() / 1_000 * BYTES_PER_S_MIN);
-    let storage = |keyspace: &str| Some(state.view().ok()?.contract(keyspace)?.collections);
-    written.retain(|keyspace, bytes| *bytes >= bytes_min && storage(keyspace) == Some(Collections::Whole));
-    let advice = |(keyspace, bytes): (&str, u64)| {
-        format!(
-            "Redis commands have rewritten {} MiB of whole collections in {keyspace}. Unless programs read these values \
-             through HTTP or etcd, store them in pages: quorate keyspace alter {keyspace} --collections paged",
-            bytes >> 20
-        )
-    };
-    written.into_iter().map(advice).collect()
 }
 
 /// Warning that merging has made values of a leaderless shard longer than a client may write them.

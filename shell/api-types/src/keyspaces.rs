@@ -75,8 +75,8 @@ pub struct Contract {
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = u64::MAX), extend("nullable" = true))]
     pub at_least: Option<Option<u64>>,
-    /// Storage of Redis' hashes, sets and sorted sets. With `whole`, a collection is one value until a script changes
-    /// it or it outgrows a value. With `paged`, every large collection gets pages. A response omits `whole`.
+    /// Storage of Redis' hashes, sets and sorted sets. With `whole`, the other APIs can read a collection of up to
+    /// 1.5 MiB. With `paged`, that limit is 2 KiB, which saves disk space. A response omits `whole`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub collections: Option<String>,
     /// Whether a keyspace with the name `redis-N` is database N of the Redis API. A response omits `false`.

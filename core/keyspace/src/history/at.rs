@@ -1,6 +1,6 @@
 //! Reads at an earlier revision.
 
-use std::collections::VecDeque;
+use std::{borrow::Cow, collections::VecDeque};
 
 use storage::{ReadRows, Row, RowMeta, StoreError};
 use types::{GroupId, rows::RaftRow};
@@ -9,6 +9,7 @@ use super::{corrupt, floor, split_version_key, version_key, versions_from};
 use crate::{
     command::{KeyRange, Query, QueryAnswer},
     query::{Counter, Page, visible_end},
+    shown::{self, ShownRows},
 };
 
 /// Most versions, and most newest rows, that one page examines. The page then ends with the keys found so far.
@@ -76,7 +77,11 @@ pub fn at(
         Query::Range { range, limit, keys_only } => {
             let mut page = Page::new(*limit);
             let items_max = page.items_max();
-            let next = visit_page(rows, group, revision, range, items_max, &mut |key, meta, record| {
+            let has_records = ShownRows(rows).differ(group, &range.start, Some(visible_end(range)))?;
+            let next = visit_page(rows, group, revision, range, items_max, &mut |key, mut meta, record| {
+                if has_records || record.0 != key {
+                    meta.lease = shown::lease(rows, group, meta.lease, record)?;
+                }
                 let row =
                     if *keys_only { meta.with_value(Vec::new()) } else { load(rows, group, meta, record)? };
                 Ok(page.visit(key, row, meta.value_bytes))
@@ -100,6 +105,7 @@ pub fn at(
 }
 
 /// Visits about `keys_max` keys of a range at a readable revision. Returns the start of the next page.
+/// Metadata has the length of the whole value.
 pub(crate) fn visit_page(
     rows: &dyn ReadRows,
     group: GroupId,
@@ -111,7 +117,10 @@ pub(crate) fn visit_page(
     // The walk examines the versions of its whole range, so the range ends where the page surely does.
     let page_end = key_after(rows, group, revision, range, keys_max)?;
     let range = KeyRange { start: range.start.clone(), end: page_end.clone().or(range.end.clone()) };
-    Ok(walk_page(rows, group, revision, &range, keys_max, visit)?.or(page_end))
+    let next = walk_page(rows, group, revision, &range, keys_max, &mut |key, meta, record| {
+        visit(key, shown::with_length(rows, group, meta, record)?, record)
+    })?;
+    Ok(next.or(page_end))
 }
 
 /// A page of a count at a readable revision: the number of keys, and the start of the next page.
@@ -175,8 +184,9 @@ fn walk_page(
 
 /// A key at a readable revision.
 fn key_at(rows: &dyn ReadRows, group: GroupId, revision: u64, key: &[u8]) -> Result<Option<Row>, StoreError> {
-    let found = find(rows, group, revision, key)?;
-    found.map(|FoundRow { meta, record, written }| load(rows, group, meta, (&record, written))).transpose()
+    let Some(FoundRow { meta, record, written }) = find(rows, group, revision, key)? else { return Ok(None) };
+    let lease = shown::lease(rows, group, meta.lease, (&record, written))?;
+    load(rows, group, RowMeta { lease, ..meta }, (&record, written)).map(Some)
 }
 
 /// A key's row at a revision, and the [`Record`] with its value.
@@ -186,8 +196,38 @@ pub(crate) struct FoundRow {
     pub written: u64,
 }
 
-/// Finds a key at a readable revision. If the key has many versions, the search bisects their revisions.
+/// Whether two versions have the same whole value, or are both missing.
+pub(crate) fn have_same_value(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    versions: [Option<&FoundRow>; 2],
+) -> Result<bool, StoreError> {
+    let [Some(one), Some(other)] = versions else { return Ok(versions.iter().all(Option::is_none)) };
+    let length =
+        |found: &FoundRow| shown::with_length(rows, group, found.meta, (&found.record, found.written));
+    let hash = |found: &FoundRow| match shown::journal(rows, group, (&found.record, found.written))? {
+        Some(journal) => {
+            journal.value(rows, group).map(|value| RowMeta::of(&found.meta.with_value(value)).value_hash)
+        }
+        None => Ok(found.meta.value_hash),
+    };
+    Ok(length(one)?.value_bytes == length(other)?.value_bytes && hash(one)? == hash(other)?)
+}
+
+/// Finds a key at a readable revision. Its metadata has the length of the whole value.
 pub(crate) fn find(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revision: u64,
+    key: &[u8],
+) -> Result<Option<FoundRow>, StoreError> {
+    let Some(found) = find_stored(rows, group, revision, key)? else { return Ok(None) };
+    let meta = shown::with_length(rows, group, found.meta, (&found.record, found.written))?;
+    Ok(Some(FoundRow { meta, ..found }))
+}
+
+/// If the key has many versions, the search bisects their revisions.
+fn find_stored(
     rows: &dyn ReadRows,
     group: GroupId,
     revision: u64,
@@ -227,6 +267,11 @@ pub(crate) fn find(
 /// The key and the modification revision of the record that has a value.
 pub(crate) type Record<'a> = (&'a [u8], u64);
 
+/// The client's key that a record belongs to.
+pub(crate) fn key_of((record, _): Record<'_>) -> Cow<'_, [u8]> {
+    split_version_key(record).map_or(Cow::Borrowed(record), |(key, _)| Cow::Owned(key))
+}
+
 /// The row with this metadata, whose value is in the record `record`: the row's own, or that of a version.
 pub(crate) fn load(
     rows: &dyn ReadRows,
@@ -237,7 +282,7 @@ pub(crate) fn load(
     let row = rows
         .get_written(group, key, written)?
         .ok_or_else(|| corrupt(group, "a version that was found is gone"))?;
-    Ok(meta.with_value(row.value))
+    Ok(meta.with_value(shown::value(rows, group, row.value, (key, written))?))
 }
 
 /// Progress of a walk.

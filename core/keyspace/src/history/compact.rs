@@ -8,7 +8,7 @@ use super::{
     EVENT_HEAD_BYTES, RECLAIM_EVENTS_MAX, corrupt, events_after, marks::remove_compacted_marks, split_event,
     version_key,
 };
-use crate::{apply::subtract, command::Outcome, records};
+use crate::{apply::subtract, command::Outcome, program, records};
 
 /// Progress of compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -141,6 +141,11 @@ pub(crate) fn reclaim(
         })?;
     }
     let next = if events.len() > events_max { events.pop() } else { None };
+    // Journals go before their events, so that an empty history has none.
+    let until = next.as_ref().map_or(found.revision, |(_, event)| event.mod_revision);
+    if found.has_garbage() && !program::reclaim_journals(rows, group, state, (found.reclaimed, until))? {
+        return Ok(Outcome::Reclaimed { revision: state.revision, events: 0, done: false });
+    }
     if next.is_some() {
         types::mark!("history_reclaimed_in_parts");
     }

@@ -4,9 +4,12 @@ use bytes::Bytes;
 use storage::{ReadRows, Row, StoreError};
 use types::{GroupId, LeaseId, limits::WATCH_PREV_BYTES_MAX};
 
-use super::{EVENT_HEAD_BYTES, Floor, corrupt, event_key, events_after, floor, split_event, version_key};
+use super::{
+    EVENT_HEAD_BYTES, Floor, RecordTrace, corrupt, event_key, events_after, floor, split_event, version_key,
+};
 use crate::command::KeyRange;
 use crate::query::visible_end;
+use crate::shown;
 
 /// Overhead that is counted for each event besides its key and values.
 const EVENT_BYTES: usize = 64;
@@ -106,6 +109,29 @@ pub fn events(
     from: u64,
     wanted: PageRequest<'_>,
 ) -> Result<Events, StoreError> {
+    read_page(rows, group, from, wanted, true)
+}
+
+/// Like [`events`], but a value with a [journal](crate::program::Journal) stays a head, which is cheap to read.
+///
+/// # Errors
+/// As for [`events`].
+pub fn events_with_heads(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    from: u64,
+    wanted: PageRequest<'_>,
+) -> Result<Events, StoreError> {
+    read_page(rows, group, from, wanted, false)
+}
+
+fn read_page(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    from: u64,
+    wanted: PageRequest<'_>,
+    assembles: bool,
+) -> Result<Events, StoreError> {
     let newest = rows.state(group).revision;
     let floor = floor(rows, group)?;
     if from <= floor.revision {
@@ -115,8 +141,16 @@ pub fn events(
     if from > newest {
         return Ok(Events::Page { revisions, next });
     }
-    let mut reader =
-        Reader { rows, group, wanted, open: None, revisions: &mut revisions, bytes: 0, failed: None };
+    let mut reader = Reader {
+        rows,
+        group,
+        wanted,
+        assembles,
+        open: None,
+        revisions: &mut revisions,
+        bytes: 0,
+        failed: None,
+    };
     let (mut looked_at, mut last) = (0, from - 1);
     let mut stopped = false;
     rows.scan(group, &event_key(from, 0), Some(&events_after(newest)), &mut |key, row| {
@@ -171,6 +205,7 @@ struct Reader<'a> {
     rows: &'a dyn ReadRows,
     group: GroupId,
     wanted: PageRequest<'a>,
+    assembles: bool,
     open: Option<OpenRevision>,
     revisions: &'a mut Vec<Revision>,
     bytes: usize,
@@ -216,14 +251,16 @@ impl Reader<'_> {
         if self.wanted.prev && before > 0 {
             let version = version_key(key, before);
             let meta = self.rows.meta_written(self.group, &version, revision)?;
-            let value_bytes =
-                meta.ok_or_else(|| bad("a version that was replaced is missing"))?.value_bytes as usize;
+            let mut meta = meta.ok_or_else(|| bad("a version that was replaced is missing"))?;
+            if self.assembles {
+                meta = shown::with_length(self.rows, self.group, meta, (&version, revision))?;
+            }
             let open = self.open.as_ref().map_or(0, |open| open.prev_bytes);
-            if open + value_bytes <= WATCH_PREV_BYTES_MAX {
-                prev = self
-                    .rows
-                    .get_written(self.group, &version, revision)?
-                    .map(|row| Version::of(before, row));
+            if open + meta.value_bytes as usize <= WATCH_PREV_BYTES_MAX
+                && let Some(old) = self.rows.get_written(self.group, &version, revision)?
+            {
+                let lease = old.lease.or(RecordTrace::of_field(row.lease).lease(self.rows, self.group, key)?);
+                prev = Some(self.show(&version, before, Row { lease, ..old })?);
             }
         }
         let open = self.open.get_or_insert_with(|| OpenRevision {
@@ -241,17 +278,20 @@ impl Reader<'_> {
     /// The version that a revision created: the newest, or one that was superseded since.
     fn version(&self, key: &[u8], revision: u64) -> Result<Option<Version>, StoreError> {
         let newest = self.rows.meta(self.group, key)?;
-        let at = match newest {
-            Some(newest) if newest.mod_revision == revision => self.rows.get(self.group, key)?,
-            _ => self.rows.get(self.group, &version_key(key, revision))?,
-        };
-        Ok(at.map(|row| Version::of(revision, row)))
+        let is_newest = newest.is_some_and(|newest| newest.mod_revision == revision);
+        let superseded = (!is_newest).then(|| version_key(key, revision));
+        let record = superseded.as_deref().unwrap_or(key);
+        let Some(row) = self.rows.get(self.group, record)? else { return Ok(None) };
+        let lease = shown::lease(self.rows, self.group, row.lease, (record, row.mod_revision))?;
+        self.show(record, revision, Row { lease, ..row }).map(Some)
     }
-}
 
-impl Version {
-    fn of(mod_revision: u64, row: Row) -> Version {
-        let Row { create_revision, version, lease, value, .. } = row;
-        Version { create_revision, mod_revision, version, lease, value: value.into() }
+    /// The version that `mod_revision` wrote, from the row of its record.
+    fn show(&self, record: &[u8], mod_revision: u64, row: Row) -> Result<Version, StoreError> {
+        let Row { create_revision, version, lease, mut value, mod_revision: written } = row;
+        if self.assembles {
+            value = shown::value(self.rows, self.group, value, (record, written))?;
+        }
+        Ok(Version { create_revision, mod_revision, version, lease, value: value.into() })
     }
 }

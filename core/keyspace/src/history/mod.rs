@@ -30,11 +30,13 @@ mod traces;
 
 pub use at::{NotReadable, at, has_no_version_after};
 pub use compact::{Floor, begin_above, count_records, floor};
-pub use events::{Events, KeyEvent, PageRequest, Revision, Version, events};
+pub use events::{Events, KeyEvent, PageRequest, Revision, Version, events, events_with_heads};
 pub use marks::{MARK_SPAN_MS, MARKS_UNJOINED, RevisionAtTime, count_marks};
 pub use messages::RECLAIM_EVENTS_MAX;
 
-pub(crate) use at::{FoundRow, Record, count_at, find, load, not_readable, visit_page, walk};
+pub(crate) use at::{
+    FoundRow, Record, count_at, find, have_same_value, key_of, load, not_readable, visit_page, walk,
+};
 pub(crate) use compact::{compact, compact_before, is_empty, reclaim};
 pub(crate) use events::key_changes;
 pub(crate) use marks::{record_mark, revision_at};

@@ -1,6 +1,6 @@
 //! The trace that a key's record leaves in the history.
 //!
-//! Records and pages have no versions. A rewind must still know whether a version had pages or a deadline, so the event
+//! Records and pages have no versions. Readers must still know whether a version had pages or a deadline, so the event
 //! that replaced the version notes both. An event has no lease, and the trace takes that field of its row.
 
 use std::cmp::Ordering;
@@ -8,9 +8,10 @@ use std::cmp::Ordering;
 use storage::{ReadRows, StoreError};
 use types::{GroupId, LeaseId};
 
-use super::{FoundRow, corrupt, event_key, split_event};
+use super::{FoundRow, Record, corrupt, event_key, key_of, split_event};
 use crate::messages::{lease_from_wire, lease_to_wire};
 use crate::program::{self, KeyRecord};
+use crate::shown;
 
 /// The lowest bit says whether a version had pages. The other bits are its deadline on the shard's clock plus 1, or 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,14 +23,50 @@ impl RecordTrace {
         RecordTrace(deadline << 1 | u64::from(record.collection.is_some()))
     }
 
-    /// The trace of a readable version of a key.
+    /// The trace of a readable version of a key. A collection with a journal counts as a value without pages.
     pub fn of_version(
         rows: &dyn ReadRows,
         group: GroupId,
         key: &[u8],
         version: &FoundRow,
     ) -> Result<RecordTrace, StoreError> {
-        if version.record == key {
+        let record = (version.record.as_slice(), version.written);
+        let trace = RecordTrace::find(rows, group, key, record)?;
+        let is_whole = trace.has_pages() && shown::journal(rows, group, record)?.is_some();
+        Ok(RecordTrace(trace.0 - u64::from(is_whole)))
+    }
+
+    /// The trace of the version in a record, as it is stored.
+    pub fn of_stored(
+        rows: &dyn ReadRows,
+        group: GroupId,
+        record: Record<'_>,
+    ) -> Result<RecordTrace, StoreError> {
+        RecordTrace::find(rows, group, &key_of(record), record)
+    }
+
+    /// The trace of the version that an event replaced.
+    pub(super) fn of_field(field: Option<LeaseId>) -> RecordTrace {
+        RecordTrace(lease_to_wire(field))
+    }
+
+    /// The lease that clients see for the version's deadline.
+    pub fn lease(
+        self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+        key: &[u8],
+    ) -> Result<Option<LeaseId>, StoreError> {
+        self.deadline_ms().map_or(Ok(None), |clock_ms| program::lease_of_deadline(rows, group, key, clock_ms))
+    }
+
+    fn find(
+        rows: &dyn ReadRows,
+        group: GroupId,
+        key: &[u8],
+        (record, written): Record<'_>,
+    ) -> Result<RecordTrace, StoreError> {
+        if record == key {
             return program::record(rows, group, key).map(RecordTrace::of);
         }
         if !program::has_had_records(rows, group)? {
@@ -39,14 +76,14 @@ impl RecordTrace {
         let (mut low, mut high) = (0_u32, u32::MAX);
         while low < high {
             let number = low.midpoint(high).min(low.saturating_mul(2));
-            let event = rows.get_written(group, &event_key(version.written, number), version.written)?;
+            let event = rows.get_written(group, &event_key(written, number), written)?;
             let order = event
                 .as_ref()
                 .and_then(|event| split_event(&event.value))
                 .map(|(_, changed)| changed.cmp(key));
             match order {
                 Some(Ordering::Equal) => {
-                    return Ok(RecordTrace(lease_to_wire(event.and_then(|event| event.lease))));
+                    return Ok(RecordTrace::of_field(event.and_then(|event| event.lease)));
                 }
                 Some(Ordering::Less) => low = number + 1,
                 Some(Ordering::Greater) | None => high = number,

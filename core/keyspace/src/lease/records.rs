@@ -31,7 +31,7 @@ pub struct LeaseRecord {
     pub ttl_ms: u64,
     /// Number of keys that are bound to it.
     pub keys: u64,
-    /// Index of the entry that granted it.
+    /// Index of the entry that granted it; 0 for the lease of a deadline.
     pub granted: u64,
     /// Intended expiry of a lease that ends with its last key, by the wall clock of the client's node, in
     /// milliseconds since the Unix epoch.
@@ -42,6 +42,11 @@ pub struct LeaseRecord {
 }
 
 impl LeaseRecord {
+    /// Whether the lease stands for the deadline of a Redis key. The leader has no timer for such a lease.
+    pub fn is_of_deadline(&self) -> bool {
+        self.granted == 0
+    }
+
     fn encode(self) -> Vec<u8> {
         let numbers = [self.ttl_ms, self.keys, self.granted].into_iter().chain(self.until_ms);
         numbers.chain(self.ends_ms).flat_map(u64::to_le_bytes).chain(self.ends_ms.map(|_| HAS_END)).collect()

@@ -7,6 +7,7 @@ use super::records::{Records, changed, keys, leases, record, refuse};
 use super::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockWait, lock_key, queue};
 use crate::apply::{Bounds, add, subtract};
 use crate::command::{KeyRange, Outcome};
+use crate::program::DeadlineLease;
 
 /// Applies a command of the log.
 pub(crate) fn run(
@@ -33,11 +34,14 @@ pub(crate) fn run(
         LeaseCommand::GrantToKeys { id, ttl_ms, until_ms } => {
             grant(rows, group, state, id, begun(ttl_ms, Some(until_ms)))?
         }
-        LeaseCommand::RevokeWithin { id, ranges } if !are_within(&keys(rows, group, id)?, &ranges) => {
+        LeaseCommand::RevokeWithin { id, ranges } if !are_within(&bound_keys(rows, group, id)?, &ranges) => {
             LeaseOutcome::Forbidden { revision: state.revision, id }
         }
         LeaseCommand::Revoke { id } | LeaseCommand::RevokeWithin { id, .. } => {
-            end(rows, group, state, id, |_| true)?
+            match DeadlineLease::find(rows, group, id)? {
+                Some(lease) => end_deadline(rows, group, state, id, &lease.keys)?,
+                None => end(rows, group, state, id, |_| true)?,
+            }
         }
         LeaseCommand::Expire { id, granted, term } => {
             let means_it = |record: LeaseRecord| record.granted == granted && term == bounds.position.term;
@@ -72,6 +76,29 @@ pub(crate) fn next_revision(
     Ok(state.revision + 1)
 }
 
+/// The keys of a granted lease, or of the lease of a deadline.
+fn bound_keys(rows: &dyn ReadRows, group: GroupId, id: LeaseId) -> Result<Vec<Vec<u8>>, StoreError> {
+    DeadlineLease::find(rows, group, id)?.map_or_else(|| keys(rows, group, id), |lease| Ok(lease.keys))
+}
+
+/// Deletes the keys of the lease of a deadline. Their records go with them.
+fn end_deadline(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    id: LeaseId,
+    keys: &[Vec<u8>],
+) -> Result<LeaseOutcome, StoreError> {
+    state.revision += 1;
+    for key in keys {
+        let old = rows.meta(group, key)?;
+        subtract(state, key, old);
+        rows.delete(group, key);
+        changed(rows, group, state, key, old, None)?;
+    }
+    Ok(LeaseOutcome::Ended { revision: state.revision, id, keys: keys.len() as u64 })
+}
+
 /// Whether each key is in one of the ranges. Both lists are in order.
 fn are_within(keys: &[Vec<u8>], ranges: &[KeyRange]) -> bool {
     let mut ranges = ranges.iter().peekable();
@@ -89,7 +116,7 @@ fn grant(
     begun: LeaseRecord,
 ) -> Result<LeaseOutcome, StoreError> {
     let revision = state.revision;
-    if record(rows, group, id)?.is_some() {
+    if record(rows, group, id)?.is_some() || DeadlineLease::find(rows, group, id)?.is_some() {
         return Ok(LeaseOutcome::Exists { revision, id });
     }
     let LeaseRecord { ttl_ms, granted, .. } = begun;
@@ -206,9 +233,10 @@ pub(crate) fn answer(
     let revision = rows.state(group).revision;
     match query {
         LeaseQuery::KeepAlive { id } | LeaseQuery::Show { id } => {
-            let lease = record(rows, group, *id)?;
+            let of_deadline = DeadlineLease::find(rows, group, *id)?.map(|lease| lease.record());
+            let lease = record(rows, group, *id)?.or(of_deadline);
             let show = matches!(query, LeaseQuery::Show { .. });
-            let keys = if show { keys(rows, group, *id)? } else { Vec::new() };
+            let keys = if show { bound_keys(rows, group, *id)? } else { Vec::new() };
             Ok(LeaseAnswer::Lease {
                 revision,
                 id: *id,

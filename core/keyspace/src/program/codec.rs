@@ -14,6 +14,8 @@ const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const SPLICE_PAGE: u8 = 3;
 const DELETE_PAGE: u8 = 4;
+const JOURNAL: u8 = 5;
+const SHOW_RECORDS: u8 = 6;
 
 #[derive(Clone, PartialEq, Message)]
 struct Head {
@@ -96,6 +98,14 @@ pub(crate) fn encode(entry: &ProgramEntry, data: &mut Vec<u8>) {
                 data.push(SPLICE_PAGE);
                 append(data, &PageBody { collection, number, splices });
             }
+            Change::Journal(change) => {
+                data.push(JOURNAL);
+                append(data, &change);
+            }
+            Change::ShowRecords(shard) => {
+                data.push(SHOW_RECORDS);
+                append(data, &shard);
+            }
             Change::DeletePage { page: PageId { collection, number } } => {
                 data.push(DELETE_PAGE);
                 append(data, &PageBody { collection, number, splices: Vec::new() });
@@ -130,6 +140,8 @@ fn decode_change(body: &mut &[u8]) -> Result<Change, DecodeError> {
             })
         }
         Some(DELETE) => Ok(Change::Delete { key: next(COMMAND, body)? }),
+        Some(JOURNAL) => Ok(Change::Journal(next(COMMAND, body)?)),
+        Some(SHOW_RECORDS) => Ok(Change::ShowRecords(next(COMMAND, body)?)),
         Some(form @ (SPLICE_PAGE | DELETE_PAGE)) => {
             let PageBody { collection, number, splices } = next(COMMAND, body)?;
             let page = PageId { collection, number };

@@ -1,22 +1,30 @@
 //! The effects of Redis programs: changes of keys, of their deadlines, and of the pages of their collections.
 //!
-//! A leader runs a program once, and logs the rows that it changed. Applying such an entry needs no knowledge of Redis'
-//! types. Every page belongs to the collection of exactly one key, or to a dropped collection whose pages the leader
+//! A leader runs a program once, and logs the rows that it changed. Applying such an entry interprets no page.
+//! Every page belongs to the collection of exactly one key, or to a dropped collection whose pages the leader
 //! removes in steps. `docs/internals/state-format.md` has the rows.
 
 pub(crate) mod codec;
+mod deadline_leases;
+mod journal;
 pub(crate) mod restore;
 mod rows;
 mod run;
+mod whole;
 mod writer;
 
 pub use codec::{is_program_entry, origin_in};
-pub(crate) use rows::has_had_records;
+pub use deadline_leases::may_be_deadline;
+pub(crate) use deadline_leases::{DeadlineLease, DeadlinePuts, lease_of_deadline, renew_deadline};
+pub(crate) use journal::reclaim_journals;
+pub use journal::{Journal, JournalAppend, has_journal};
 pub use rows::{
-    DueKey, Totals, dropped, due_keys, first_deadline, next_collection, page, record, totals, visit_pages,
-    visit_records,
+    DueKey, Totals, dropped, due_keys, first_deadline, next_collection, page, record, record_beyond_value,
+    totals, visit_pages, visit_records,
 };
+pub(crate) use rows::{has_had_records, has_records};
 pub(crate) use run::run;
+pub use whole::{MARK, assemble, put_member};
 pub(crate) use writer::{KeptParts, drop_records, keep_record, reclaim, set_deadline};
 
 use bytes::Bytes;
@@ -41,6 +49,17 @@ pub struct KeyRecord {
     pub collection: Option<u64>,
     /// The key's expiry.
     pub deadline: Option<Deadline>,
+}
+
+/// A shard among those of its keyspace.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ShardNumber {
+    /// The shard, counted from 0.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The number of shards.
+    #[prost(uint32, tag = "2")]
+    pub shards: u32,
 }
 
 /// The name of a page within its shard.
@@ -97,6 +116,11 @@ pub enum Change {
         /// The page.
         page: PageId,
     },
+    /// Extends, replaces or ends the journal of a changed key's collection. Written after [`Change::ShowRecords`].
+    Journal(JournalAppend),
+    /// Lets the other APIs see deadlines as leases from now on, and collections get journals. Earlier entries thus keep
+    /// their effects. Written from cluster version 9 on.
+    ShowRecords(ShardNumber),
 }
 
 /// The forwarded request that an entry answers.

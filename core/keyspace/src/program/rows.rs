@@ -6,10 +6,10 @@ use bytes::Bytes;
 use storage::{ReadRows, StoreError};
 use types::{GroupId, limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
-use super::{Deadline, KeyRecord, PageId};
+use super::{Deadline, KeyRecord, PageId, ShardNumber, has_journal};
 
 /// Length of the reserved prefix with a letter.
-const PREFIX_BYTES: usize = RESERVED_KEY_PREFIX.len() + 1;
+pub(super) const PREFIX_BYTES: usize = RESERVED_KEY_PREFIX.len() + 1;
 
 /// The counts of a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,7 +22,9 @@ pub struct Totals {
     pub page_bytes: u64,
     /// Number of dropped collections whose pages are not all removed.
     pub dropped: u64,
-    /// Position of the oldest of these in the queue of dropped collections.
+    /// The shard's number, once it [shows its records](super::Change::ShowRecords).
+    pub shown: Option<ShardNumber>,
+    /// Position of the oldest collection in the queue of dropped collections.
     pub(super) first_dropped: u64,
     /// A number above that of every collection so far.
     pub(super) collections_end: u64,
@@ -34,10 +36,14 @@ impl Totals {
     }
 
     pub(super) fn encode(self) -> Vec<u8> {
-        let Totals { deadlines, collections, page_bytes, dropped, first_dropped, collections_end } = self;
+        let Totals { deadlines, collections, page_bytes, dropped, first_dropped, collections_end, shown } =
+            self;
+        let shown = shown.into_iter().flat_map(|number| [number.shard, number.shards].map(u64::from));
         [deadlines, collections, page_bytes, dropped, first_dropped, collections_end]
-            .map(u64::to_le_bytes)
-            .concat()
+            .into_iter()
+            .chain(shown)
+            .flat_map(u64::to_le_bytes)
+            .collect()
     }
 }
 
@@ -101,6 +107,34 @@ pub fn record(rows: &dyn ReadRows, group: GroupId, key: &[u8]) -> Result<KeyReco
     row.map_or(Ok(KeyRecord::default()), |row| KeyRecord::decode(group, &row.value))
 }
 
+/// The parts of a key's record that its [whole value](crate::with_whole_value) cannot replace.
+pub fn record_beyond_value(rows: &dyn ReadRows, group: GroupId, key: &[u8]) -> Result<KeyRecord, StoreError> {
+    let record = record(rows, group, key)?;
+    match record.collection {
+        Some(collection) if has_journal(rows, group, collection)? => {
+            Ok(KeyRecord { collection: None, ..record })
+        }
+        _ => Ok(record),
+    }
+}
+
+/// Whether any key from `start` up to `end` has a record.
+pub(crate) fn has_records(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    start: &[u8],
+    end: &[u8],
+) -> Result<bool, StoreError> {
+    let mut is_found = false;
+    if start < end && has_had_records(rows, group)? {
+        rows.scan_meta(group, &key_of_record(start), Some(&key_of_record(end)), &mut |_, _| {
+            is_found = true;
+            false
+        })?;
+    }
+    Ok(is_found)
+}
+
 /// The bytes of a page.
 pub fn page(rows: &dyn ReadRows, group: GroupId, page: PageId) -> Result<Option<Bytes>, StoreError> {
     Ok(rows.get(group, &page_key(page))?.map(|row| row.value.into()))
@@ -109,9 +143,13 @@ pub fn page(rows: &dyn ReadRows, group: GroupId, page: PageId) -> Result<Option<
 /// The counts of a shard, from one row.
 pub fn totals(rows: &dyn ReadRows, group: GroupId) -> Result<Totals, StoreError> {
     let Some(row) = rows.get(group, &totals_key())? else { return Ok(Totals::default()) };
+    let (counts, shown) = row.value.split_at(row.value.len().min(6 * size_of::<u64>()));
+    let shown = (!shown.is_empty()).then(|| words(group, shown, "the row of totals")).transpose()?;
+    let shown = shown.map(|numbers| numbers.map(|number| u64::from_le_bytes(number) as u32));
+    let shown = shown.map(|[shard, shards]| ShardNumber { shard, shards });
     let [deadlines, collections, page_bytes, dropped, first_dropped, collections_end] =
-        words(group, &row.value, "the row of totals")?.map(u64::from_le_bytes);
-    Ok(Totals { deadlines, collections, page_bytes, dropped, first_dropped, collections_end })
+        words(group, counts, "the row of totals")?.map(u64::from_le_bytes);
+    Ok(Totals { deadlines, collections, page_bytes, dropped, first_dropped, collections_end, shown })
 }
 
 /// Whether any key of a shard has ever had pages or a deadline.
@@ -205,12 +243,16 @@ pub fn visit_pages(
 }
 
 /// The bytes of exactly `N` numbers.
-fn words<const N: usize>(group: GroupId, bytes: &[u8], what: &str) -> Result<[[u8; 8]; N], StoreError> {
+pub(super) fn words<const N: usize>(
+    group: GroupId,
+    bytes: &[u8],
+    what: &str,
+) -> Result<[[u8; 8]; N], StoreError> {
     let (words, rest) = bytes.as_chunks::<8>();
     words.try_into().ok().filter(|_| rest.is_empty()).ok_or_else(|| corrupt(group, what))
 }
 
-fn corrupt(group: GroupId, what: &str) -> StoreError {
+pub(super) fn corrupt(group: GroupId, what: &str) -> StoreError {
     StoreError::Corrupt {
         file: format!("the state of group {group}"),
         reason: format!("{what} is not as this version writes it"),

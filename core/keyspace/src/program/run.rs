@@ -10,6 +10,7 @@ use types::{
 };
 
 use super::{Change, KeyRecord, PageId, ProgramEntry, Splice, record, rows::page_key, writer::Writer};
+use super::{ShardNumber, journal::JournalWrite};
 use crate::apply::{Bounds, add, conflict, subtract};
 use crate::{command::Outcome, lease, txn::TxnOutcome, validate::validate_key};
 
@@ -18,6 +19,8 @@ use crate::{command::Outcome, lease, txn::TxnOutcome, validate::validate_key};
 struct Plan {
     keys: BTreeMap<Bytes, KeyChange>,
     pages: BTreeMap<PageId, PageChange>,
+    journals: BTreeMap<u64, JournalWrite>,
+    shown: Option<ShardNumber>,
 }
 
 struct KeyChange {
@@ -58,6 +61,8 @@ pub(crate) fn run(
     }
     let mut writer = Writer::new(rows, group, state)?;
     let Some(dropped) = plan.dropped(writer.totals.collections_end) else { return Ok(conflict(state, None)) };
+    writer.totals.shown = writer.totals.shown.or(plan.shown);
+    writer.now_ms = writer.totals.shown.and(bounds.clock_ms);
     plan.write(&mut writer)?;
     dropped.into_iter().try_for_each(|collection| writer.drop_collection(collection))?;
     writer.finish()?;
@@ -81,6 +86,16 @@ impl Plan {
                 let new = spliced(row.as_ref().map_or(&[], |row| &row.value), &splices);
                 let old = row.as_ref().map(RowMeta::of);
                 return Ok(new.is_some() && self.pages.insert(page, PageChange { old, new }).is_none());
+            }
+            Change::Journal(append) => {
+                let write = append.plan(rows, group)?;
+                return Ok(
+                    write.is_some_and(|write| self.journals.insert(append.collection, write).is_none())
+                );
+            }
+            Change::ShowRecords(number) => {
+                self.shown = Some(number);
+                return Ok(number.shard < number.shards && u16::try_from(number.shards).is_ok());
             }
             Change::DeletePage { page } => {
                 let old = rows.meta(group, &page_key(page))?;
@@ -162,6 +177,9 @@ impl Plan {
         }
         for (page, PageChange { old, new }) in self.pages {
             writer.set_page(&page_key(page), old, new);
+        }
+        for (collection, write) in self.journals {
+            writer.write_journal(collection, write)?;
         }
         lease::end_unused(writer.rows, group, writer.state, leases)
     }

@@ -3,6 +3,7 @@
 use storage::{GroupState, RowMeta, StoreError, WriteRows};
 use types::GroupId;
 
+use super::deadline_leases::{IndexValue, bound_key, ttl_ms};
 use super::rows::{dropped_at, dropped_key, expiry_key, key_of_record, page_key, page_of_key, totals_key};
 use super::{Deadline, KeyRecord, PageId, Totals, record, totals};
 use crate::{command::Outcome, records};
@@ -16,6 +17,8 @@ pub(super) struct Writer<'a> {
     pub group: GroupId,
     pub state: &'a mut GroupState,
     pub totals: Totals,
+    /// The shard's clock, if new deadlines record their time to live.
+    pub now_ms: Option<u64>,
     stored: Totals,
 }
 
@@ -26,7 +29,7 @@ impl<'a> Writer<'a> {
         state: &'a mut GroupState,
     ) -> Result<Writer<'a>, StoreError> {
         let totals = totals(rows, group)?;
-        Ok(Writer { rows, group, state, totals, stored: totals })
+        Ok(Writer { rows, group, state, totals, now_ms: None, stored: totals })
     }
 
     pub fn finish(mut self) -> Result<(), StoreError> {
@@ -46,17 +49,30 @@ impl<'a> Writer<'a> {
         let [old_ms, new_ms] = [old, new].map(|record| record.deadline.map(|deadline| deadline.clock_ms));
         if old_ms != new_ms {
             if let Some(clock_ms) = old_ms {
-                self.delete(&expiry_key(clock_ms, key))?;
+                let index_key = expiry_key(clock_ms, key);
+                let row = self.rows.get(self.group, &index_key)?;
+                records::replace(
+                    self.rows,
+                    self.group,
+                    self.state,
+                    &index_key,
+                    row.as_ref().map(RowMeta::of),
+                    None,
+                );
+                if let Some(id) = row.and_then(|row| IndexValue::decode(&row.value).id) {
+                    self.delete(&bound_key(id, key))?;
+                }
                 self.totals.deadlines -= 1;
             }
             if let Some(clock_ms) = new_ms {
+                let ttl_ms = self.now_ms.map(|now_ms| ttl_ms(clock_ms, now_ms));
                 records::replace(
                     self.rows,
                     self.group,
                     self.state,
                     &expiry_key(clock_ms, key),
                     None,
-                    Some(Vec::new()),
+                    Some(IndexValue { ttl_ms, id: None }.encode()),
                 );
                 self.totals.deadlines += 1;
             }
@@ -79,6 +95,7 @@ impl<'a> Writer<'a> {
 
     /// Queues a collection for the removal of its pages.
     pub fn drop_collection(&mut self, collection: u64) -> Result<(), StoreError> {
+        self.retire_journal(collection)?;
         let position = self.totals.first_dropped + self.totals.dropped;
         self.totals.dropped += 1;
         self.put_dropped(position, PageId { collection, number: 0 })
@@ -129,7 +146,7 @@ pub(crate) fn keep_record(
     writer.finish()
 }
 
-/// Gives a key without pages a deadline, after the entry has written the key.
+/// Gives a key a deadline, after the entry has replaced the key's value.
 pub(crate) fn set_deadline(
     rows: &mut dyn WriteRows,
     group: GroupId,
@@ -139,7 +156,8 @@ pub(crate) fn set_deadline(
 ) -> Result<(), StoreError> {
     let old = record(rows, group, key)?;
     let mut writer = Writer::new(rows, group, state)?;
-    writer.set_record(key, old, KeyRecord { deadline: Some(deadline), ..old })?;
+    writer.keep(key, old, KeptParts::default())?;
+    writer.set_record(key, KeyRecord::default(), KeyRecord { collection: None, deadline: Some(deadline) })?;
     writer.finish()
 }
 

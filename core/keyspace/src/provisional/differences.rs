@@ -126,7 +126,8 @@ impl Records<'_> {
     }
 
     pub(super) fn row(self, key: &[u8]) -> Result<Option<Row>, StoreError> {
-        self.rows.get(self.group, key)
+        let row = self.rows.get(self.group, key)?;
+        row.map(|row| crate::with_whole_value(self.rows, self.group, key, row)).transpose()
     }
 
     fn piece_keys(self, number: u64) -> Result<Vec<Vec<u8>>, StoreError> {
@@ -156,7 +157,8 @@ impl Shard<'_> {
         let has_room = self.totals.difference_bytes < LISTED_BYTES_MAX;
         // A replaced record is dropped only at the end of the entry.
         let Records { rows, group } = self.records();
-        let has_record = program::record(rows, group, write.key())? != program::KeyRecord::default();
+        let has_record =
+            program::record_beyond_value(rows, group, write.key())? != program::KeyRecord::default();
         let found = found.map(|row| FoundBody {
             revision: row.mod_revision,
             value_bytes: row.value.len() as u64,

@@ -176,7 +176,7 @@ impl Restore {
             }
             Restore::Leases(leases) => leases.iter().try_for_each(RestoredLease::validate),
             Restore::Rows(rows) => rows.iter().try_for_each(RestoredRow::validate),
-            Restore::Keys(keys) => keys.iter().try_for_each(|key| key.row.validate()),
+            Restore::Keys(keys) => keys.iter().try_for_each(RestoredKey::validate),
             Restore::Pages(pages) => pages
                 .iter()
                 .try_for_each(|page| check("the length of a page", page.bytes.len(), 0..=PAGE_BYTES_MAX)),
@@ -190,6 +190,16 @@ impl RestoredLease {
         check("a lease's ID", self.id.0, 1..=u64::MAX)?;
         let what = format_args!("the time to live of lease {} in milliseconds", self.id);
         check(what, self.ttl_ms, LEASE_TTL_MS_MIN..=lease::KEY_TTL_MS_MAX)
+    }
+}
+
+impl RestoredKey {
+    /// A backup has the whole value of a collection with a journal.
+    fn validate(&self) -> Result<(), Problem> {
+        if self.collection.is_some() && program::Journal::in_head(&self.row.row.value).is_some() {
+            return Err(rejected(format!("the key {} refers to a journal", self.row.key.escape_ascii())));
+        }
+        self.row.validate()
     }
 }
 

@@ -12,7 +12,7 @@ pub use differences::answer;
 pub(crate) use run::run;
 
 use prost::Message;
-use storage::{ReadRows, RowMeta, StoreError};
+use storage::{ReadRows, StoreError};
 use types::{
     GroupId, Problem,
     lease::{EXPIRY_BITS, EXPIRY_PREFIX, OLD_EXPIRY_PREFIX},
@@ -248,9 +248,8 @@ impl Reversal {
         };
         let (earlier_trace, later_trace) = (trace(versions[0])?, trace(versions[1])?);
         let is_paged = earlier_trace.has_pages() || later_trace.has_pages();
-        let value = |version: Option<RowMeta>| version.map(|meta| (meta.value_bytes, meta.value_hash));
         // Equal heads do not mean equal members.
-        let is_same_value = value(earlier) == value(later) && !is_paged;
+        let is_same_value = !is_paged && crate::history::have_same_value(rows, group, versions)?;
         let bound = earlier.and_then(|meta| meta.lease);
         let is_same_expiry = bound == later.and_then(|meta| meta.lease) && earlier_trace == later_trace;
         if is_same_value && is_same_expiry {

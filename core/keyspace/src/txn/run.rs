@@ -38,7 +38,16 @@ pub(crate) fn apply(
         }
         Err(TxnAbort::Store(error)) => return Err(error),
     };
-    let changes = staged.into_changes();
+    let (mut changes, mut deadlines) = staged.into_changes();
+    let mut deadline_leases = BTreeMap::new();
+    for (key, row) in changes.iter_mut().filter_map(|(key, change)| Some((key, change.new.as_mut()?))) {
+        if let Some(id) = row.lease
+            && deadlines.add(rows, group, key, id)?
+        {
+            row.lease = None;
+            deadline_leases.insert(key.clone(), id);
+        }
+    }
     let changed = changes.values().any(|change| change.old.is_some() || change.new.is_some());
     let after = if changed { revision } else { state.revision };
     let done = Outcome::Txn(TxnOutcome::Done { revision: after, succeeded, results });
@@ -56,7 +65,9 @@ pub(crate) fn apply(
         let lease = change.new.as_ref()?.lease.filter(|lease| bound != Some(*lease))?;
         Some((key.as_slice(), lease))
     });
-    if let Some(refused) = lease::refuse_leased(rows, group, state, leased)? {
+    if let Some(refused) =
+        lease::refuse_leased(rows, group, state, leased)?.or(deadlines.refuse(state.revision))
+    {
         return Ok(Outcome::Lease(refused));
     }
     if let Some(refused) = bounds.refuse(state, bytes_after(state.bytes, &changes)) {
@@ -77,7 +88,9 @@ pub(crate) fn apply(
             }
             _ => rows.delete(group, &key),
         }
-        if change.kept != KeptParts::default() {
+        if let Some(&id) = deadline_leases.get(&key) {
+            deadlines.write(rows, group, state, (&key, id), change.kept.collection)?;
+        } else if change.kept != KeptParts::default() {
             program::keep_record(rows, group, state, &key, change.kept)?;
         }
         lease::bind(rows, group, state, &key, change.old, new)?;
@@ -147,7 +160,7 @@ fn check_puts(
                     return Err(TxnAbort::Refused(TxnRefusal::KeyNotFound { key: key.clone() }));
                 }
                 if let PutLease::Given(Some(id)) = lease
-                    && !staged.has_lease(*id)?
+                    && !staged.has_lease(key, *id)?
                 {
                     return Err(TxnAbort::NoLease(*id));
                 }
@@ -286,6 +299,7 @@ impl Run<'_, '_> {
         if kept != KeptParts::default() && old.is_none() {
             return Err(TxnAbort::Refused(TxnRefusal::KeyNotFound { key: key.to_vec() }));
         }
+        let kept = KeptParts { collection: kept.collection && !self.staged.has_journal(key)?, ..kept };
         let reads = prev || *value == PutValue::Keep;
         let before = if reads { self.staged.get(key)? } else { None };
         let value = match value {
@@ -348,6 +362,7 @@ impl Run<'_, '_> {
             page.see(key, found.len(), || found.push((key.to_vec(), meta, record.to_vec(), written)))
         })?;
         for (key, meta, record, written) in found {
+            let meta = self.staged.show(meta, (&record, written))?;
             let row = if keys_only {
                 self.staged.count_bytes(&key, 0)?;
                 meta.with_value(Vec::new())
@@ -374,7 +389,7 @@ impl Run<'_, '_> {
                 let row = self.staged.get(&key)?.expect("it was just found");
                 removed.push(Item { key: key.clone(), row, value_bytes: meta.value_bytes });
             }
-            self.staged.remove(key, meta);
+            self.staged.remove(key, meta)?;
         }
         Ok(TxnResult::Deleted { keys, prev: removed })
     }

@@ -14,8 +14,9 @@ use super::TxnRefusal;
 use crate::command::KeyRange;
 use crate::history;
 use crate::lease;
-use crate::program::KeptParts;
+use crate::program::{self, DeadlinePuts, KeptParts, KeyRecord};
 use crate::query::visible_end;
+use crate::shown::{self, ShownRows};
 
 /// Overhead that is counted for each read row besides its key and value, for the numbers in the response.
 const ROW_BYTES: u64 = 64;
@@ -39,19 +40,20 @@ type PastRowVisitor<'a> = dyn FnMut(&[u8], RowMeta, history::Record<'_>) -> bool
 
 /// One key's change.
 pub(super) struct Change {
-    /// The current row.
+    /// The current row, as it is stored.
     pub old: Option<RowMeta>,
-    /// The new row.
+    /// The new row, as clients see it.
     pub new: Option<Row>,
     /// The parts of the key's record that all its writes keep.
     pub kept: KeptParts,
 }
 
-/// Rows with the transaction's changes over them.
+/// Rows as clients see them, with the transaction's changes over them.
 pub(super) struct StagedRows<'a> {
     rows: &'a dyn ReadRows,
     group: GroupId,
     changes: BTreeMap<Vec<u8>, Change>,
+    deadlines: DeadlinePuts,
     keys_left: u64,
     bytes_left: u64,
 }
@@ -59,23 +61,41 @@ pub(super) struct StagedRows<'a> {
 impl<'a> StagedRows<'a> {
     pub fn new(rows: &'a dyn ReadRows, group: GroupId) -> StagedRows<'a> {
         let (keys_left, bytes_left) = (TXN_KEYS_MAX, TXN_READ_BYTES_MAX);
-        StagedRows { rows, group, changes: BTreeMap::new(), keys_left, bytes_left }
+        StagedRows {
+            rows,
+            group,
+            changes: BTreeMap::new(),
+            deadlines: DeadlinePuts::default(),
+            keys_left,
+            bytes_left,
+        }
     }
 
-    /// Whether a lease exists.
-    pub fn has_lease(&self, id: LeaseId) -> Result<bool, StoreError> {
-        Ok(lease::record(self.rows, self.group, id)?.is_some())
+    /// Whether a lease exists for a put of this key.
+    pub fn has_lease(&mut self, key: &[u8], id: LeaseId) -> Result<bool, StoreError> {
+        Ok(lease::record(self.rows, self.group, id)?.is_some()
+            || self.deadlines.add(self.rows, self.group, key, id)?)
+    }
+
+    /// Whether reads of a key return another value than its stored head.
+    pub fn has_journal(&self, key: &[u8]) -> Result<bool, StoreError> {
+        Ok(shown::journal(self.rows, self.group, (key, 0))?.is_some())
+    }
+
+    /// The metadata of a row at an earlier revision, as clients see it.
+    pub fn show(&self, meta: RowMeta, record: history::Record<'_>) -> Result<RowMeta, StoreError> {
+        shown::meta(self.rows, self.group, meta, record)
     }
 
     /// The changes to write.
-    pub fn into_changes(self) -> BTreeMap<Vec<u8>, Change> {
-        self.changes
+    pub fn into_changes(self) -> (BTreeMap<Vec<u8>, Change>, DeadlinePuts) {
+        (self.changes, self.deadlines)
     }
 
     pub fn meta(&self, key: &[u8]) -> Result<Option<RowMeta>, TxnAbort> {
         match self.changes.get(key) {
             Some(change) => Ok(change.new.as_ref().map(RowMeta::of)),
-            None => Ok(self.rows.meta(self.group, key)?),
+            None => Ok(ShownRows(self.rows).meta(self.group, key)?),
         }
     }
 
@@ -85,7 +105,7 @@ impl<'a> StagedRows<'a> {
         self.count_bytes(key, meta.value_bytes)?;
         match self.changes.get(key) {
             Some(change) => Ok(change.new.clone()),
-            None => Ok(self.rows.get(self.group, key)?),
+            None => Ok(ShownRows(self.rows).get(self.group, key)?),
         }
     }
 
@@ -110,7 +130,7 @@ impl<'a> StagedRows<'a> {
             *keys_left = keys_left.saturating_sub(1);
             proceed.get()
         };
-        rows.scan_meta(*group, &range.start, Some(end), &mut |key, meta| {
+        ShownRows(*rows).scan_meta(*group, &range.start, Some(end), &mut |key, meta| {
             while let Some((earlier, change)) = changed.next_if(|(changed, _)| changed.as_slice() < key) {
                 if let Some(new) = &change.new
                     && !count(earlier, RowMeta::of(new))
@@ -202,8 +222,13 @@ impl<'a> StagedRows<'a> {
     }
 
     /// Stages the removal of an existing key.
-    pub fn remove(&mut self, key: Vec<u8>, meta: RowMeta) {
+    pub fn remove(&mut self, key: Vec<u8>, meta: RowMeta) -> Result<(), TxnAbort> {
+        // The stored row can differ from the row that was read.
+        if program::record(self.rows, self.group, &key)? != KeyRecord::default() {
+            return self.set(&key, None, KeptParts::default());
+        }
         let old = self.changes.get(&key).map_or(Some(meta), |change| change.old);
         self.changes.insert(key, Change { old, new: None, kept: KeptParts::default() });
+        Ok(())
     }
 }

@@ -156,7 +156,7 @@ impl Fallback {
                 (Some(ReservationSpend { disk: holder.disk, amount }), Some((amount, available - amount)));
         } else if committed.is_some_and(|row| row.lease.is_some()) {
             return Ok(Admission::Refused(refusals::leased()));
-        } else if program::record(context.store, group, key)? != KeyRecord::default() {
+        } else if program::record_beyond_value(context.store, group, key)? != KeyRecord::default() {
             return Ok(Admission::Refused(refusals::has_record()));
         } else {
             let view = self.view(context);

@@ -70,7 +70,9 @@ fn only_removes(changes: &[program::Change]) -> bool {
         match change {
             program::Change::Put { record, .. } if record.collection.is_none() => return false,
             program::Change::Put { .. } => puts_heads = true,
-            program::Change::Delete { .. } => {}
+            program::Change::Delete { .. }
+            | program::Change::Journal(_)
+            | program::Change::ShowRecords(_) => {}
             program::Change::DeletePage { .. } => removed += DELETED_PAGE_BYTES,
             program::Change::SplicePage { splices, .. } => {
                 inserted += splices.iter().map(|splice| splice.inserted.len()).sum::<usize>();

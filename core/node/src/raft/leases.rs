@@ -108,6 +108,8 @@ pub(crate) struct Leases {
     /// Leases whose renewals have to be logged, and other leases without a recorded end. All of them have timers.
     renewed: BTreeSet<LeaseId>,
     without_end: BTreeSet<LeaseId>,
+    /// Leases of deadlines whose renewals have to be logged, each with its new remaining time.
+    renewed_deadlines: BTreeMap<LeaseId, u64>,
     /// Confirmed queries that wait for the next entry that records the clock.
     held_for_log: Vec<ConfirmedReads>,
     /// Number of leases to sweep before the next poll ends, and the lease that was swept last: see [`sweep_leases`].
@@ -260,6 +262,11 @@ impl Leases {
         self.renewed.insert(id);
     }
 
+    /// Requests an entry that moves a deadline to `left_ms` after the entry's stamp.
+    pub(super) fn request_deadline(&mut self, id: LeaseId, left_ms: u64) {
+        self.renewed_deadlines.insert(id, left_ms);
+    }
+
     /// Requests an entry that records the end of a lease's timer, if it has one.
     pub(super) fn request_first_end(&mut self, id: LeaseId) {
         if self.timed.contains_key(&id) {
@@ -269,7 +276,7 @@ impl Leases {
 
     /// Whether ends of leases wait for an entry.
     pub(super) fn has_unlogged(&self) -> bool {
-        !self.renewed.is_empty() || !self.without_end.is_empty()
+        !self.renewed.is_empty() || !self.without_end.is_empty() || !self.renewed_deadlines.is_empty()
     }
 
     /// The ends for the next entry, whose stamp is `clock_ms`. Renewals come first, since clients wait for them.
@@ -282,12 +289,18 @@ impl Leases {
             granted: self.timed[id].granted,
             ends_ms: clock_ms.saturating_add(left_ms),
         };
-        renewed.chain(others).take(LOGGED_ENDS_MAX).map(end).collect()
+        let deadlines = self.renewed_deadlines.iter().map(|(id, left_ms)| LeaseEnd {
+            id: id.0,
+            granted: 0,
+            ends_ms: clock_ms.saturating_add(*left_ms),
+        });
+        renewed.map(end).chain(deadlines).chain(others.map(end)).take(LOGGED_ENDS_MAX).collect()
     }
 
     /// Records that an entry with these ends is proposed.
     pub(super) fn logging(&mut self, ends: &[LeaseEnd]) {
         for id in ends.iter().map(|end| LeaseId(end.id)) {
+            self.renewed_deadlines.remove(&id);
             self.renewed.remove(&id);
             self.without_end.remove(&id);
         }

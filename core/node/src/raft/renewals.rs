@@ -57,6 +57,20 @@ impl Group {
             return None;
         };
         match *query {
+            LeaseQuery::KeepAlive { id } if lease.is_of_deadline() => {
+                *remaining_ms = Some(lease.ttl_ms);
+                // A deadline includes a millisecond for the clock's rounding.
+                let left_ms = lease.ttl_ms.saturating_add(1);
+                (lease.ends_ms < Some(self.clock.at(asked_ms).saturating_add(left_ms))).then(|| {
+                    self.leases.request_deadline(id, left_ms);
+                    LeaseWait::Log
+                })
+            }
+            LeaseQuery::Show { .. } if lease.is_of_deadline() => {
+                let now_ms = self.clock.at(context.now.mono_ms) + 1;
+                *remaining_ms = lease.ends_ms.map(|ends_ms| ends_ms.saturating_sub(now_ms).min(lease.ttl_ms));
+                None
+            }
             LeaseQuery::KeepAlive { id } => match self.keep_alive(context, id, asked_ms) {
                 KeepAliveOutcome::Alive(ttl_ms) => {
                     *remaining_ms = Some(ttl_ms);

@@ -11,7 +11,8 @@ use types::{GroupId, limits::WATCH_RECENT_BYTES_MAX};
 
 use super::PAGE_EVENTS_MAX;
 
-/// Invariant: every change of a revision from `from` up to, not including, `next` is here.
+/// Invariant: every change of a revision from `from` up to, not including, `next` is here. Values with journals are
+/// heads, since most of them have no watch.
 #[derive(Debug, Default)]
 pub(super) struct RecentRevisions {
     revisions: VecDeque<Revision>,
@@ -61,7 +62,7 @@ impl RecentRevisions {
         // A revision beyond the limit of previous versions is not shared, since a watch of fewer keys gets more of them.
         let is_whole =
             |one: &Revision| one.events.iter().all(|event| event.prev.is_some() || event.prev_revision == 0);
-        match history::events(rows, group, self.next, wanted)? {
+        match history::events_with_heads(rows, group, self.next, wanted)? {
             Events::Page { revisions, next } if next > revision && revisions.iter().all(is_whole) => {
                 self.next = next;
                 for revision in revisions {

@@ -13,8 +13,10 @@ use storage::{ReadRows, StoreError};
 use types::GroupId;
 
 use super::{
-    PAGE_EVENTS_MAX, WatchEvent, WatchRequest, recent::RecentRevisions, schedule::WatchSchedule,
-    selections::Selections,
+    PAGE_EVENTS_MAX, WatchEvent, WatchRequest,
+    recent::RecentRevisions,
+    schedule::WatchSchedule,
+    selections::{SelectedChanges, Selections},
 };
 use crate::problems;
 
@@ -301,10 +303,25 @@ impl Watcher {
                 if self.credit <= 0 {
                     break;
                 }
-                position = revision.revision + 1;
-                if let Some(revision) = selections.within(revision, &self.range, self.request.prev) {
-                    notify(self.change(revision));
+                let (range, prev) = (&self.range, self.request.prev);
+                let assemble = || {
+                    let Some(left) = pages.checked_sub(1) else { return Ok(None) };
+                    **pages = left;
+                    let wanted = PageRequest { range, prev, events_max: 1, bytes_max: usize::MAX };
+                    Ok(match history::events(rows, group, revision.revision, wanted)? {
+                        Events::Page { mut revisions, .. } => revisions.pop(),
+                        Events::Compacted(_) => None,
+                    })
+                };
+                match selections.within(revision, range, prev, assemble)? {
+                    SelectedChanges::None => {}
+                    SelectedChanges::Some(revision) => notify(self.change(revision)),
+                    SelectedChanges::Postponed => {
+                        self.position = Some(position);
+                        return Ok(if **pages == 0 { ServeOutcome::Behind } else { served });
+                    }
                 }
+                position = revision.revision + 1;
             }
             if self.credit > 0 {
                 position = position.max(recent.next());

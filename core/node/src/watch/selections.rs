@@ -6,7 +6,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use keyspace::{
     KeyRange,
     history::{KeyEvent, Revision},
+    program::Journal,
 };
+use storage::StoreError;
 
 /// The changes that watches of one group have selected during one poll.
 #[derive(Debug, Default)]
@@ -21,24 +23,46 @@ struct Selection {
     prev: bool,
 }
 
+/// The changes of a revision that are in a watch's range.
+pub(super) enum SelectedChanges {
+    None,
+    Some(Arc<Revision>),
+    /// Their values cannot be assembled in this poll.
+    Postponed,
+}
+
 impl Selections {
-    /// The changes of a revision that are in the range; `None` if there are none.
-    pub(super) fn within(&mut self, all: &Revision, range: &KeyRange, prev: bool) -> Option<Arc<Revision>> {
+    /// Selects the changes in a range. If any value may be a head, `assemble` reads the same changes from the store.
+    pub(super) fn within(
+        &mut self,
+        all: &Revision,
+        range: &KeyRange,
+        prev: bool,
+        assemble: impl FnOnce() -> Result<Option<Revision>, StoreError>,
+    ) -> Result<SelectedChanges, StoreError> {
         let before = |key: &Vec<u8>| all.events.partition_point(|event| event.key < *key);
         let (start, end) = (before(&range.start), range.end.as_ref().map_or(all.events.len(), before));
         if start >= end {
-            return None;
+            return Ok(SelectedChanges::None);
         }
-        let selected =
-            self.0.entry(Selection { revision: all.revision, start, end, prev }).or_insert_with(|| {
-                let copy = |event: &KeyEvent| KeyEvent {
-                    key: event.key.clone(),
-                    put: event.put.clone(),
-                    prev_revision: event.prev_revision,
-                    prev: event.prev.as_ref().filter(|_| prev).cloned(),
-                };
-                Arc::new(Revision::of(all.revision, all.events[start..end].iter().map(copy).collect()))
-            });
-        Some(selected.clone())
+        let selection = Selection { revision: all.revision, start, end, prev };
+        if let Some(selected) = self.0.get(&selection) {
+            return Ok(SelectedChanges::Some(selected.clone()));
+        }
+        let copy = |event: &KeyEvent| KeyEvent {
+            key: event.key.clone(),
+            put: event.put.clone(),
+            prev_revision: event.prev_revision,
+            prev: event.prev.as_ref().filter(|_| prev).cloned(),
+        };
+        let events: Vec<KeyEvent> = all.events[start..end].iter().map(copy).collect();
+        let has_head = events
+            .iter()
+            .flat_map(|event| event.put.iter().chain(&event.prev))
+            .any(|version| Journal::in_head(&version.value).is_some());
+        let selected = if has_head { assemble()? } else { Some(Revision::of(all.revision, events)) };
+        let Some(selected) = selected.map(Arc::new) else { return Ok(SelectedChanges::Postponed) };
+        self.0.insert(selection, selected.clone());
+        Ok(SelectedChanges::Some(selected))
     }
 }

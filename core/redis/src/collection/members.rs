@@ -13,7 +13,7 @@ use crate::{
     Failure,
     tree::{DAMAGED, Item},
     value::{CollectionKind, Value},
-    view::{Expiry, View},
+    view::{Expiry, Storage, View},
     whole::{Member, Whole},
 };
 
@@ -105,6 +105,7 @@ impl<'k> Members<'k> {
                     }
                     collection.tree(BY_SCORE).put(view, &score_item(name, &item.value)?)?;
                 }
+                collection.note_edit(view, name, old.as_ref().map(|old| &old.value), Some(&item.value));
                 collection.count = collection.count.saturating_add(old.is_none().into());
                 old.is_none()
             }
@@ -130,6 +131,7 @@ impl<'k> Members<'k> {
                     if self.kind == CollectionKind::SortedSet {
                         delete_score(view, *collection, &old)?;
                     }
+                    collection.note_edit(view, name, Some(&old.value), None);
                     collection.count = collection.count.checked_sub(1).ok_or(DAMAGED)?;
                 }
             }
@@ -221,9 +223,13 @@ fn edit(
 }
 
 /// The value for a key: the members, or the head of new pages.
-fn stored_value(view: &mut View<'_>, whole: Arc<Whole>) -> Result<Value, Failure> {
-    if view.should_page(whole.encoded_bytes()) {
-        return Ok(Value::Paged(build(view, whole.kind, whole.members())?.head()));
+pub(super) fn stored_value(view: &mut View<'_>, whole: Arc<Whole>) -> Result<Value, Failure> {
+    let storage = view.storage_for(whole.encoded_bytes())?;
+    if storage != Storage::Whole {
+        let collection = build(view, whole.kind, whole.members())?;
+        let journal = (storage == Storage::PagesWithJournal)
+            .then(|| view.start_journal(collection.number, whole.encode()));
+        return Ok(Value::Paged(Collection { journal, ..collection }.head()));
     }
     if whole.edit_count() <= EDITS_MAX || whole.len() == 0 {
         return Ok(Value::Whole(whole));

@@ -7,7 +7,7 @@ mod scores;
 mod work;
 
 use bytes::Bytes;
-use keyspace::program::PageId;
+use keyspace::program::{Journal, PageId};
 
 pub(crate) use combine::{SetOperation, count_common};
 pub(crate) use members::Members;
@@ -21,6 +21,7 @@ use crate::{
     tree::{COUNTER_PAGE, Item, Pages, Tree},
     value::{CollectionKind, Head, Value},
     view::View,
+    whole::{Whole, member_bytes},
 };
 
 /// The tree that lists the trees made by [`Collection::new_tree`]. Trees with lower IDs are free for any use.
@@ -35,6 +36,7 @@ pub(crate) struct Collection {
     number: u64,
     /// Number of members, which the caller keeps up to date.
     pub count: u64,
+    journal: Option<Journal>,
 }
 
 impl Collection {
@@ -53,15 +55,24 @@ impl Collection {
 
     /// An empty collection, which belongs to no key until it is saved.
     pub fn create(view: &mut View<'_>, kind: CollectionKind) -> Result<Collection, Failure> {
-        Ok(Collection { kind, number: view.new_collection()?, count: 0 })
+        Ok(Collection { kind, number: view.new_collection()?, count: 0, journal: None })
     }
 
     fn of(head: Head) -> Collection {
-        Collection { kind: head.kind, number: head.collection, count: head.count }
+        Collection { kind: head.kind, number: head.collection, count: head.count, journal: head.journal }
     }
 
     fn head(self) -> Head {
-        Head { kind: self.kind, count: self.count, collection: self.number }
+        Head { kind: self.kind, count: self.count, collection: self.number, journal: self.journal }
+    }
+
+    /// Records the change of a member's value in the journal, if the collection has one.
+    fn note_edit(&mut self, view: &mut View<'_>, name: &Bytes, old: Option<&Bytes>, new: Option<&Bytes>) {
+        let Some(journal) = self.journal.as_mut().filter(|_| old != new) else { return };
+        let size =
+            |value: Option<&Bytes>| value.map_or(0, |value| member_bytes(self.kind, name, value) as u64);
+        journal.value_bytes = (journal.value_bytes + size(new)).saturating_sub(size(old));
+        view.note_edit(self.number, name, new);
     }
 
     /// The tree with an ID from 0 to 4, or with the ID of a tree from [`Collection::new_tree`].
@@ -107,9 +118,15 @@ impl Collection {
     }
 }
 
-/// Copies all pages of a collection, and returns the head of the copy.
-pub(crate) fn copy(view: &mut View<'_>, head: Head) -> Result<Head, Failure> {
+/// Copies all pages of a collection, and returns the value of the copy.
+pub(crate) fn copy(view: &mut View<'_>, head: Head) -> Result<Value, Failure> {
     let source = Collection::of(head);
+    if head.journal.is_some() {
+        Step::SortMember.charge(view, head.count)?;
+        let items = source.tree(members::BY_NAME).range(view, 0..u64::MAX, false)?;
+        let whole = Whole::of(head.kind, items.into_iter().map(|item| (item.name, item.value)).collect());
+        return members::stored_value(view, whole.into());
+    }
     let copy = Collection { number: view.new_collection()?, ..source };
     let listed = source.tree(DIRECTORY_TREE).range(view, 0..u64::MAX, false)?;
     for id in (0..=DIRECTORY_TREE).chain(listed.iter().map(|item| item.number)) {
@@ -120,7 +137,7 @@ pub(crate) fn copy(view: &mut View<'_>, head: Head) -> Result<Head, Failure> {
             view.put_page(copy.page_id(number), bytes);
         }
     }
-    Ok(copy.head())
+    Ok(Value::Paged(copy.head()))
 }
 
 /// The size of a collection's members, estimated from the first items of its first tree.

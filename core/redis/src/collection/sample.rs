@@ -67,7 +67,8 @@ fn random_ranks(view: &mut View<'_>, length: u64, count: i64) -> Result<Vec<usiz
     Ok(ranks.collect())
 }
 
-/// `HSCAN`, `SSCAN` or `ZSCAN`: `key cursor [MATCH pattern] [COUNT count]`. A whole value is returned at once.
+/// `HSCAN`, `SSCAN` or `ZSCAN`: `key cursor [MATCH pattern] [COUNT count]`. A collection that the other APIs read as one
+/// value is returned at once.
 pub(crate) fn scan(view: &mut View<'_>, arguments: &[Bytes], kind: CollectionKind) -> Answer {
     let members = Members::open(view, &arguments[1], kind)?;
     let cursor = std::str::from_utf8(&arguments[2]).ok().and_then(|text| text.parse::<u64>().ok());
@@ -109,12 +110,12 @@ fn scan_step(
     count: usize,
 ) -> Result<(Vec<Member>, u64), Failure> {
     let tree = match members.form {
-        Form::Paged(collection) => collection.tree(BY_NAME),
-        Form::Whole(_) if members.kind == CollectionKind::SortedSet => {
+        Form::Paged(collection) if collection.journal.is_none() => collection.tree(BY_NAME),
+        _ if members.kind == CollectionKind::SortedSet => {
             let all = members.by_rank(view, 0..u64::MAX, false)?;
             return Ok((all.into_iter().map(|(name, score)| (name, score_value(score))).collect(), 0));
         }
-        Form::Whole(_) => return Ok((members.all(view)?, 0)),
+        _ => return Ok((members.all(view)?, 0)),
     };
     let mut items = tree.cursor(tree.rank(view, cursor, b"")?..u64::MAX, false);
     let (mut visited, mut bytes, mut last) = (Vec::new(), 0, cursor);

@@ -104,11 +104,14 @@ impl Members<'_> {
                 let removed = self.by_rank(view, ranks, false)?;
                 self.remove(view, removed.iter().map(|(name, _)| name))?;
             }
-            Form::Paged(_) if remaining <= REBUILT_MAX && self.len() > 4 * REBUILT_MAX => {
+            Form::Paged(old) if remaining <= REBUILT_MAX && self.len() > 4 * REBUILT_MAX => {
                 let before = self.by_rank(view, 0..ranks.start, false)?;
                 let kept = before.into_iter().chain(self.by_rank(view, ranks.end..u64::MAX, false)?);
                 let kept = kept.map(|(name, score)| (name, score_value(score))).collect();
-                self.form = Form::Paged(build(view, self.kind, kept)?);
+                self.form = match old.journal {
+                    Some(_) => Form::Whole(Whole::of(self.kind, kept).into()),
+                    None => Form::Paged(build(view, self.kind, kept)?),
+                };
             }
             Form::Paged(ref mut collection) => {
                 Step::SortMember.charge(view, ranks.end - ranks.start)?;
@@ -118,6 +121,11 @@ impl Members<'_> {
                 keys.sort_unstable();
                 collection.tree(BY_NAME).delete_all(view, &keys)?;
                 collection.tree(BY_SCORE).remove(view, ranks)?;
+                // All scores have the same size.
+                let score = score_value(0.0);
+                for item in &removed {
+                    collection.note_edit(view, &item.name, Some(&score), None);
+                }
                 collection.count = remaining;
             }
         }

@@ -24,6 +24,7 @@ impl View<'_> {
         let changed = || self.keys.iter().filter(|(_, slot)| slot.changed);
         let mut changes: Vec<Change> =
             changed().filter_map(|(key, slot)| self.key_change(key, slot)).collect();
+        self.add_journals(&mut changes)?;
         // The leader removes the pages of the other collections later.
         let owned: BTreeSet<u64> =
             self.keys.values().filter_map(|slot| slot.now.as_ref()?.collection).collect();
@@ -94,7 +95,8 @@ pub fn encoded_bytes(change: &Change) -> usize {
         Change::SplicePage { splices, .. } => {
             (2, splices.iter().map(|splice| FRAMING_BYTES + splice.inserted.len()).sum())
         }
-        Change::DeletePage { .. } => (2, 0),
+        Change::DeletePage { .. } | Change::ShowRecords(_) => (2, 0),
+        Change::Journal(append) => (3, append.bytes.len()),
     };
     FRAMING_BYTES + numbers * NUMBER_BYTES + bytes
 }

@@ -5,7 +5,12 @@
 use bytes::Bytes;
 use keyspace::program::PageId;
 
-use super::{View, keys::KeySlot, pages::PageSlot};
+use super::{
+    View,
+    edits::{Edit, MemberId},
+    keys::KeySlot,
+    pages::PageSlot,
+};
 use crate::{Answer, Run};
 
 #[derive(Debug, Default)]
@@ -18,6 +23,7 @@ pub(super) struct Journal {
 pub(super) enum SavedSlot {
     Key(Bytes, KeySlot),
     Page(PageId, PageSlot),
+    Edit(MemberId, Option<Edit>),
 }
 
 /// A state to which a view can return.
@@ -48,6 +54,7 @@ impl View<'_> {
         // A script keeps only the oldest copy of a page, however often it changes the page.
         let is_repeated = |saved: &mut SavedSlot| match saved {
             SavedSlot::Key(_, slot) => slot.epoch >= outer.epoch,
+            SavedSlot::Edit(_, edit) => edit.as_ref().is_some_and(|edit| edit.epoch >= outer.epoch),
             SavedSlot::Page(_, slot) => slot.epoch >= outer.epoch,
         };
         self.journal.saved.extract_if(start.saved.., is_repeated).for_each(drop);
@@ -59,6 +66,8 @@ impl View<'_> {
         for saved in self.journal.saved.drain(savepoint.saved..).rev() {
             match saved {
                 SavedSlot::Key(key, slot) => drop(self.keys.insert(key, slot)),
+                SavedSlot::Edit(id, Some(edit)) => drop(self.edits.members.insert(id, edit)),
+                SavedSlot::Edit(id, None) => drop(self.edits.members.remove(&id)),
                 SavedSlot::Page(id, slot) => drop(self.pages.insert(id, slot)),
             }
         }

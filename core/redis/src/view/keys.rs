@@ -20,7 +20,7 @@ use super::{
     journal::SavedSlot,
     too_large,
 };
-use crate::{Context, Failure, Value, collection::Step, glob, is_head, tree::DAMAGED};
+use crate::{Context, Failure, Value, collection::Step, glob, is_head, tree::DAMAGED, value::Head};
 
 /// Estimated time to handle a key, without the store's time. That time counts only in scripts: other commands name
 /// their keys, and may name [`crate::KEYS_MAX`] of them.
@@ -69,6 +69,11 @@ impl KeyState {
 impl KeySlot {
     pub fn existed(&self) -> bool {
         self.stored.is_some_and(|stored| stored.revision > 0)
+    }
+
+    /// The key's value, if it was read and has pages.
+    pub fn head(&self) -> Option<Head> {
+        if let Value::Paged(head) = self.now.as_ref()?.value.as_ref()? { Some(*head) } else { None }
     }
 
     /// Size of the value that the commands have written so far.
@@ -163,6 +168,8 @@ impl<'a> View<'a> {
         if expiry == Expiry::In(0) {
             self.remove(key);
         } else if self.exists(key)
+            // A head's journal counts towards the limits of the change.
+            && (self.keys[key].now.as_ref().is_some_and(|now| now.collection.is_none()) || self.value(key).is_ok())
             && let Some(KeySlot { now: Some(state), .. }) = self.change(key, 0)
         {
             state.expiry = expiry;
@@ -225,8 +232,12 @@ impl<'a> View<'a> {
         if self.is_in_script() && self.keys.get(key).is_some_and(|slot| !slot.changed) {
             self.spend(APPLY_NS);
         }
+        self.edits.is_of_script |= self.is_in_script();
         let slot = self.keys.entry(key.clone()).or_default();
         if !slot.changed {
+            // Watches receive the whole values of a revision in one message, so a pipeline changes only a few.
+            let journal = slot.head().and_then(|head| head.journal);
+            self.budget.written_bytes += journal.map_or(0, |journal| journal.value_bytes as usize / 2);
             self.budget.written_bytes += slot.stored.map_or(0, |stored| stored.value_bytes as usize);
         }
         if slot.epoch != self.journal.epoch {

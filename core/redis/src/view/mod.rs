@@ -8,6 +8,7 @@
 
 mod budget;
 mod changes;
+mod edits;
 mod expiry;
 mod journal;
 mod keys;
@@ -23,6 +24,7 @@ pub(crate) use budget::{Fault, too_large};
 pub use changes::encoded_bytes;
 pub use expiry::{Expiry, reported_ms};
 pub(crate) use journal::Savepoint;
+pub(crate) use pages::Storage;
 pub use snapshot::{Changes, KeySnapshot};
 
 use crate::{Context, Protocol, Wait};
@@ -48,6 +50,7 @@ pub struct View<'a> {
     pages: BTreeMap<PageId, pages::PageSlot>,
     /// The numbers of the collections that were created. The store has no page of them.
     new_collections: Range<u64>,
+    edits: edits::Edits,
     journal: journal::Journal,
     budget: budget::Budget,
     now_ms: u64,

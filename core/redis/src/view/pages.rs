@@ -28,12 +28,27 @@ pub(super) struct PageSlot {
     pub epoch: u64,
 }
 
+/// The form in which a hash, set or sorted set is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Storage {
+    Whole,
+    Pages,
+    PagesWithJournal,
+}
+
 impl<'a> View<'a> {
-    /// Whether a hash, set or sorted set that has this size as one value gets pages.
-    pub(crate) fn should_page(&self, whole_bytes: usize) -> bool {
-        self.context.is_some_and(|context| {
-            let is_allowed = context.pages_all || self.is_in_script();
-            whole_bytes > if is_allowed { WHOLE_BYTES_MAX } else { VALUE_BYTES_MAX }
+    /// The form for a changed collection that has this size as one value.
+    pub(crate) fn storage_for(&mut self, whole_bytes: usize) -> Result<Storage, Failure> {
+        let Some(context) = self.context.filter(|_| whole_bytes > WHOLE_BYTES_MAX) else {
+            return Ok(Storage::Whole);
+        };
+        Ok(if whole_bytes <= VALUE_BYTES_MAX && self.has_journals()? {
+            // Without room, the collection gets its pages with a later change.
+            if self.edits.has_room_for(whole_bytes) { Storage::PagesWithJournal } else { Storage::Whole }
+        } else if whole_bytes > VALUE_BYTES_MAX || context.pages_all || self.is_in_script() {
+            Storage::Pages
+        } else {
+            Storage::Whole
         })
     }
 

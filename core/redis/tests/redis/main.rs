@@ -1,8 +1,10 @@
 //! Tests of Redis' commands, on snapshots of keys and as programs on the rows of a shard.
 
 mod collections;
+mod deadline_leases;
 mod execution;
 mod expiry;
+mod journals;
 mod limits;
 mod programs;
 mod queues;

@@ -66,7 +66,7 @@ fn a_head_is_a_collection_only_with_its_record() {
 }
 
 #[test]
-fn a_hash_stays_whole_unless_the_contract_has_pages() {
+fn before_version_9_a_hash_stays_whole_unless_the_contract_has_pages() {
     let mut shard = Shard::new();
     shard.send(repeated("hset h", 500, |n| format!("f{n} v")));
     assert!(!is_head(&shard.row("h").unwrap().value));

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use keyspace::{
-    Command, Effect, Outcome, Pending, TxnOutcome,
+    Command, Effect, Outcome, Pending, Query, QueryAnswer, TxnOutcome,
     codec::encode_command,
-    program::{Change, ProgramEntry},
+    program::{Change, ProgramEntry, ShardNumber},
 };
 use redis::{
     Context, Failure, Program, ProgramLimits, ProgramResult, Protocol, Reply, Script, ScriptCall,
@@ -131,6 +131,35 @@ impl Shard {
             limits: self.limits,
             time: None,
         })
+    }
+
+    pub fn showing_records() -> Shard {
+        let mut shard = Shard::new();
+        shard.show_records();
+        shard
+    }
+
+    /// Applies the entry with which a leader begins to use cluster version 9.
+    pub fn show_records(&mut self) {
+        let changes = vec![Change::ShowRecords(ShardNumber { shard: 0, shards: self.shards })];
+        let entry = ProgramEntry { index: self.next_index(), changes, origin: None };
+        self.apply(&Command::Program(entry));
+    }
+
+    pub fn revision(&mut self) -> u64 {
+        self.read(|context| context.rows.state(GROUP).revision)
+    }
+
+    pub fn query(&mut self, query: &Query) -> QueryAnswer {
+        self.read(|context| keyspace::answer(context.rows, GROUP, query).unwrap())
+    }
+
+    /// A key as the other APIs read it.
+    pub fn shown(&mut self, key: &str) -> Option<Row> {
+        match self.query(&Query::Get { key: key.into() }) {
+            QueryAnswer::Get { row, .. } => row,
+            other => panic!("{other:?}"),
+        }
     }
 
     pub fn row(&mut self, key: &str) -> Option<Row> {

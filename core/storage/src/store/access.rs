@@ -3,7 +3,8 @@
 use types::{
     GroupId,
     limits::{
-        KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX, is_history_key, is_page_key, is_reserved_key,
+        KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, VALUE_BYTES_MAX, is_history_key, is_journal_key, is_page_key,
+        is_reserved_key,
     },
 };
 
@@ -165,7 +166,10 @@ impl WriteRows for Store {
         if is_reserved_key(key) && !is_history_key(key) {
             assert!(row.mod_revision >= revision, "a record's revision never goes back");
             assert!(
-                row.value.len() <= RECORD_BYTES_MAX || is_stream_key(key) || is_page_key(key),
+                row.value.len() <= RECORD_BYTES_MAX
+                    || is_stream_key(key)
+                    || is_page_key(key)
+                    || is_journal_key(key),
                 "a record of {} bytes",
                 row.value.len()
             );

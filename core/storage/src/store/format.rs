@@ -3,7 +3,10 @@
 //! All data is verified when it is read: a row's header by its crc32, which also covers group and key, and the
 //! value by the length and hash in the header. Malformed bytes are errors.
 
-use types::{GroupId, limits::is_page_key};
+use types::{
+    GroupId,
+    limits::{is_journal_key, is_page_key},
+};
 
 use crate::{
     GroupState, RowMeta, StoreError,
@@ -69,7 +72,7 @@ pub(super) struct Head {
 /// Whether a value of this length is stored in its row.
 pub(super) fn is_inline(row_key: &[u8], value_bytes: u64) -> bool {
     value_bytes <= INLINE_BYTES_MAX
-        || row_key.get(8..).is_some_and(|key| is_stream_key(key) || is_page_key(key))
+        || row_key.get(8..).is_some_and(|key| is_stream_key(key) || is_page_key(key) || is_journal_key(key))
 }
 
 /// Whether a value of this length is stored in its block of the packed history.

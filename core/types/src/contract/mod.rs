@@ -143,9 +143,9 @@ words! {
 words! {
     /// Storage of Redis' hashes, sets and sorted sets.
     Collections {
-        /// A collection is one value, which the other APIs can read, until a script changes it or it outgrows a value.
+        /// The other APIs read a collection as one value, until it outgrows a value.
         Whole = "whole",
-        /// A collection gets pages as soon as it outgrows one page, so that the cost of a write follows the change.
+        /// The other APIs see only the head of a collection that outgrows one page, so it needs no journal.
         Paged = "paged",
     }
 }

@@ -344,6 +344,10 @@ catalogue! {
     ReaderExpiresKey,
     /// A put over a collection leaves its pages behind.
     PutKeepsPages,
+    /// A read of a collection's earlier version includes later edits from its journal.
+    PastReadsLaterEdits,
+    /// A put with the lease of the key's deadline removes the deadline.
+    PutBackLosesDeadline,
     /// A script that is stopped keeps its earlier writes.
     StoppedScriptCommits,
     /// A node that leads again proposes the changes that a long program computed in an earlier term.

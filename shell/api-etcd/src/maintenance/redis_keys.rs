@@ -1,4 +1,4 @@
-//! Redis' keys in a snapshot for etcd. A key with a deadline gets a lease, and a key with pages is left out.
+//! Redis' keys in a snapshot for etcd. A key with a deadline gets a lease, and a key with only pages is left out.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ impl RedisKeys {
     /// A key as etcd gets it.
     pub fn convert(&mut self, mut item: Item) -> Result<Option<Item>, StoreError> {
         let Some(view) = &self.view else { return Ok(Some(item)) };
-        let record = program::record(&view.rows, view.group, &item.key)?;
+        let record = program::record_beyond_value(&view.rows, view.group, &item.key)?;
         if record.collection.is_some() {
             self.left_out += 1;
             return Ok(None);

@@ -128,6 +128,7 @@ fn receipt_headers() -> Value {
 fn key_headers() -> Value {
     let mut headers = receipt_headers();
     headers["ETag"] = header("EntityTag");
+    headers["Quorate-Lease"] = header("KeyLease");
     for name in ["Quorate-Create-Revision", "Quorate-Mod-Revision", "Quorate-Version"] {
         headers[name] = header("Revision");
     }
@@ -142,6 +143,7 @@ pub(super) fn headers() -> Value {
         "The key's creation revision, modification revision or version, as the header's name says.";
     let session = "Session token, which records what the session has seen. Send it with the next request.";
     json!({
+        "KeyLease": described(false, &text, "ID of the key's lease, or of the lease for its Redis expiry."),
         "Receipt": described(true, &text, "The response's receipt, as JSON."),
         "ReadRevision": described(false, &number, "Revision that the response reflects, if there is one."),
         "Revision": described(true, &number, revision),

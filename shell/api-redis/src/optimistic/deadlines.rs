@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use gateway::unexpected;
+use keyspace::program::may_be_deadline;
 use node::RedisAnswer;
 use redis::{Fallback, KeyRead, Program, is_head};
 use types::Problem;
@@ -32,7 +33,7 @@ impl RedisApi {
             return Err(Fallback::NeedsProgram.refusal(message, next_step));
         }
         let unleased: Vec<(&Bytes, u64)> = rows()
-            .filter(|(_, row)| row.lease.is_none())
+            .filter(|(_, row)| row.lease.is_none_or(may_be_deadline))
             .map(|(key, row)| (&key.key, row.mod_revision))
             .collect();
         let (session, mut deadlines) =

@@ -23,9 +23,13 @@ pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<ShardEn
         Replication::Raft => {
             let mut result = Ok(true);
             restore::rows(&view.rows, view.group, &[], &mut |restore::RestoredRow { key, row, queued }| {
-                let record = program::record(&view.rows, view.group, &key);
-                result = record.map(|record| {
-                    record != program::KeyRecord::default() || push(Row { queued, ..row_of(key, row) })
+                let record = program::record_beyond_value(&view.rows, view.group, &key);
+                result = record.and_then(|record| {
+                    if record != program::KeyRecord::default() {
+                        return Ok(true);
+                    }
+                    let row = keyspace::with_whole_value(&view.rows, view.group, &key, row)?;
+                    Ok(push(Row { queued, ..row_of(key, row) }))
                 });
                 result == Ok(true)
             })?;

@@ -1,4 +1,4 @@
-//! The keys that have pages or a deadline.
+//! The keys that have pages or a deadline. A collection with a journal is saved as its whole value, without pages.
 //!
 //! Format 1 knows neither. It gets each deadline as a lease that ends with its key, as release 0.2.0 stores an expiry.
 //! A shard with pages has no backup in that format.
@@ -35,13 +35,16 @@ pub(crate) fn export(view: &ShardView, sum: &mut ShardEnd, emit: Emit<'_>) -> Re
     let dropped = BTreeSet::from_iter(program::dropped(&view.rows, view.group)?);
     let mut pages = Records::new(Kind::Pages, &mut *emit);
     let first = PageId { collection: 0, number: 0 };
+    let mut has_journal = Ok(false);
     program::visit_pages(&view.rows, view.group, first, &mut |PageId { collection, number }, bytes| {
-        if dropped.contains(&collection) {
-            return true;
+        has_journal = program::has_journal(&view.rows, view.group, collection);
+        if has_journal != Ok(false) || dropped.contains(&collection) {
+            return has_journal.is_ok();
         }
         sum.bytes += bytes.len() as u64;
         pages.push(&Page { collection, number, bytes })
     })?;
+    has_journal?;
     pages.finish()?;
     let (mut keys, clock_ms) = (Records::new(Kind::RedisKeys, emit), view.clock_ms()?);
     visit_keys(view, &mut |row, KeyRecord { collection, deadline }| {
@@ -90,7 +93,13 @@ pub(crate) async fn restore(
 /// Rejects a backup in format 1 that could not be restored completely.
 pub(crate) fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
     let totals = program::totals(&view.rows, view.group)?;
-    if totals.collections > 0 {
+    let mut is_whole = Ok(true);
+    program::visit_records(&view.rows, view.group, &[], &mut |_, record| {
+        is_whole =
+            record.collection.map_or(Ok(true), |number| program::has_journal(&view.rows, view.group, number));
+        is_whole == Ok(true)
+    })?;
+    if !is_whole? {
         return Err(beyond_first_format("Redis lists, streams or paged collections"));
     }
     if totals.deadlines + lease::count(&view.rows, view.group)? > LEASES_MAX {
@@ -130,8 +139,10 @@ fn visit_keys(
     visit: &mut dyn FnMut(Row, KeyRecord) -> Result<bool, ExportError>,
 ) -> Result<(), ExportError> {
     let mut result = Ok(true);
-    program::visit_records(&view.rows, view.group, &[], &mut |key, record| {
-        result = load(view, key).map_err(ExportError::from).and_then(|row| visit(row, record));
+    program::visit_records(&view.rows, view.group, &[], &mut |key, _| {
+        let record = program::record_beyond_value(&view.rows, view.group, key).map_err(ExportError::from);
+        result =
+            record.and_then(|record| Ok(record == KeyRecord::default() || visit(load(view, key)?, record)?));
         matches!(result, Ok(true))
     })?;
     result.map(drop)
@@ -140,6 +151,7 @@ fn visit_keys(
 fn load(view: &ShardView, key: &[u8]) -> Result<Row, StoreError> {
     let row = view.rows.get(view.group, key)?;
     let row = row.ok_or_else(|| view.corrupt(format!("the record of {} has no key", key.escape_ascii())))?;
+    let row = keyspace::with_whole_value(&view.rows, view.group, key, row)?;
     let queued = lease::has_place(&view.rows, view.group, key, row.create_revision)?;
     Ok(Row { queued, ..row_of(key.to_vec(), row) })
 }

@@ -34,8 +34,8 @@ pub struct RedisDoor {
     /// so set it to `false` on all nodes to turn scripts off.
     #[serde(default = "scripts_default", skip_serializing_if = "Clone::clone")]
     pub scripts: bool,
-    /// Whether a key's expiry is a lease, as in release 0.2.0. Set it on all nodes if programs read the lease of an
-    /// expiring Redis key through HTTP or etcd. Leases make expiries slower, and limit their number.
+    /// Whether each expiry is a granted lease, as in release 0.2.0, which lists of leases include. Without it, the
+    /// other APIs still see a lease for each expiry. Granted leases are slower, and their number is limited.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expiry_leases: bool,
     /// TLS of the Redis API. Without it, connections are not encrypted.

@@ -13,7 +13,7 @@ use keyspace::{
     Command, Expect, LogCommand,
     codec::encode_command,
     entry::decode_entry,
-    program::{Change, ProgramEntry},
+    program::{Change, ProgramEntry, may_be_deadline},
 };
 use types::{Entry, GroupId, LeaseId};
 use xxhash_rust::xxh3::xxh3_64;
@@ -196,8 +196,10 @@ impl Model {
             return Ok(false);
         }
         self.used.extend(used);
+        // Clients name the lease of a deadline only for its own key, which gets no other deadline.
+        let exists = |lease| self.tenure.has(lease) || may_be_deadline(lease) && current.is_some();
         match command {
-            Command::Put { lease: Some(lease), .. } if holds && !self.tenure.has(lease) => Ok(false),
+            Command::Put { lease: Some(lease), .. } if holds && !exists(lease) => Ok(false),
             Command::Put { key, value, lease, .. } if holds => {
                 if group != GroupId::META {
                     self.written_once(group, index, &value)?;
@@ -280,7 +282,10 @@ impl Model {
                     has_changed = true;
                 }
                 Change::Delete { key } => has_changed |= self.remove(key),
-                Change::SplicePage { .. } | Change::DeletePage { .. } => {}
+                Change::SplicePage { .. }
+                | Change::DeletePage { .. }
+                | Change::Journal(_)
+                | Change::ShowRecords(_) => {}
             }
         }
         Ok(has_changed)

@@ -8,10 +8,10 @@ use keyspace::{
     Command, Terms,
     codec::encode_command,
     entry::encode_entry,
-    program::{self, Change, DueKey, ProgramEntry, RECLAIM_PAGES_MAX, Totals},
+    program::{self, Change, DueKey, ProgramEntry, RECLAIM_PAGES_MAX, ShardNumber, Totals},
 };
 use storage::StoreError;
-use types::GroupId;
+use types::{ClusterVersion, Feature, GroupId};
 
 use crate::{
     api::{Fatal, space_level::SpaceLevel},
@@ -26,6 +26,8 @@ const EXPIRED_KEYS_MAX: usize = 1_000;
 #[derive(Debug, Default)]
 pub(crate) struct Cleanup {
     is_check_due: bool,
+    /// Whether the log is known to have a [`Change::ShowRecords`].
+    shows_records: bool,
     /// Index of the last proposed deletion. The next deletion waits until it is applied.
     proposed_index: u64,
     /// The expiry index has no key up to this position.
@@ -58,6 +60,7 @@ impl Cleanup {
 impl Group {
     /// Proposes the next deletions, if a check is due. After a rejected proposal, the next tick tries again.
     pub(super) fn clean_up(&mut self, context: &EngineContext<'_>, clock_ms: u64) -> Result<(), Fatal> {
+        self.show_records(context)?;
         let group_id = self.id();
         let (cleanup, applied) = (&mut self.programs.cleanup, self.raft.applied_index());
         if group_id == GroupId::META
@@ -83,6 +86,25 @@ impl Group {
             types::mark!("dropped_pages_removed");
             self.programs.cleanup.proposed_index = proposed.first_index;
         }
+        Ok(())
+    }
+
+    /// Proposes [`Change::ShowRecords`] before the next program, or for existing deadlines.
+    fn show_records(&mut self, context: &EngineContext<'_>) -> Result<(), StoreError> {
+        let is_needed = self.programs.queued() > 0 || self.programs.cleanup.has_deadlines();
+        if self.programs.cleanup.shows_records
+            || !is_needed
+            || !context.cluster_version.has(Feature::ShownRecords)
+            || context.room() < SpaceLevel::Freeing
+        {
+            return Ok(());
+        }
+        let Some(keyspace) = context.directory.get(self.name()) else { return Ok(()) };
+        let shard = self.id().0.saturating_sub(keyspace.group.0) as u32;
+        let changes = vec![Change::ShowRecords(ShardNumber { shard, shards: keyspace.contract.shards })];
+        let entry = ProgramEntry { index: self.raft.last_index() + 1, changes, origin: None };
+        self.programs.cleanup.shows_records = program::totals(context.store, self.id())?.shown.is_some()
+            || self.raft.propose(vec![encode_command(&Command::Program(entry)).into()]).is_ok();
         Ok(())
     }
 

@@ -1,0 +1,277 @@
+//! The leases that the other APIs see in place of deadlines.
+//!
+//! Such a lease has no record. Its ID is derived from the key and the deadline, and contains the deadline's low bits,
+//! so the expiry index leads back to the key. The ID is stored only once a keep-alive has moved the deadline, or for a
+//! further key of the lease. A granted lease with the same ID takes precedence.
+
+use std::collections::BTreeMap;
+
+use storage::{GroupState, ReadRows, StoreError, WriteRows};
+use types::{
+    GroupId, LeaseId,
+    limits::{LEASE_KEYS_MAX, RESERVED_KEY_PREFIX},
+    rows::RaftRow,
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::rows::{PREFIX_BYTES, corrupt, expiry_key};
+use super::{Deadline, DueKey, KeyRecord, ShardNumber, first_deadline, record, totals, writer::Writer};
+use crate::clock::{self, LeaseEnd};
+use crate::lease::{self, LeaseOutcome, LeaseRecord};
+
+/// The lowest ID. The store chooses only lower IDs for granted leases.
+const IDS_FROM: u64 = 7 << (TIME_BITS + HASH_BITS);
+const TIME_BITS: u32 = 32;
+const HASH_BITS: u32 = 28;
+const PERIOD_MS: u64 = 1 << TIME_BITS;
+
+/// Whether an ID is in the range of the leases of deadlines.
+pub fn may_be_deadline(id: LeaseId) -> bool {
+    id.0 >= IDS_FROM
+}
+
+impl ShardNumber {
+    /// The ID that is derived from a deadline. It belongs to this shard.
+    pub(crate) fn lease_id(self, key: &[u8], clock_ms: u64) -> LeaseId {
+        let (shard, shards) = (u64::from(self.shard), u64::from(self.shards));
+        let hash = xxh3_64_with_seed(key, clock_ms) % ((1 << HASH_BITS) - 2 * shards);
+        LeaseId((IDS_FROM | ((clock_ms % PERIOD_MS) << HASH_BITS) | hash).next_multiple_of(shards) + shard)
+    }
+}
+
+/// The value of a row of the expiry index.
+#[derive(Clone, Copy, Default)]
+pub(super) struct IndexValue {
+    /// The time to live, which a keep-alive grants again.
+    pub ttl_ms: Option<u64>,
+    /// The lease, unless it is derived. It is only stored after a time to live.
+    pub id: Option<LeaseId>,
+}
+
+impl IndexValue {
+    pub fn decode(bytes: &[u8]) -> IndexValue {
+        let mut numbers = bytes.as_chunks::<8>().0.iter().copied().map(u64::from_le_bytes);
+        IndexValue { ttl_ms: numbers.next(), id: numbers.next().map(LeaseId) }
+    }
+
+    pub fn encode(self) -> Vec<u8> {
+        self.ttl_ms.into_iter().chain(self.id.map(|id| id.0)).flat_map(u64::to_le_bytes).collect()
+    }
+
+    fn read(
+        rows: &dyn ReadRows,
+        group: GroupId,
+        key: &[u8],
+        clock_ms: u64,
+    ) -> Result<IndexValue, StoreError> {
+        Ok(rows
+            .get(group, &expiry_key(clock_ms, key))?
+            .map(|row| IndexValue::decode(&row.value))
+            .unwrap_or_default())
+    }
+}
+
+/// The row that leads from a stored ID to a key.
+pub(super) fn bound_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
+    RaftRow::DeadlineLease.key(&[&id.0.to_be_bytes(), key])
+}
+
+/// The time to live of a deadline that was set at `now_ms`. Deadlines include a millisecond for the clock's rounding.
+pub(super) fn ttl_ms(clock_ms: u64, now_ms: u64) -> u64 {
+    clock_ms.saturating_sub(now_ms).saturating_sub(1)
+}
+
+/// The lease for a present or earlier deadline of a key; `None` if the shard does not show its records yet.
+pub(crate) fn lease_of_deadline(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &[u8],
+    clock_ms: u64,
+) -> Result<Option<LeaseId>, StoreError> {
+    let Some(shard) = totals(rows, group)?.shown else { return Ok(None) };
+    Ok(IndexValue::read(rows, group, key, clock_ms)?.id.or_else(|| Some(shard.lease_id(key, clock_ms))))
+}
+
+/// The lease of one deadline.
+pub(crate) struct DeadlineLease {
+    /// At least one key, in order.
+    pub keys: Vec<Vec<u8>>,
+    /// The deadline of the last key.
+    deadline: Deadline,
+    ttl_ms: u64,
+}
+
+impl DeadlineLease {
+    /// The lease with an ID, unless it has ended or is a granted lease.
+    pub fn find(
+        rows: &dyn ReadRows,
+        group: GroupId,
+        id: LeaseId,
+    ) -> Result<Option<DeadlineLease>, StoreError> {
+        if !may_be_deadline(id) || lease::record(rows, group, id)?.is_some() {
+            return Ok(None);
+        }
+        let Some(shard) = totals(rows, group)?.shown else { return Ok(None) };
+        let (mut keys, start) = (derived_keys(rows, group, shard, id)?, bound_key(id, &[]));
+        rows.scan_meta(group, &start, Some(&bound_key(id, &RESERVED_KEY_PREFIX)), &mut |key, _| {
+            keys.push(key[start.len()..].to_vec());
+            true
+        })?;
+        keys.sort_unstable();
+        let Some(last) = keys.last() else { return Ok(None) };
+        let deadline =
+            record(rows, group, last)?.deadline.ok_or_else(|| corrupt(group, "the lease of a deadline"))?;
+        let ttl_ms = match IndexValue::read(rows, group, last, deadline.clock_ms)?.ttl_ms {
+            Some(ttl_ms) => ttl_ms,
+            None => ttl_ms(deadline.clock_ms, clock::stamp(rows, group)?.map_or(0, |stamp| stamp.now_ms)),
+        };
+        Ok(Some(DeadlineLease { keys, deadline, ttl_ms }))
+    }
+
+    /// The lease's data for a query.
+    pub fn record(&self) -> LeaseRecord {
+        let (until_ms, ends_ms) = (Some(self.deadline.wall_ms), Some(self.deadline.clock_ms));
+        LeaseRecord { ttl_ms: self.ttl_ms, keys: self.keys.len() as u64, granted: 0, until_ms, ends_ms }
+    }
+}
+
+/// The keys from which an ID is derived. The search visits the ID's millisecond in each period that has deadlines.
+fn derived_keys(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    shard: ShardNumber,
+    id: LeaseId,
+) -> Result<Vec<Vec<u8>>, StoreError> {
+    let (mut keys, mut next_ms) = (Vec::new(), Some((id.0 >> HASH_BITS) % PERIOD_MS));
+    while let Some(clock_ms) = next_ms {
+        let (start, end) = (expiry_key(clock_ms, &[]), expiry_key(clock_ms, &RESERVED_KEY_PREFIX));
+        rows.scan(group, &start, Some(&end), &mut |key, row| {
+            let key = &key[PREFIX_BYTES + size_of::<u64>()..];
+            if shard.lease_id(key, clock_ms) == id && IndexValue::decode(&row.value).id.is_none() {
+                keys.push(key.to_vec());
+            }
+            true
+        })?;
+        let Some(clock_ms) = clock_ms.checked_add(PERIOD_MS) else { break };
+        next_ms = first_deadline(rows, group, Some(&DueKey { clock_ms, key: bytes::Bytes::new() }))?
+            .and_then(|later_ms| {
+                clock_ms.checked_add((later_ms - clock_ms).checked_next_multiple_of(PERIOD_MS)?)
+            });
+    }
+    Ok(keys)
+}
+
+/// Applies a keep-alive that a leader logged at `now_ms`, if its lease is that of a deadline.
+pub(crate) fn renew_deadline(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    end: LeaseEnd,
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    let id = LeaseId(end.id);
+    let found = DeadlineLease::find(rows, group, id)?.filter(|lease| lease.deadline.clock_ms < end.ends_ms);
+    let Some(DeadlineLease { keys, deadline: old, .. }) = found else { return Ok(()) };
+    let deadline =
+        Deadline { clock_ms: end.ends_ms, wall_ms: old.wall_ms.saturating_add(end.ends_ms - old.clock_ms) };
+    let binding = Binding { id, deadline, ttl_ms: ttl_ms(end.ends_ms, now_ms) };
+    keys.iter().try_for_each(|key| binding.write(rows, group, state, key))
+}
+
+/// A deadline for a key, with the ID of an existing lease.
+#[derive(Clone, Copy)]
+struct Binding {
+    id: LeaseId,
+    deadline: Deadline,
+    ttl_ms: u64,
+}
+
+impl Binding {
+    fn write(
+        self,
+        rows: &mut dyn WriteRows,
+        group: GroupId,
+        state: &mut GroupState,
+        key: &[u8],
+    ) -> Result<(), StoreError> {
+        let (Binding { id, deadline, ttl_ms }, old) = (self, record(rows, group, key)?);
+        let mut writer = Writer::new(rows, group, state)?;
+        writer.set_record(key, old, KeyRecord { deadline: Some(deadline), ..old })?;
+        writer.put(
+            &expiry_key(deadline.clock_ms, key),
+            IndexValue { ttl_ms: Some(ttl_ms), id: Some(id) }.encode(),
+        )?;
+        writer.put(&bound_key(id, key), Vec::new())?;
+        writer.finish()
+    }
+}
+
+/// The puts of one entry that name leases of deadlines. All leases are looked up before the entry's first write.
+#[derive(Default)]
+pub(crate) struct DeadlinePuts {
+    /// The leases that get further keys, each with the number of these keys.
+    leases: BTreeMap<LeaseId, (DeadlineLease, u64)>,
+    /// The new deadline for a key and its lease; `None` if the key has that lease already.
+    puts: BTreeMap<(Vec<u8>, LeaseId), Option<Binding>>,
+}
+
+impl DeadlinePuts {
+    /// Notes a put with a lease, and returns whether the lease is that of a deadline.
+    pub fn add(
+        &mut self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+        key: &[u8],
+        id: LeaseId,
+    ) -> Result<bool, StoreError> {
+        if !may_be_deadline(id) || lease::record(rows, group, id)?.is_some() {
+            return Ok(false);
+        }
+        if let Some(own) = record(rows, group, key)?.deadline
+            && lease_of_deadline(rows, group, key, own.clock_ms)? == Some(id)
+        {
+            self.puts.insert((key.to_vec(), id), None);
+            return Ok(true);
+        }
+        if !self.leases.contains_key(&id) {
+            self.leases.extend(DeadlineLease::find(rows, group, id)?.map(|lease| (id, (lease, 0))));
+        }
+        let Some((lease, added)) = self.leases.get_mut(&id) else { return Ok(false) };
+        // The leader's scan for due keys may be just before the lease's last key, and must not miss the new key.
+        let is_before = lease.keys.last().is_some_and(|last| key < last.as_slice());
+        let deadline =
+            Deadline { clock_ms: lease.deadline.clock_ms.saturating_add(is_before.into()), ..lease.deadline };
+        let binding = Binding { id, deadline, ttl_ms: lease.ttl_ms };
+        *added += u64::from(self.puts.insert((key.to_vec(), id), Some(binding)).is_none());
+        Ok(true)
+    }
+
+    /// The refusal of the puts, if a lease would get too many keys.
+    pub fn refuse(&self, revision: u64) -> Option<LeaseOutcome> {
+        let full =
+            self.leases.iter().find(|(_, (lease, added))| lease.keys.len() as u64 + added > LEASE_KEYS_MAX);
+        full.map(|(id, _)| LeaseOutcome::Full { revision, id: Some(*id) })
+    }
+
+    /// Gives a key the deadline of a noted put, after the entry has written the key.
+    pub fn write(
+        &self,
+        rows: &mut dyn WriteRows,
+        group: GroupId,
+        state: &mut GroupState,
+        (key, id): (&[u8], LeaseId),
+        keeps_collection: bool,
+    ) -> Result<(), StoreError> {
+        let binding = self.puts[&(key.to_vec(), id)];
+        let deadline =
+            binding.is_none() && !types::has_bug!(types::Planted::PutBackLosesDeadline.is_planted());
+        super::keep_record(
+            rows,
+            group,
+            state,
+            key,
+            super::KeptParts { collection: keeps_collection, deadline },
+        )?;
+        binding.map_or(Ok(()), |binding| binding.write(rows, group, state, key))
+    }
+}

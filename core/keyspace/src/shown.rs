@@ -1,0 +1,161 @@
+//! Rows as clients see them: a head with a journal is its whole value, and a deadline is a lease.
+//!
+//! Each function takes the [`Record`] that stores the row, which is the key's own row or a version in the history.
+
+use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
+use types::{GroupId, LeaseId, limits::RESERVED_KEY_PREFIX};
+
+use crate::history::{self, Record, RecordTrace};
+use crate::program::{self, Journal};
+
+/// The journal that a stored value stands for.
+fn journal_in(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    value: &[u8],
+    record: Record<'_>,
+) -> Result<Option<Journal>, StoreError> {
+    let Some(journal) = Journal::in_head(value) else { return Ok(None) };
+    Ok(RecordTrace::of_stored(rows, group, record)?.has_pages().then_some(journal))
+}
+
+/// The journal of a stored row.
+pub(crate) fn journal(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    record: Record<'_>,
+) -> Result<Option<Journal>, StoreError> {
+    if !RecordTrace::of_stored(rows, group, record)?.has_pages() {
+        return Ok(None);
+    }
+    Ok(rows.get_written(group, record.0, record.1)?.and_then(|row| Journal::in_head(&row.value)))
+}
+
+/// The whole value for a stored value.
+pub(crate) fn value(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    value: Vec<u8>,
+    record: Record<'_>,
+) -> Result<Vec<u8>, StoreError> {
+    journal_in(rows, group, &value, record)?.map_or(Ok(value), |journal| journal.value(rows, group))
+}
+
+/// A key's newest row with its whole value. A deadline does not become a lease.
+///
+/// # Errors
+/// If the store cannot be read, or the journal is invalid.
+pub fn with_whole_value(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &[u8],
+    row: Row,
+) -> Result<Row, StoreError> {
+    Ok(Row { value: value(rows, group, row.value, (key, row.mod_revision))?, ..row })
+}
+
+/// Metadata with the length of the whole value. The hash stays that of the stored value.
+pub(crate) fn with_length(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    meta: RowMeta,
+    record: Record<'_>,
+) -> Result<RowMeta, StoreError> {
+    if meta.value_bytes != Journal::HEAD_BYTES as u64 {
+        return Ok(meta);
+    }
+    Ok(journal(rows, group, record)?
+        .map_or(meta, |Journal { value_bytes, .. }| RowMeta { value_bytes, ..meta }))
+}
+
+/// The lease that a row is bound to, or else the lease of its deadline.
+pub(crate) fn lease(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    bound: Option<LeaseId>,
+    record: Record<'_>,
+) -> Result<Option<LeaseId>, StoreError> {
+    if bound.is_some() {
+        return Ok(bound);
+    }
+    RecordTrace::of_stored(rows, group, record)?.lease(rows, group, &history::key_of(record))
+}
+
+/// Metadata with the length of the whole value, and with the lease of a deadline.
+pub(crate) fn meta(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    meta: RowMeta,
+    record: Record<'_>,
+) -> Result<RowMeta, StoreError> {
+    with_length(rows, group, RowMeta { lease: lease(rows, group, meta.lease, record)?, ..meta }, record)
+}
+
+/// The newest rows of clients' keys.
+#[derive(Clone, Copy)]
+pub(crate) struct ShownRows<'a>(pub &'a dyn ReadRows);
+
+impl ShownRows<'_> {
+    fn show(self, group: GroupId, key: &[u8], row: Row) -> Result<Row, StoreError> {
+        let lease = lease(self.0, group, row.lease, (key, row.mod_revision))?;
+        with_whole_value(self.0, group, key, Row { lease, ..row })
+    }
+
+    /// Whether the rows of a range may differ from the stored rows. Other ranges need no lookup for each key.
+    pub fn differ(self, group: GroupId, start: &[u8], end: Option<&[u8]>) -> Result<bool, StoreError> {
+        program::has_records(self.0, group, start, end.unwrap_or(&RESERVED_KEY_PREFIX))
+    }
+}
+
+impl ReadRows for ShownRows<'_> {
+    fn state(&self, group: GroupId) -> GroupState {
+        self.0.state(group)
+    }
+
+    fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError> {
+        self.0
+            .meta(group, key)?
+            .map(|found| meta(self.0, group, found, (key, found.mod_revision)))
+            .transpose()
+    }
+
+    fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {
+        self.0.get(group, key)?.map(|row| self.show(group, key, row)).transpose()
+    }
+
+    fn scan(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], Row) -> bool,
+    ) -> Result<(), StoreError> {
+        if !self.differ(group, start, end)? {
+            return self.0.scan(group, start, end, visit);
+        }
+        let mut result = Ok(true);
+        self.0.scan(group, start, end, &mut |key, row| {
+            result = self.show(group, key, row).map(|row| visit(key, row));
+            result == Ok(true)
+        })?;
+        result.map(drop)
+    }
+
+    fn scan_meta(
+        &self,
+        group: GroupId,
+        start: &[u8],
+        end: Option<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], RowMeta) -> bool,
+    ) -> Result<(), StoreError> {
+        if !self.differ(group, start, end)? {
+            return self.0.scan_meta(group, start, end, visit);
+        }
+        let mut result = Ok(true);
+        self.0.scan_meta(group, start, end, &mut |key, found| {
+            result = meta(self.0, group, found, (key, found.mod_revision)).map(|meta| visit(key, meta));
+            result == Ok(true)
+        })?;
+        result.map(drop)
+    }
+}
