@@ -154,12 +154,14 @@ step_redis() {
 step libraries "Celery, RQ, arq, Sidekiq, BullMQ, redis-py's lock and limits" quorate npm sidekiq
 step_libraries() {
     process redis_clients/libraries/libraries
+    process redis_clients/libraries/disk_growth
 }
 
 step queues "blocked Redis clients, runaway scripts and expiry, also during failovers and other faults" \
     quorate faketime mount
 step_queues() {
     process redis_clients/queues
+    process redis_clients/other_apis
     "$quorate" chaos run redis --minutes 0.5 --report target/chaos-redis.html
 }
 

@@ -57,8 +57,6 @@ class Servers:
     # Returns the ports of the Redis API, with the leader's port first.
     ports: Callable[[], list[int]]
     pids: list[int]
-    # Gives pages to large collections from now on, if the system has that setting.
-    enable_pages: Callable[[], object] = lambda: None
 
 
 @dataclass(frozen=True)
@@ -90,7 +88,7 @@ def running(system: str, options: argparse.Namespace, folder: str) -> Iterator[S
             return [cluster.base + REDIS_PORT_OFFSET + (leader + step) % cluster.nodes for step in range(cluster.nodes)]
 
         pids = list(cluster.start().pids.values())
-        yield Servers(ports, pids, partial(cluster.cli, "keyspace", "alter", "default", "--collections", "paged"))
+        yield Servers(ports, pids)
 
 
 def checked(reply: object) -> object:
@@ -130,17 +128,16 @@ def names(size: int) -> list[str]:
     return names
 
 
-def collection(command: str, size: int, servers: Servers, seconds: float, *, is_paged: bool = True) -> Result:
+def collection(command: str, size: int, servers: Servers, seconds: float) -> Result:
     """Fills a key, and then pushes to it, or gives random members new values."""
-    member = {"LPUSH": VALUE, "HSET": "{name} {number}", "ZADD": "{number} {name}"}[command].format
-    key = f"{command}:{size}:{is_paged}"
-    if is_paged:
-        servers.enable_pages()
+    fill = "ZADD" if command == "ZINCRBY" else command
+    member = {"LPUSH": VALUE, "HSET": "{name} {number}", "ZADD": "{number} {name}"}[fill].format
+    key = f"{command}:{size}"
     with closing(Connection(servers.ports()[0])) as connection:
         for first in range(0, size, FILL_BATCH):
             batch = enumerate(names(size)[first : first + FILL_BATCH], first)
             members = " ".join(member(name=name, number=f"{number:012}") for number, name in batch)
-            checked(connection.one(command, key, *members.split()))
+            checked(connection.one(fill, key, *members.split()))
     return repeat(f"{command} {key} " + member(name=f"member:{RANDOM}", number=RANDOM), size, servers, seconds)
 
 
@@ -195,8 +192,9 @@ def workloads(system: str, members: int) -> dict[str, Workload]:
     }
     if system != OLD:
         rows |= {f"one list, {CLIENTS} blocked workers": blocked_workers, "BullMQ": bullmq}
-    rows["`HSET`, 10,000 members, whole"] = partial(collection, "HSET", 10_000, is_paged=False)
+    rows["`HSET`, 10,000 fields"] = partial(collection, "HSET", 10_000)
     if system != OLD:
+        rows["`ZINCRBY`, 50,000 members"] = partial(collection, "ZINCRBY", 50_000)
         commands = ("LPUSH", "HSET", "ZADD")
         for command, size in [("HSET", 10_000), *((command, size) for size in (100, members) for command in commands)]:
             rows[f"`{command}`, {size:,} members"] = partial(collection, command, size)

@@ -90,6 +90,13 @@ class RedisKeys:
 
     def after_finalization(self, node: int) -> None:
         self.step(node)
+
+        # An expiry of the earlier release is a lease, and a put with that lease keeps it.
+        def lease() -> str | None:
+            return self.servers.ask(node, "GET", key_path("counter-0"))[1].get("quorate-lease")
+
+        wait_until("the expiry is a lease", lease)
+        assert self.servers.ask(node, "PUT", f"{key_path('counter-0')}?lease={lease()}", str(self.steps))[0] == 200
         assert self.request_pages(node)["contract"]["collections"] == "paged"
         # A strong read makes each node apply the new contract.
         for reader in range(self.servers.nodes):

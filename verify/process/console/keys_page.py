@@ -137,6 +137,23 @@ def redis_types(tab: Tab, cluster: AccessCluster) -> None:
     tab.review("keys-redis")
 
 
+def expiries(tab: Tab, cluster: AccessCluster) -> None:
+    client = cluster.redis(cluster.root)
+    client.one("SET", "session", "ann", "EX", 3000)
+    tab.go("keys", key="session")
+    for value, keeps in ("bob", True), ("cay", False):
+        expect(tab.page.get_by_text(", with lease 7")).to_be_visible()
+        tab.page.get_by_role("button", name="Edit", exact=True).click()
+        form = tab.page.get_by_role("dialog")
+        form.get_by_role("textbox").fill(value)
+        form.get_by_label("Keep the expiry").set_checked(keeps)
+        form.get_by_role("button", name="Write").click()
+        expect(form).to_have_count(0)
+        expect(tab.page.get_by_text(value, exact=True).first).to_be_visible()
+        assert (client.one("GET", "session"), client.one("TTL", "session") > 0) == (value.encode(), keeps)
+    client.close()
+
+
 def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
         AccessCluster(options.binary, scratch, enforced=False) as cluster,
@@ -145,6 +162,7 @@ def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str
         browse(tab, cluster)
         change(tab, cluster)
         redis_types(tab, cluster)
+        expiries(tab, cluster)
         binary(tab, cluster)
         with tab.expecting(offline=True):
             cluster.kill(0)

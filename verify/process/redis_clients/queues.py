@@ -185,22 +185,13 @@ def shards(nodes: Nodes) -> str:
     return "a pipeline spans shards, and a command does not"
 
 
-def advice(nodes: Nodes) -> str:
-    def is_advised() -> bool:
-        return "alter default --collections paged" in str(nodes.admin("GET", "/v1/cluster")["warnings"])
-
+def heads(nodes: Nodes) -> str:
     client = nodes.redis(None)
-    equal(client.one("HSET", "large", "text", "x" * 2**20), 1)
-    assert not is_advised()
-    equal([client.one("HINCRBY", "large", "count", 1) for _ in range(70)][-1], 70)
-    wait_until("the advice", is_advised)
-    nodes.admin("PATCH", "/v1/keyspaces/default", {"collections": "paged"})
-    wait_until("the end of the advice", lambda: not is_advised())
-    equal(client.all(["HINCRBY", "large", "count", 1], ["RPUSH", "jobs", "a"]), [71, 1])
+    equal(client.all(["HSET", "large", "a", "x" * 2**20, "b", "x" * 2**20], ["RPUSH", "jobs", "a"]), [2, 1])
     nodes.admin("PUT", key_path("copy"), nodes.http(None, "GET", key_path("large")).body)
     equal(client.one("SCAN", 0, "TYPE", "hash"), [b"0", [b"large"]])
     equal(client.all(["FLUSHDB"], ["HLEN", "large"], ["LLEN", "jobs"]), ["OK", 0, 0])
-    return "the status recommends pages until the contract has them, and a copy of a head is a string"
+    return "a copy of a head is a string"
 
 
 def beyond_limits(nodes: Nodes) -> str:
@@ -218,8 +209,8 @@ def beyond_limits(nodes: Nodes) -> str:
     equal(client.all(["PEXPIRETIME", "runs"], ["TTL", "other"], ["TTL", "union"]), [ends_ms, -1, -1])
     assert 500 < client.one("TTL", "copy") <= 600
     equal(client.all(["MULTI"], ["INCR", "due"], union, ["EXEC"])[-1], [1, 20_000])
-    # Only a program can read pages, which no program of release 0.2.0 meets.
-    equal(client.one("EVAL", "return redis.call('SADD', 'set', 'more')", 0), 1)
+    # Only a program can read a set beyond the size of a value, which no program of release 0.2.0 meets.
+    equal(client.one("SADD", "set", "x" * 2**20, "y" * 2**20), 2)
     fails(client.one(*union), "the work exceeds the limit")
 
     # Behind this much input, the node would not notice the end of the connection.
@@ -248,5 +239,5 @@ def on_nodes(check: Callable[[Nodes], str]) -> harness.Part:
 
 
 if __name__ == "__main__":
-    checks = [order, endings, failover, runaways, script_cache, shards, advice, beyond_limits]
+    checks = [order, endings, failover, runaways, script_cache, shards, heads, beyond_limits]
     harness.main_of_parts("queues", __doc__, {check.__name__.replace("_", "-"): on_nodes(check) for check in checks})

@@ -249,6 +249,8 @@ families! {
         /// On every replica, each page belongs to one key whose value is a head, or to a dropped collection. The expiry
         /// index and the totals agree with the records (`pages.rs`). A renamed or copied collection keeps its members.
         pages_are_owned,
+        /// The other APIs read a large hash as its client wrote it, also at earlier revisions and after its deletion.
+        journals_give_values,
     }
     consensus {
         /// Each term has at most one leader (Raft paper, figure 3).

@@ -35,3 +35,11 @@ fn bugs_of_expiry_and_pages_are_caught() {
         (Planted::PutKeepsPages, "pages_are_owned"),
     ]);
 }
+
+#[test]
+fn wrong_views_of_the_other_apis_are_caught() {
+    are_caught(&[
+        (Planted::PastReadsLaterEdits, "journals_give_values"),
+        (Planted::PutBackLosesDeadline, "expiry_is_timely"),
+    ]);
+}

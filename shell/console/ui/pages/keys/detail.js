@@ -3,7 +3,7 @@
 import { Problem } from '../../lib/api.js';
 import { h } from '../../lib/dom.js';
 import { receiptView } from '../../lib/explain.js';
-import { count, plural, time } from '../../lib/format.js';
+import { count, duration, plural, time } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { button, card, empty, facts, live, notice, pager, stat, table } from '../../lib/ui.js';
 import { printable, toBase64, toBytes, valueView } from '../../lib/value.js';
@@ -15,7 +15,7 @@ import { deleteKey, writeKey } from './write.js';
 /**
  * The state of a key that the user has seen.
  * @typedef {{mod_revision: string, version: string, create_revision: string, bytes?: Uint8Array,
- *   context?: string, isHead?: boolean}} Current
+ *   context?: string, isHead?: boolean, lease?: string}} Current
  */
 
 const PAGE_ROWS = 25;
@@ -89,9 +89,24 @@ async function readPlain(store, key, pages) {
     (name) => headers.get(`quorate-${name}`) ?? '0',
   );
   const collection = collectionView(bytes, pages, PAGE_ROWS);
+  const lease = headers.get('quorate-lease') ?? undefined;
   /** @type {Current} */
-  const current = { mod_revision, create_revision, version, bytes, isHead: collection?.isHead };
-  return { current, content: [collection?.content, valueView(bytes)], receipt };
+  const current = { mod_revision, create_revision, version, bytes, isHead: collection?.isHead, lease };
+  const expiry = lease && (await expiryView(store, lease));
+  return { current, content: [collection?.content, valueView(bytes), expiry], receipt };
+}
+
+/** The lease of a key, which may stand for a Redis expiry. @param {Store} store @param {string} lease */
+async function expiryView(store, lease) {
+  const when = await store.send('GET', `${store.url}/leases/${lease}`, { query: { limit: 1 } }).then(
+    ({ data }) => `in ${duration(data.remaining_ms)}, `,
+    (error) => {
+      // The lease has ended, no leader knows its time, or the user may not read leases.
+      if (error instanceof Problem) return '';
+      throw error;
+    },
+  );
+  return facts([['Expires', `${when}with lease ${lease}`]]);
 }
 
 /** Sets are read in pages. @param {Store} store @param {Uint8Array} key @param {ReturnType<typeof pager>} pages */

@@ -162,18 +162,20 @@ export function writeKey(store, start, current) {
   name.write(start);
   const editor = store.isTyped ? typedEditor(store.kind, current?.context) : plainEditor(current?.bytes ?? toBytes(''));
   const condition = conditionInput(store, current);
+  const keeps = h('input', { type: 'checkbox', checked: true });
+  const expiry = () => ({ lease: keeps.checked ? current?.lease : undefined });
   const commandOf = () => {
     const { verb, words, flags } = editor.read();
-    return store.command(verb, name.read(), words, { ...flags, ...condition.flags() });
+    return store.command(verb, name.read(), words, { ...flags, ...condition.flags(), ...expiry() });
   };
-  const lease = current && store.hasHistory && h('p.muted.small', 'If the key has a lease, the write detaches it.');
+  const lease = current?.lease && h('label.check', keeps, 'Keep the expiry');
   return dialog({
     title: current ? `Edit ${printable(start, 60)}` : 'New key',
     action: 'Write',
     body: withCommand([!current && [name.element, name.option], editor.element, condition.element, lease], commandOf),
     run: async () => {
       const key = name.read();
-      const options = { ...editor.read().content, headers: condition.headers() };
+      const options = { ...editor.read().content, headers: condition.headers(), query: expiry() };
       const url = store.urlOf(store.isTyped ? 'values' : 'keys', key);
       return written('Wrote', key, await store.send(store.isTyped ? 'POST' : 'PUT', url, options), commandOf());
     },

@@ -69,6 +69,12 @@ impl Expiry {
         );
     }
 
+    /// Records an acknowledged keep-alive of a key's lease. A delayed copy of the request may renew the lease again.
+    pub fn on_renewal(&mut self, sent_us: u64, key: &str, left_ms: u64) {
+        self.on_write(sent_us, key, left_ms);
+        self.lives.entry(key.into()).and_modify(|life| life.longest_us = u64::MAX);
+    }
+
     /// Stops following a key.
     pub fn forget(&mut self, key: &str) {
         self.lives.remove(key);

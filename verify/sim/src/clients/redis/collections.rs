@@ -48,7 +48,7 @@ async fn keeps_members(client: &Client, key: &str, other: &str) -> Result<bool, 
 }
 
 /// Tries to replace or remove a key. The rows of the replicas show whether its pages stay behind.
-async fn discard(client: &Client, key: &str) {
+pub(super) async fn discard(client: &Client, key: &str) {
     let request = match client.below(6) {
         0..2 => put(key, &client.value()),
         2 => delete(key),

@@ -1,8 +1,10 @@
-//! Keys with a time to live. Each key is written once, and some keys are read on all nodes around their deadlines.
+//! Keys with a time to live. Each key gets one deadline, and some keys are read on all nodes around their deadlines.
 
 use std::ops::Range;
 
 use check::Resp;
+use keyspace::{Command, Expect, LeaseAnswer, LeaseQuery, Query, QueryAnswer};
+use node::{Op, ReplyBody};
 
 use super::client::{Client, op, program, put};
 use crate::world::plan::MS;
@@ -25,6 +27,9 @@ pub(super) async fn run(client: Client, ttls_ms: Range<u64>) {
         }
         if ttl_ms > AWAITED_MS_MAX {
             client.think().await;
+            if client.chance(300) {
+                use_lease(&client, &key).await;
+            }
             continue;
         }
         client.pause(due_us.saturating_sub(client.now_us() + client.below(30 * MS))).await;
@@ -43,6 +48,31 @@ pub(super) async fn run(client: Client, ttls_ms: Range<u64>) {
             }
             client.pause(client.below(20 * MS)).await;
         }
+    }
+}
+
+/// Reads a key through another API, and then either puts it back with its lease, or keeps that lease alive.
+async fn use_lease(client: &Client, key: &str) {
+    let found = client.response(client.send(Op::Query(Query::Get { key: key.into() }))).await;
+    let Ok(ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. })) = found else { return };
+    let Some(id) = row.lease else { return };
+    if client.chance(500) {
+        let put = Command::Put {
+            key: key.into(),
+            value: client.value().into(),
+            expect: Expect::Anything,
+            lease: Some(id),
+        };
+        return drop(client.response(client.send(Op::Command(put))).await);
+    }
+    client.checks().expiry.forget(key);
+    let sent_us = client.now_us();
+    let renewed = client.response(client.send(Op::Query(Query::Lease(LeaseQuery::KeepAlive { id })))).await;
+    if let Ok(ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease {
+        remaining_ms: Some(left_ms), ..
+    }))) = renewed
+    {
+        client.checks().expiry.on_renewal(sent_us, key, left_ms);
     }
 }
 

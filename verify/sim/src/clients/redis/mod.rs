@@ -6,6 +6,7 @@ mod client;
 mod collections;
 mod counter;
 mod expiring;
+mod journals;
 mod queues;
 mod registers;
 
@@ -63,6 +64,7 @@ impl RedisClients {
             Procedure::new(writer(client())),
             Procedure::new(writer(client())),
             Procedure::new(collections::run(client())),
+            Procedure::new(journals::run(client())),
             Procedure::new(expiring::run(client(), 1..700)),
             Procedure::new(expiring::run(client(), 700..6_000)),
             Procedure::new(queues::producer(client())),
