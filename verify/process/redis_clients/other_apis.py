@@ -4,7 +4,6 @@
 usage: other_apis.py BINARY [--only PART...]
 """
 
-import base64
 import json
 import struct
 import subprocess
@@ -17,11 +16,8 @@ from queues import Nodes, equal, on_nodes  # Extends the search path for the oth
 # isort: split
 import harness
 from cluster import wait_until
+from fixture import b64
 from servers import key_path
-
-
-def encoded(data: bytes) -> str:
-    return base64.b64encode(data).decode()
 
 
 def etcd(nodes: Nodes, path: str, **body: object) -> Any:
@@ -35,7 +31,7 @@ def quorate(nodes: Nodes, *arguments: str) -> None:
 
 
 def values(nodes: Nodes) -> str:
-    client, key, fields = nodes.redis(None), encoded(b"hash"), {}
+    client, key, fields = nodes.redis(None), b64(b"hash"), {}
     create = json.dumps({"create_request": {"key": key, "prev_kv": True}}).encode()
     versions: dict[str, bytes] = {}
     with urllib.request.urlopen("http://{}:{}/v3/watch".format(*nodes.etcd_address(1)), create, 60) as watch:
@@ -48,9 +44,9 @@ def values(nodes: Nodes) -> str:
             parts = [part for pair in sorted(fields.items()) for part in pair]
             whole = b"\xffqredis\x01h" + b"".join(struct.pack("<I", len(part)) + part for part in parts)
             [event] = json.loads(watch.readline())["result"]["events"]
-            equal([event["kv"]["value"], event.get("prev_kv", {}).get("value", "")], [encoded(whole), encoded(before)])
+            equal([event["kv"]["value"], event.get("prev_kv", {}).get("value", "")], [b64(whole), b64(before)])
             versions[event["kv"]["mod_revision"]] = whole
-    assert etcd(nodes, "kv/txn", compare=[{"key": key, "target": "VALUE", "value": encoded(whole)}])["succeeded"]
+    assert etcd(nodes, "kv/txn", compare=[{"key": key, "target": "VALUE", "value": b64(whole)}])["succeeded"]
 
     backup = str(Path(nodes.folder, "backup"))
     quorate(nodes, "backup", backup)
@@ -60,14 +56,21 @@ def values(nodes: Nodes) -> str:
     quorate(nodes, "restore", backup, "--replace")
     equal(nodes.http(None, "GET", key_path("hash")).body, whole)
     equal(client.one("HGETALL", "hash"), parts)
-    return "watches, compares, past reads and a backup have the whole value of a hash with pages"
+
+    equal(client.all(["HSET", "hash", "later", 1], ["EXPIRE", "hash", 600]), [1, 1])
+    before_loss = nodes.http(None, "GET", key_path("hash"))
+    equal(client.all(["HDEL", "hash", "later"], ["PERSIST", "hash"]), [1, 1])
+    quorate(nodes, "rewind", "--prefix=hash", "--to-revision", before_loss.headers["quorate-mod-revision"], "--yes")
+    equal(nodes.http(None, "GET", key_path("hash")).body, before_loss.body)
+    assert client.one("HGET", "hash", "later") == b"1" and client.one("TTL", "hash") > 500
+    return "watches, compares, past reads, a rewind and a backup have the whole value of a hash with pages"
 
 
 def expiries(nodes: Nodes) -> str:
-    client, key = nodes.redis(None), encoded(b"session")
+    client, key = nodes.redis(None), b64(b"session")
     equal(client.one("SET", "session", "ann", "EX", 600), "OK")
     ends_ms, lease = client.one("PEXPIRETIME", "session"), etcd(nodes, "kv/range", key=key)["kvs"][0]["lease"]
-    etcd(nodes, "kv/put", key=key, value=encoded(b"bob"), lease=lease)
+    etcd(nodes, "kv/put", key=key, value=b64(b"bob"), lease=lease)
     equal(client.all(["GET", "session"], ["PEXPIRETIME", "session"]), [b"bob", ends_ms])
     shown = etcd(nodes, "lease/timetolive", ID=lease, keys=True)
     equal([shown["keys"], shown["grantedTTL"], 500 < int(shown["TTL"]) <= 600], [[key], "600", True])

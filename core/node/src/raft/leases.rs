@@ -276,11 +276,17 @@ impl Leases {
 
     /// Whether ends of leases wait for an entry.
     pub(super) fn has_unlogged(&self) -> bool {
-        !self.renewed.is_empty() || !self.without_end.is_empty() || !self.renewed_deadlines.is_empty()
+        !self.renewed.is_empty() || !self.without_end.is_empty() || self.renews_deadlines()
+    }
+
+    /// Whether renewals of deadlines wait for an entry.
+    pub(super) fn renews_deadlines(&self) -> bool {
+        !self.renewed_deadlines.is_empty()
     }
 
     /// The ends for the next entry, whose stamp is `clock_ms`. Renewals come first, since clients wait for them.
-    pub(super) fn ends_to_log(&self, now_ms: u64, clock_ms: u64) -> Vec<LeaseEnd> {
+    /// Deadlines stay as they are while a long program holds writes, since its entry repeats those of its keys.
+    pub(super) fn ends_to_log(&self, now_ms: u64, clock_ms: u64, holds_writes: bool) -> Vec<LeaseEnd> {
         let renewed =
             self.renewed.iter().map(|id| (id, self.timed[id].ttl_ms.saturating_add(RENEWAL_SLACK_MS)));
         let others = self.without_end.iter().map(|id| (id, self.timed[id].ends_ms.saturating_sub(now_ms)));
@@ -289,10 +295,8 @@ impl Leases {
             granted: self.timed[id].granted,
             ends_ms: clock_ms.saturating_add(left_ms),
         };
-        let deadlines = self.renewed_deadlines.iter().map(|(id, left_ms)| LeaseEnd {
-            id: id.0,
-            granted: 0,
-            ends_ms: clock_ms.saturating_add(*left_ms),
+        let deadlines = self.renewed_deadlines.iter().filter(|_| !holds_writes).map(|(id, left_ms)| {
+            LeaseEnd { id: id.0, granted: 0, ends_ms: clock_ms.saturating_add(*left_ms) }
         });
         renewed.map(end).chain(deadlines).chain(others.map(end)).take(LOGGED_ENDS_MAX).collect()
     }

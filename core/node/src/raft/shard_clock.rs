@@ -158,7 +158,7 @@ impl Group {
         let stamped_ms = self.clock.stamp.map_or(0, |stamp| stamp.now_ms);
         let is_due = every_ms.is_some_and(|every_ms| outage.is_some() || now_ms >= stamped_ms + every_ms);
         let revision = self.revision_to_record(context, now_ms)?;
-        let leases = self.leases.ends_to_log(context.now.mono_ms, now_ms);
+        let leases = self.leases.ends_to_log(context.now.mono_ms, now_ms, self.programs.holds_writes());
         let is_needed = is_due || revision.is_some() || !leases.is_empty();
         let entry = ClockEntry { now_ms, outage, revision, leases };
         // If the proposal is rejected, a later turn tries again.
