@@ -106,6 +106,26 @@ tests:
           - exp_labels: { severity: critical, instance: a, keyspace: orders }
             exp_annotations: { summary: a will soon refuse provisional writes to keyspace orders }
 
+  - name: a silent node stalls a change sooner than a node that copies
+    interval: 1m
+    input_series:
+      - { series: 'quorate_node_change_waits{instance="a", peer="4", reason="unreachable"}', values: 1x61 }
+      - { series: 'quorate_node_change_waits{instance="a", peer="5", reason="copy"}', values: 1x61 }
+      - { series: 'quorate_node_change_waits{instance="a", peer="5", reason="unreachable"}', values: 0x61 }
+    alert_rule_test:
+      - { alertname: QuorateNodeChangeStalled, eval_time: 4m }
+      - { alertname: QuorateNodeChangeSlow, eval_time: 59m }
+      - alertname: QuorateNodeChangeStalled
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, peer: "4", reason: unreachable }
+            exp_annotations: { summary: "a change of the nodes waits for node 4: unreachable" }
+      - alertname: QuorateNodeChangeSlow
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { severity: warning, peer: "5", reason: copy }
+            exp_annotations: { summary: "a change of the nodes waits for node 5: copy" }
+
   - name: a limit shortens the life of idempotency keys
     interval: 1m
     input_series:

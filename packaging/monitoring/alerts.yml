@@ -60,6 +60,20 @@ groups:
           summary: >-
             {{ $labels.instance }} answers {{ $value | humanize }} changes a second with status {{ $labels.status }}
 
+      - alert: QuorateNodeChangeStalled
+        expr: max by (peer, reason) (quorate_node_change_waits{reason=~"unreachable|recovery"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "a change of the nodes waits for node {{ $labels.peer }}: {{ $labels.reason }}"
+
+      - alert: QuorateNodeChangeSlow
+        expr: max by (peer, reason) (quorate_node_change_waits{reason!~"unreachable|recovery"}) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "a change of the nodes waits for node {{ $labels.peer }}: {{ $labels.reason }}"
+
       - alert: QuorateLostWrites
         expr: max(quorate_lost_writes) > 0
         labels: { severity: warning }

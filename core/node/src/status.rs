@@ -16,6 +16,7 @@ use crate::{
         wall_clocks::ClockStatus,
     },
     raft::{compare::ComparisonResult, slow_log::LogStatus},
+    steering::waits::ChangeWait,
 };
 
 /// A node's view of the cluster.
@@ -57,6 +58,8 @@ pub struct NodeStatus {
     pub upgrade: UpgradeStatus,
     /// The last run of [`crate::Input::DecideAnew`] that has completed.
     pub decided_anew: u64,
+    /// The conditions that changes of the nodes wait for.
+    pub change_waits: Vec<ChangeWait>,
 }
 
 /// The time for which a keyspace remembers idempotency keys, over this node's replicas of its shards.

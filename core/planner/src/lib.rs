@@ -19,6 +19,7 @@ mod operation;
 mod outcome;
 mod reach;
 mod resize;
+mod shards;
 mod unled;
 mod words;
 
@@ -36,6 +37,7 @@ pub use outcome::{Outcome, Staleness};
 pub use reach::UNEVEN_NODES_MAX;
 use reach::{Leaders, Reachability};
 pub use resize::{Resize, ResizePlan};
+pub use shards::{assumed_shards, shard_risks, spare_nodes};
 
 /// Inputs of a plan.
 #[derive(Clone, Debug)]

@@ -7,10 +7,12 @@ use serde::Serialize;
 use types::{
     DiskId, ErrorCode, NodeId, Problem, Topology,
     members::is_majority,
-    topology::{ChangeFacts, Departure, NodeAddresses, NodeReport, TopologyChange},
+    topology::{
+        ChangeFacts, Departure, KeyspaceLoss, NodeAddresses, NodeReport, ShardReplicas, TopologyChange,
+    },
 };
 
-use crate::{FaultError, Faults, faults::pair, words::list};
+use crate::{FaultError, Faults, faults::pair, shards::describe_loss, words::list};
 
 /// A change of the nodes. Each added node replaces the removed node at its position. The other additions follow, and
 /// then the other removals.
@@ -36,8 +38,7 @@ pub struct ResizePlan {
 }
 
 impl Resize {
-    /// Predicts the change of these voters. `most_fixed_replicas` is the keyspace with the highest fixed number of
-    /// replicas, and that number.
+    /// Predicts the change of these voters. `shards` are the shards of all keyspaces.
     ///
     /// # Errors
     /// If a removed node is no voter, or an added node is one.
@@ -45,7 +46,7 @@ impl Resize {
         &self,
         voters: &BTreeSet<NodeId>,
         faults: &Faults,
-        most_fixed_replicas: Option<(String, u32)>,
+        shards: &[ShardReplicas],
     ) -> Result<ResizePlan, FaultError> {
         let known = || format!("the voters are {}", list(voters.iter()));
         if let Some(node) = self.remove.iter().find(|node| !voters.contains(node)) {
@@ -60,10 +61,14 @@ impl Resize {
         let reachable = self.reachable(voters, faults);
         let caught_up = NodeReport { groups: 1, groups_caught_up: 1, ..NodeReport::default() };
         let reports = reachable.iter().map(|node| (*node, caught_up)).collect();
-        let facts = ChangeFacts { reachable, reports, most_fixed_replicas, ..ChangeFacts::default() };
+        let facts = ChangeFacts { reachable, reports, shards: shards.to_vec(), ..ChangeFacts::default() };
         Ok(match self.voters_after(voters, faults, &facts) {
             Ok(after) => {
-                let says = self.describe(&after, &facts.reachable);
+                let mut says = self.describe(&after, &facts.reachable);
+                let lost = self.remove.iter().copied().filter(|node| faults.destroyed.contains(node));
+                let losses = KeyspaceLoss::of(shards, &Vec::from_iter(lost));
+                says.extend((!losses.is_empty()).then(|| "The change needs --accept-data-loss.".to_owned()));
+                says.extend(losses.iter().map(describe_loss));
                 ResizePlan { accepted: true, refusal: None, voters: after, says }
             }
             Err(refusal) => {
@@ -155,6 +160,8 @@ impl Resize {
 
 #[cfg(test)]
 mod tests {
+    use types::{Contract, contract::Replication};
+
     use super::*;
 
     fn nodes<T: FromIterator<NodeId>>(numbers: &[u64]) -> T {
@@ -162,7 +169,33 @@ mod tests {
     }
 
     fn plan(voters: &[u64], add: &[u64], remove: &[u64], faults: &Faults) -> ResizePlan {
-        Resize { add: nodes(add), remove: nodes(remove) }.plan(&nodes(voters), faults, None).unwrap()
+        Resize { add: nodes(add), remove: nodes(remove) }.plan(&nodes(voters), faults, &[]).unwrap()
+    }
+
+    /// A leaderless keyspace on some of five nodes.
+    fn carts(replicas: u32, faults: &Faults) -> Vec<ShardReplicas> {
+        let contract = Contract {
+            replication: Replication::Leaderless,
+            replicas: Some(replicas),
+            ..Contract::default()
+        };
+        crate::assumed_shards(&[("carts".to_owned(), contract)].into(), &nodes(&[0, 1, 2, 3, 4]), faults)
+    }
+
+    #[test]
+    fn two_lost_disks_of_five_are_judged_for_each_shard() {
+        let (five, faults) =
+            (nodes(&[0, 1, 2, 3, 4]), Faults { destroyed: nodes(&[1, 2]), ..Faults::default() });
+        let shrink = Resize { add: Vec::new(), remove: nodes(&[1, 2]) };
+        let says = shrink.plan(&five, &faults, &carts(3, &faults)).unwrap().says.join(" ");
+        assert!(says.contains("needs --accept-data-loss. Keyspace carts"), "{says}");
+        let mut moving = carts(5, &faults);
+        (moving[0].contract.replication, moving[0].fixed_replicas) = (Replication::Paxos, None);
+        assert_eq!(shrink.plan(&five, &faults, &moving).unwrap().says.len(), 1);
+        assert!(crate::shard_risks(&moving, &five, &faults).is_empty());
+        moving[0].outgoing = nodes(&[0, 1, 2]);
+        assert!(shrink.plan(&five, &faults, &moving).unwrap().says[1].contains("quorate recover"));
+        assert!(crate::shard_risks(&moving, &five, &faults)[1].contains("quorate recover"));
     }
 
     fn code(plan: &ResizePlan) -> Option<ErrorCode> {
@@ -202,8 +235,8 @@ mod tests {
         assert!(plan(&[0, 1, 2], &[], &[2], &none).says[1].contains("--below-three"));
         assert!(!plan(&seven, &[7], &[], &none).accepted && plan(&seven, &[7], &[0], &none).accepted);
         let shrink = Resize { add: Vec::new(), remove: nodes(&[3]) };
-        let fixed = shrink.plan(&nodes(&[0, 1, 2, 3]), &none, Some(("carts".to_owned(), 4))).unwrap();
+        let fixed = shrink.plan(&nodes(&[0, 1, 2, 3]), &none, &carts(4, &none)).unwrap();
         assert!(fixed.says[0].contains("\"carts\" has 4 replicas"), "{:?}", fixed.says);
-        assert!(shrink.plan(&nodes(&[0, 1, 2]), &none, None).is_err());
+        assert!(shrink.plan(&nodes(&[0, 1, 2]), &none, &[]).is_err());
     }
 }

@@ -64,6 +64,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(state.setup_warning());
     warnings.extend(state.access_warnings());
     warnings.extend(state.shards_warning());
+    warnings.extend(stalled_changes(&status));
     warnings.extend(status.idempotency.iter().filter_map(idempotency::short_window));
     let NodeStatus {
         node,
@@ -84,6 +85,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         lost_writes: _,
         upgrade: _,
         decided_anew: _,
+        change_waits: _,
     } = status;
     let Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = timing;
     let LogStatus { sync_us, hand_overs, last_hand_over_ms } = log;
@@ -146,6 +148,16 @@ pub(super) fn warnings(state: &Gateway, status: Option<&NodeStatus>) -> Vec<Stri
     warnings.extend(status.and_then(|status| wrong_clock(&status.clock)));
     warnings.extend(status.iter().flat_map(|status| &status.leaderless).filter_map(long_values));
     warnings
+}
+
+/// The stalls of changes of the nodes. Only the meta group's leader reports them, so that each is shown once.
+fn stalled_changes(status: &NodeStatus) -> impl Iterator<Item = String> {
+    let leads = status.groups.first().is_some_and(|meta| meta.leader == Some(status.node));
+    status
+        .change_waits
+        .iter()
+        .filter(move |wait| leads && wait.reason.is_stalled())
+        .map(|wait| wait.message.clone())
 }
 
 /// Warning that merging has made values of a leaderless shard longer than a client may write them.

@@ -38,7 +38,7 @@ pub struct LostItem {
     "kind",
     "A `write` is one write. A `bound` is a range of the log in which writes may have been lost, while the nodes \
      that acknowledged them are absent. `more` counts the writes that did not fit into the list. A `recovery` has \
-     the risks that a recovery from a lost majority stated for the keyspace.",
+     the risks that a recovery from a lost majority, or the removal of a lost disk, stated for the keyspace.",
 ))]
 pub enum Loss {
     /// One write.
@@ -94,7 +94,7 @@ pub enum Loss {
         /// Maximum number of writes that `more` stands for.
         writes: u64,
     },
-    /// The risks of a recovery from a lost majority.
+    /// The risks of a recovery from a lost majority, or from a lost disk.
     Recovery {
         /// Nodes that were lost.
         nodes: Vec<u64>,

@@ -48,6 +48,55 @@ fn complete() -> f64 {
     1.0
 }
 
+/// The nodes of the cluster, with the details that need the permission `monitor` or `operate`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct NodesInDetail {
+    /// The nodes.
+    #[serde(flatten)]
+    pub cluster: Nodes,
+    /// The conditions that the changes under way wait for; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<ChangeWait>,
+    /// The replicas of each shard; absent without the parameter `shards`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<ShardPlacement>,
+}
+
+/// One condition that a change of nodes waits for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct ChangeWait {
+    /// The awaited node.
+    pub node: u64,
+    /// The reason in one word, such as `unreachable`.
+    pub reason: String,
+    /// Whether the running nodes cannot end the wait.
+    pub stalled: bool,
+    /// A sentence with the affected keyspaces and the next step.
+    pub message: String,
+}
+
+/// The nodes on which a shard's writes and quorums depend.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct ShardPlacement {
+    /// Name of the keyspace.
+    pub keyspace: String,
+    /// Number of the shard's group.
+    pub group: u64,
+    /// The number of replicas; null if it follows the cluster's size.
+    pub fixed_replicas: Option<u32>,
+    /// The replicas that count for quorums. During a move, these are the replicas after the move.
+    pub current: Vec<u64>,
+    /// During a move, all replicas from before the move; otherwise empty.
+    pub outgoing: Vec<u64>,
+    /// Further nodes that may have accepted writes alone, and have not handed them over.
+    pub former: Vec<u64>,
+    /// Whether the move follows a recovery from a lost majority.
+    pub recovering: bool,
+}
+
 /// A member or an invited node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Node {

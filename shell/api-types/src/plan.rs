@@ -42,6 +42,18 @@ pub struct Prediction {
     pub not_planned: Vec<String>,
 }
 
+/// A prediction, with the exceptions for single shards.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct PredictionInDetail {
+    /// The prediction for shards that are on all voters.
+    #[serde(flatten)]
+    pub prediction: Prediction,
+    /// Sentences about shards that are on only some nodes, or still move; absent if the faults do not harm them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shard_risks: Vec<String>,
+}
+
 /// The predicted behaviour of one keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyspacePrediction {

@@ -8,10 +8,11 @@ use planner::{Answer, FaultError, Faults, NodePlan, Outcome, Plan, Resize, Resiz
 use quorate::api::status::Status;
 use serde_json::json;
 use survey::plan::{Cluster, Plans};
-use types::{Contract, ErrorCode, NodeId, contract::Replication};
+use types::{Contract, ErrorCode, NodeId, topology::ShardReplicas};
 
 use crate::{
     args,
+    client::Call,
     failure::{Exit, Failure},
     keyspaces,
     output::say,
@@ -26,7 +27,11 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     let mut faults = faults(&args).map_err(wrong)?;
     let mut cluster = cluster(&args, json).await?;
     cluster.add_silent(&mut faults);
+    if cluster.shards.is_empty() {
+        cluster.shards = assumed_shards(&args, &cluster, &faults);
+    }
     let resized = resize(&args, &mut cluster, &faults)?;
+    let all_faults = faults.clone();
     if resized.is_some() || !cluster.learners.is_empty() {
         faults = faults.among(&cluster.nodes);
     }
@@ -45,8 +50,10 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         cluster.leaders = cluster.contracts.keys().map(|name| (name.clone(), leader)).collect();
     }
     let Plans { planned: plans, not_planned } = cluster.plans(&faults).map_err(wrong)?;
+    let shard_risks = cluster.shard_risks(&all_faults);
     if let [name] = &not_planned[..]
         && plans.is_empty()
+        && shard_risks.is_empty()
     {
         return Err(Failure::usage(format!(
             "plans do not support keyspace {name:?} yet: it is leaderless, and has replicas on only some nodes or on_partition = reject"
@@ -60,6 +67,9 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         if let Some(resized) = &resized {
             all["change"] = json!(resized);
         }
+        if !shard_risks.is_empty() {
+            all["shard_risks"] = json!(shard_risks);
+        }
         say!("{all}");
         return Ok(());
     }
@@ -67,6 +77,7 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         say!("{}\n", resized.says.join("\n"));
     }
     say!("{}", heading(&cluster, &faults));
+    shard_risks.iter().for_each(|risk| say!("{risk}"));
     for (name, plan) in &plans {
         let contract = &cluster.contracts[name];
         let led =
@@ -94,6 +105,16 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The shards of described keyspaces, or of a cluster whose release does not list its shards.
+fn assumed_shards(args: &args::Plan, cluster: &Cluster, faults: &Faults) -> Vec<ShardReplicas> {
+    let mut shards = planner::assumed_shards(&cluster.contracts, &cluster.nodes, faults);
+    // A running cluster shows `replicas = all` as the number of its voters.
+    for shard in shards.iter_mut().filter(|_| args.contracts.is_none()) {
+        shard.fixed_replicas.take_if(|replicas| *replicas as usize == cluster.nodes.len());
+    }
+    shards
+}
+
 /// Predicts the change that `--add` and `--remove` describe, and applies it to the cluster if it would be accepted.
 fn resize(args: &args::Plan, cluster: &mut Cluster, faults: &Faults) -> Result<Option<ResizePlan>, Failure> {
     let distinct =
@@ -105,18 +126,17 @@ fn resize(args: &args::Plan, cluster: &mut Cluster, faults: &Faults) -> Result<O
     if resize == Resize::default() {
         return Ok(None);
     }
-    // A running cluster shows `replicas = all` as the number of its voters.
-    let (size, is_resolved) = (cluster.nodes.len() as u32, args.contracts.is_none());
-    for contract in cluster.contracts.values_mut() {
-        if contract.replicas == Some(size) && (is_resolved || contract.replication != Replication::Leaderless)
-        {
-            contract.replicas = None;
-        }
+    let size = cluster.nodes.len() as u32;
+    for (name, contract) in &mut cluster.contracts {
+        let is_fixed =
+            cluster.shards.iter().any(|shard| shard.keyspace == *name && shard.fixed_replicas.is_some());
+        contract.replicas.take_if(|replicas| *replicas == size && !is_fixed);
     }
-    let fixed =
-        cluster.contracts.iter().filter_map(|(name, contract)| Some((name.clone(), contract.replicas?)));
-    let plan =
-        resize.plan(&cluster.nodes, faults, fixed.max_by_key(|(_, replicas)| *replicas)).map_err(wrong)?;
+    let plan = resize.plan(&cluster.nodes, faults, &cluster.shards).map_err(wrong)?;
+    if plan.accepted {
+        let voters: Vec<NodeId> = plan.voters.iter().copied().collect();
+        cluster.shards = cluster.shards.iter().map(|shard| shard.moved_to(&voters)).collect();
+    }
     cluster.nodes.clone_from(&plan.voters);
     cluster.leaders.retain(|_, leader| plan.voters.contains(leader));
     cluster.silent.retain(|node| plan.voters.contains(node));
@@ -163,7 +183,11 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
         })?,
         false => BTreeMap::new(),
     };
-    Ok(Cluster::running(&statuses, contracts))
+    let mut cluster = Cluster::running(&statuses, contracts);
+    if !cluster.contracts.is_empty() {
+        cluster.set_shards(&connection.client()?.nodes_in_detail(true).send().await?.into_result());
+    }
+    Ok(cluster)
 }
 
 fn wrong(error: FaultError) -> Failure {

@@ -12,7 +12,7 @@ use crate::{
         keyspaces::Keyspaces,
         ledger::Ledger,
         lost_writes::{LostAcknowledged, LostWrites},
-        nodes::{NewNode, NodeChange, NodeUpdate, Nodes, Promotion, Removal, Replacement},
+        nodes::{NewNode, NodeChange, NodeUpdate, Nodes, NodesInDetail, Promotion, Removal, Replacement},
         plan::{PlanRequest, Prediction},
         status::{Defragmented, Status},
         upgrade::{UpgradeChanged, UpgradeStatus},
@@ -52,6 +52,12 @@ impl Client {
     /// [`Read::Strong`](crate::Read::Strong) to see all earlier changes, for example to wait for the end of a change.
     pub fn nodes(&self) -> ReadCall<Nodes> {
         self.query("/v1/nodes")
+    }
+
+    /// Reads the [nodes](Client::nodes) with the waits of their changes, and optionally the replicas of each shard.
+    pub fn nodes_in_detail(&self, with_shards: bool) -> ReadCall<NodesInDetail> {
+        let call = self.query("/v1/nodes");
+        if with_shards { call.parameter("shards", "true") } else { call }
     }
 
     /// Invites a node. The result has the token with which the node joins.

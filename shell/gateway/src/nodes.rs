@@ -160,7 +160,7 @@ impl NodeHandle {
     }
 
     /// Lets a member that has lost its disk take part with the empty disk on which it runs.
-    pub async fn replace_disk(&self, member: NodeId) -> Result<KnownStart, Problem> {
+    pub async fn replace_disk(&self, member: NodeId, accepts_data_loss: bool) -> Result<KnownStart, Problem> {
         let members = &self.running().members;
         let need = Need::Cluster(Action::Operate);
         if !self.cluster_version().has(Feature::NodeChanges) {
@@ -171,8 +171,8 @@ impl NodeHandle {
         self.pass().check_own("change nodes", need).await?;
         let start = members.empty_disk_of(member)?;
         let new_disk = Some(start.disk);
-        self.change_nodes(TopologyChange::ReplaceDisk { node: member, new_disk }, false, CHANGE_TIMEOUT)
-            .await?;
+        let change = TopologyChange::ReplaceDisk { node: member, new_disk, accepts_data_loss };
+        self.change_nodes(change, false, CHANGE_TIMEOUT).await?;
         let mut topologies = self.topology().clone();
         let bound = topologies
             .wait_for(|topology| topology.nodes.get(&member).is_some_and(|record| record.disk == new_disk));

@@ -3,6 +3,7 @@
 //! The host has the metrics of the node. The gateway and each API register their own.
 
 mod admission;
+mod changes;
 mod groups;
 mod idempotency;
 mod lanes;
@@ -56,6 +57,7 @@ pub struct Metrics {
     pub leaders: LeaderChanges,
     /// Rejected requests.
     pub admission: AdmissionMetrics,
+    changes: changes::ChangeMetrics,
     pub(crate) groups: GroupMetrics,
     pub(crate) lanes: LaneMetrics,
     pub(crate) round_seconds: Counter<f64, AtomicU64>,
@@ -91,6 +93,7 @@ impl Default for Metrics {
         let seconds = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
         let metrics = Metrics {
             admission: AdmissionMetrics::register(of),
+            changes: changes::ChangeMetrics::register(of),
             groups: GroupMetrics::register(of),
             lanes: LaneMetrics::register(of),
             round_seconds: Counter::default(),
@@ -181,6 +184,7 @@ impl Metrics {
     /// All metrics in the OpenMetrics text format, including the node's status if it runs.
     pub fn text(&self, status: Option<&NodeStatus>) -> String {
         if let Some(status) = status {
+            self.changes.update(status);
             self.groups.update(status);
             self.provisional.update(status);
             self.idempotency.update(status);

@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use planner::{Case, FaultError, Faults, Plan};
-use quorate_api::status::{self as api, Status};
+use quorate_api::{
+    nodes::{Membership, NodesInDetail, ShardPlacement},
+    status::{self as api, Status},
+};
 use types::{
-    Contract, NodeId, Timing,
+    Contract, GroupId, NodeId, Timing,
     contract::{OnPartition, Replication},
+    topology::ShardReplicas,
 };
 
 use crate::{newest_meta, suspects};
@@ -27,6 +31,8 @@ pub struct Cluster {
     pub timing: Timing,
     /// Nodes that their leaders do not hear. If there is no leader, the nodes that no responding node hears.
     pub silent: BTreeSet<NodeId>,
+    /// The replicas of each shard; empty if they are unknown.
+    pub shards: Vec<ShardReplicas>,
 }
 
 /// The plans for the keyspaces of a cluster, sorted by name.
@@ -76,7 +82,31 @@ impl Cluster {
         };
         let leaders =
             leaders.into_iter().filter_map(one).filter(|(_, leader)| nodes.contains(leader)).collect();
-        Cluster { nodes, learners, contracts, leaders, timing, silent }
+        Cluster { nodes, learners, contracts, leaders, timing, silent, shards: Vec::new() }
+    }
+
+    /// Takes the shards from a node's list. The cluster's own groups use Raft, as the default contract does.
+    pub fn set_shards(&mut self, listed: &NodesInDetail) {
+        let nodes = |numbers: &[u64]| numbers.iter().copied().map(NodeId).collect();
+        let lost = listed.cluster.nodes.iter().filter(|node| node.membership == Membership::Lost);
+        let replicas = |shard: &ShardPlacement| ShardReplicas {
+            keyspace: shard.keyspace.clone(),
+            group: GroupId(shard.group),
+            contract: self.contracts.get(&shard.keyspace).copied().unwrap_or_default(),
+            fixed_replicas: shard.fixed_replicas,
+            current: nodes(&shard.current),
+            outgoing: nodes(&shard.outgoing),
+            former: nodes(&shard.former),
+            lost: lost.clone().map(|node| NodeId(node.node)).collect(),
+            is_recovering: shard.recovering,
+        };
+        self.shards = listed.shards.iter().map(replicas).collect();
+    }
+
+    /// The [exceptions](planner::shard_risks) to the plans of the keyspaces.
+    pub fn shard_risks(&self, faults: &Faults) -> Vec<String> {
+        let planned = self.shards.iter().filter(|shard| self.contracts.contains_key(&shard.keyspace));
+        planner::shard_risks(&Vec::from_iter(planned.cloned()), &self.nodes, faults)
     }
 
     /// Adds the nodes that are silent already to the lost nodes.

@@ -51,7 +51,7 @@ fn suspicions_and_slow_logs_are_described_in_words() {
 fn silent_nodes_and_links_reduce_the_tolerance() {
     let node = |node, count, suspected: &[u64]| status(node, count, suspected, json!({}));
     let of = |statuses: &[&Status]| {
-        let found = tolerance(0, statuses);
+        let found = tolerance(0, statuses, &[]);
         (found.failures, found.says)
     };
     assert_eq!(of(&[&node(0, 5, &[])]).0, Some(2));

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use planner::{Case, Faults};
 use quorate_api::{cluster::Tolerance, status::Status};
-use types::{Contract, NodeId};
+use types::{
+    Contract, NodeId,
+    topology::{ShardReplicas, name_keyspaces},
+};
 
 use crate::{hears, plan::Cluster, words};
 
 /// The planner's budget under the failures that these current statuses show. The observer's status is among them.
-pub fn tolerance(observer: u64, statuses: &[&Status]) -> Tolerance {
+pub fn tolerance(observer: u64, statuses: &[&Status], shards: &[ShardReplicas]) -> Tolerance {
     let Cluster { nodes, timing, .. } = Cluster::running(statuses, BTreeMap::new());
     let faults = present_faults(statuses, &nodes);
     let contract = Contract::default().resolved(nodes.len() as u32);
@@ -22,7 +25,7 @@ pub fn tolerance(observer: u64, statuses: &[&Status]) -> Tolerance {
         (true, cut) => format!("With {}, the cluster", words::counted(cut, "silent link")),
         (false, _) => format!("Without {}, the cluster", words::nodes(&lost)),
     };
-    let says = match failures {
+    let mut says = match failures {
         None => format!(
             "Node {observer} reaches no majority of the voters, so it serves no request that needs a majority."
         ),
@@ -30,6 +33,13 @@ pub fn tolerance(observer: u64, statuses: &[&Status]) -> Tolerance {
         Some(1) => format!("{despite} keeps its majority if any one node fails."),
         Some(count) => format!("{despite} keeps its majority if any {count} nodes fail."),
     };
+    let is_weaker = |shard: &&ShardReplicas| {
+        shard.needs_quorum() && planner::spare_nodes(shard, &faults) < failures.map(|count| count as usize)
+    };
+    if let Some(names) = name_keyspaces(shards.iter().filter(is_weaker)) {
+        says +=
+            &format!(" Shards of {names} lose their quorum earlier, because their data is on fewer nodes.");
+    }
     Tolerance { failures, says }
 }
 

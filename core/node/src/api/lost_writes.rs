@@ -45,22 +45,22 @@ pub enum LostItem {
     Bound(LostBound),
     /// A count.
     More(UnlistedLosses),
-    /// The risks of a recovery from a lost majority.
+    /// The risks of a recovery from a lost majority, or from a lost disk.
     Recovery(RecoveryRisks),
 }
 
-/// The risks that a recovery from a lost majority stated for one keyspace.
+/// The risks that a recovery from a lost majority, or the removal of a lost disk, stated for one keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryRisks {
     /// Group of the keyspace's first shard, or the meta group.
     pub group: GroupId,
     /// The keyspace.
     pub keyspace: String,
-    /// Revision of the meta group at which the recovery took effect.
-    pub revision: u64,
+    /// Revision of the meta group at which the recovery took effect, or the lost disk's replica ID.
+    pub number: u64,
     /// The lost nodes.
     pub nodes: Vec<NodeId>,
-    /// Time of the recovery's plan, in milliseconds since the Unix epoch.
+    /// Time of the plan or the removal, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
     /// The plan's sentences.
     pub risks: Vec<String>,

@@ -1,7 +1,7 @@
 //! The meta group's rows: which keyspaces exist, under which contract, and the cluster's version. The meta group is
 //! itself a keyspace, so that its facts are revisioned, hashed and snapshotted like any other.
 
-use keyspace::{Command, Expect};
+use keyspace::{Command, Expect, Item};
 use prost::Message;
 use storage::{ReadRows, Row, StoreError};
 use types::{Contract, GroupId, Topology, contract::Replication, versions};
@@ -216,6 +216,15 @@ pub(crate) fn info(key: &[u8], row: &Row, topology: &Topology) -> Result<Keyspac
     let (contract, fixed_replicas) = decode_contract(&row.value, group, topology)
         .map_err(|reason| format!("keyspace {name:?}: {reason}"))?;
     Ok(KeyspaceInfo { name, group, version: row.version, contract, fixed_replicas })
+}
+
+/// Reads the records in a list of [`all_keyspaces`].
+///
+/// # Errors
+/// As for [`info`].
+pub(crate) fn infos(items: &[Item], topology: &Topology) -> Result<Vec<KeyspaceInfo>, String> {
+    let keyspaces = items.iter().filter(|item| item.key != version_key());
+    keyspaces.map(|item| info(&item.key, &item.row, topology)).collect()
 }
 
 #[cfg(test)]

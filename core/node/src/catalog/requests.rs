@@ -122,21 +122,17 @@ impl Catalog {
             CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. } => {
                 Op::Query(Query::Get { key: records::keyspace_key(&name) })
             }
-            CatalogOp::List => {
-                let (range, limit) = (records::all_keyspaces(), RANGE_ITEMS_MAX);
-                Op::Query(Query::Range { range, limit, keys_only: false })
-            }
+            CatalogOp::List => list_keyspaces(),
             CatalogOp::Fact(op) => facts::asked(&name, op),
             CatalogOp::Upgrade(op) => Op::Query(Query::Get { key: cluster_version::key_of(*op) }),
-            CatalogOp::Topology(op) => {
-                if **op != TopologyOp::Show {
-                    versions::require(
-                        "the change of nodes",
-                        Feature::NodeChanges.since(),
-                        self.cluster_version(),
-                    )?;
-                }
-                topology::query()
+            CatalogOp::Topology(op) if **op == TopologyOp::Show => topology::query(),
+            CatalogOp::Topology(_) => {
+                versions::require(
+                    "the change of nodes",
+                    Feature::NodeChanges.since(),
+                    self.cluster_version(),
+                )?;
+                list_keyspaces()
             }
         };
         let (only_reads, topology) = match &op {
@@ -319,9 +315,7 @@ impl Catalog {
                 None => Err(problems::keyspace_not_found(&task.name)),
             },
             (CatalogOp::List, ReplyBody::Answer(QueryAnswer::Range { items, .. })) => {
-                let keyspaces = items.iter().filter(|item| item.key != records::version_key());
-                let found = keyspaces.map(|item| records::info(&item.key, &item.row, known));
-                found.collect::<Result<_, _>>().map(CatalogAnswer::Listed).map_err(not_understood)
+                records::infos(&items, known).map(CatalogAnswer::Listed).map_err(not_understood)
             }
             _ => Err(not_understood("the meta group's answer is to another question".into())),
         };
@@ -426,6 +420,10 @@ fn follows(directory: &Directory, store: &Store, raft: &RaftGroups, answer: &Cat
         _ if directory.is_deleted(store, wanted.group) => CatchUpState::Deleted,
         _ => CatchUpState::NotYet,
     }
+}
+
+fn list_keyspaces() -> Op {
+    Op::Query(Query::Range { range: records::all_keyspaces(), limit: RANGE_ITEMS_MAX, keys_only: false })
 }
 
 fn info_of(known: &Topology, name: &str, row: &Row) -> Result<KeyspaceInfo, Problem> {

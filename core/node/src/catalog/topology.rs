@@ -2,20 +2,26 @@
 //!
 //! A change reads the row, checks itself against it, and writes it by a compare-and-set. After a conflict the change
 //! begins again, so concurrent operators lose nothing, and each change is checked against all earlier changes.
+//!
+//! The keyspaces are read from a majority too, since a lagging node would overlook the shards of a new keyspace. The
+//! losses with a disk are listed before the row is written, so no crash leaves a loss unlisted.
 
-use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
+use keyspace::{Command, Expect, Item, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome};
 use storage::{ReadRows, Row, Store};
 use types::{
-    GroupId, NodeId, Problem, Topology,
-    topology::{ChangeFacts, TopologyChange},
+    Contract, GroupId, NodeId, Problem, Topology,
+    limits::TXN_OPS_MAX,
+    topology::{ChangeFacts, NodeState, ShardReplicas, TopologyChange},
 };
 
-use super::facts;
+use super::{facts, records};
 use crate::{
     api::{
         Fatal, Op, ReplyBody,
-        catalog::{TopologyAnswer, TopologyOp},
+        catalog::{KeyspaceInfo, TopologyAnswer, TopologyOp},
+        lost_writes::RecoveryRisks,
     },
+    directory::META_NAME,
     problems::not_understood,
 };
 
@@ -65,7 +71,25 @@ pub(super) fn written_by(write: &Command) -> Option<Topology> {
     serde_json::from_slice(value).ok().map(|topology| Topology { revision, ..topology })
 }
 
-/// The read with which every request begins.
+/// The replicas of the meta group, and of each shard of these keyspaces.
+pub(crate) fn shards(
+    topology: &Topology,
+    keyspaces: &[KeyspaceInfo],
+    facts: &ChangeFacts,
+) -> Vec<ShardReplicas> {
+    let replicas = |name: &str, group: GroupId, contract: Contract, fixed: Option<u32>| {
+        topology.shard_replicas(name, group, contract, fixed, facts.members.get(&group))
+    };
+    let mut shards = vec![replicas(META_NAME, GroupId::META, Contract::default(), None)];
+    for KeyspaceInfo { name, group, contract, fixed_replicas, .. } in keyspaces {
+        shards.extend(
+            (0..contract.shards).map(|shard| replicas(name, group.shard(shard), *contract, *fixed_replicas)),
+        );
+    }
+    shards
+}
+
+/// The read of the row.
 pub(super) fn query() -> Op {
     Op::Query(Query::Get { key: KEY.to_vec() })
 }
@@ -77,6 +101,10 @@ pub(super) struct TopologyTask {
     change: Option<TopologyChange>,
     is_dry_run: bool,
     facts: ChangeFacts,
+    /// The keyspaces' records.
+    records: Vec<Item>,
+    /// Items for the list of lost writes, which precede the write of the topology.
+    unlisted: Vec<TxnOp>,
     /// The topology that is being written.
     writing: Option<Topology>,
 }
@@ -91,33 +119,72 @@ pub(super) enum TaskStep {
 
 impl TopologyTask {
     pub fn new(op: TopologyOp, facts: ChangeFacts) -> TopologyTask {
-        match op {
-            TopologyOp::Show => TopologyTask { change: None, is_dry_run: false, facts, writing: None },
-            TopologyOp::Change { change, is_dry_run, addresses } => TopologyTask {
-                change: Some(change),
-                is_dry_run,
-                facts: ChangeFacts { addresses, ..facts },
-                writing: None,
-            },
+        let (change, is_dry_run, facts) = match op {
+            TopologyOp::Show => (None, false, facts),
+            TopologyOp::Change { change, is_dry_run, addresses } => {
+                (Some(change), is_dry_run, ChangeFacts { addresses, ..facts })
+            }
+        };
+        TopologyTask { change, is_dry_run, facts, records: Vec::new(), unlisted: Vec::new(), writing: None }
+    }
+
+    /// The topology after the change, which is checked against the shards of the topology `found`.
+    fn check(&mut self, found: &Topology) -> Result<Option<Topology>, Problem> {
+        let Some(change) = &self.change else { return Ok(None) };
+        let keyspaces = records::infos(&self.records, found).map_err(not_understood)?;
+        self.facts.shards = shards(found, &keyspaces, &self.facts);
+        found.changed(change, &self.facts).map(Some)
+    }
+
+    /// Prepares an item for each keyspace that may lose writes with a disk that the change declares lost.
+    fn note_losses(&mut self, found: &Topology, changed: &Topology) {
+        types::planted!(if types::Planted::AcceptedLossNotListed.is_planted() {
+            return;
+        });
+        for disk in changed.in_state(NodeState::Lost).filter(|disk| !found.is_lost(*disk)) {
+            for loss in self.facts.losses_with(disk.node) {
+                let item = RecoveryRisks {
+                    group: loss.group,
+                    number: disk.id.0,
+                    nodes: changed.in_state(NodeState::Lost).map(|replica| replica.node).collect(),
+                    wall_ms: self.facts.wall_ms,
+                    risks: loss.risks(),
+                    keyspace: loss.keyspace,
+                };
+                self.unlisted.push(TxnOp::put(item.row_key(), item.row_value()));
+            }
         }
+    }
+
+    /// Lists the next losses, or else writes the topology.
+    fn next_write(&mut self, changed: Topology) -> TaskStep {
+        let then = self.unlisted.split_off(self.unlisted.len().saturating_sub(TXN_OPS_MAX));
+        let command =
+            if then.is_empty() { write(&changed) } else { Command::Txn(Txn { then, ..Txn::default() }) };
+        self.writing = Some(changed);
+        TaskStep::Ask(Op::Command(command))
     }
 
     /// Takes the meta group's answer.
     pub fn step(&mut self, founders: &[NodeId], body: ReplyBody) -> Result<TaskStep, Problem> {
         let (topology, is_changed) = match (body, self.writing.take()) {
+            (ReplyBody::Answer(QueryAnswer::Range { items, .. }), _) => {
+                self.records = items;
+                return Ok(TaskStep::Ask(query()));
+            }
             (ReplyBody::Answer(QueryAnswer::Get { row, .. }), _) => {
                 let found = decode(row.as_ref(), founders).map_err(not_understood)?;
-                let changed =
-                    self.change.as_ref().map(|change| found.changed(change, &self.facts)).transpose()?;
-                match changed.filter(|changed| *changed != found) {
+                match self.check(&found)?.filter(|changed| *changed != found) {
                     None => (found, false),
                     Some(changed) if self.is_dry_run => (changed, true),
                     Some(changed) => {
-                        let command = write(&changed);
-                        self.writing = Some(changed);
-                        return Ok(TaskStep::Ask(Op::Command(command)));
+                        self.note_losses(&found, &changed);
+                        return Ok(self.next_write(changed));
                     }
                 }
+            }
+            (ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { .. })), Some(changed)) => {
+                return Ok(self.next_write(changed));
             }
             (ReplyBody::Outcome(Outcome::Put { revision, .. }), Some(written)) => {
                 (written.at_revision(revision).map_err(|reason| not_understood(reason.into()))?, true)

@@ -61,6 +61,7 @@ impl Node {
             log: self.log_status(now),
             upgrade: self.catalog.upgrade_status(now, config, directory.topology()),
             decided_anew: self.engines.paxos.decided_anew(),
+            change_waits: self.change_waits(now),
         }
     }
 

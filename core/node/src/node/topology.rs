@@ -12,12 +12,15 @@ use wire::PeerBody;
 
 use super::Node;
 use crate::{
-    api::{Fatal, NodeEvent, Op, Request},
+    api::{Fatal, NodeEvent, Op, Request, catalog::KeyspaceInfo},
     catalog::topology,
-    directory::META_NAME,
+    directory::{Keyspace, META_NAME},
     members::reports::Reports,
     request::{Origin, Submission},
-    steering::next_step,
+    steering::{
+        next_step,
+        waits::{self, ChangeWait},
+    },
 };
 
 /// Interval at which a node computes its report, in milliseconds.
@@ -126,25 +129,34 @@ impl Node {
     /// What this node knows for the check of a change.
     pub(super) fn change_facts(&self, now: Now) -> ChangeFacts {
         let reachable = self.reachable(now);
-        let fixed = self
-            .directory
-            .iter()
-            .filter_map(|(name, keyspace)| Some((name.to_owned(), keyspace.fixed_replicas?)));
-        let moves_single_copies = |group: GroupId| {
-            let holders = self.directory.holders(group);
-            holders.outgoing.len() == 1 || holders.needs_all_outgoing
-        };
-        let at_risk = self.directory.iter().filter(|(_, keyspace)| {
-            keyspace.contract.allows_single_copy() || keyspace.groups().any(moves_single_copies)
-        });
-        ChangeFacts {
+        let groups = self.engines.raft.ids().into_iter().filter_map(|id| self.engines.raft.get(id));
+        // A replica that has copied nothing yet knows only the group's first members.
+        let informed = groups.filter(|group| !group.is_new() || group.raft().members().topology_revision > 0);
+        let facts = ChangeFacts {
             wall_ms: now.wall_ms,
             reports: self.steering.reports.of(reachable.iter().copied()),
             reachable,
-            most_fixed_replicas: fixed.max_by_key(|(_, replicas)| *replicas),
-            single_disk_keyspaces: at_risk.map(|(name, _)| name.to_owned()).collect(),
+            members: informed.map(|group| (group.id(), group.raft().members().clone())).collect(),
             unknown_from: Some(self.directory.topology().next_replica),
             ..ChangeFacts::default()
+        };
+        let info = |(name, keyspace): (&str, &Keyspace)| {
+            let Keyspace { group, version, contract, fixed_replicas, .. } = *keyspace;
+            KeyspaceInfo { name: name.to_owned(), group, version, contract, fixed_replicas }
+        };
+        let keyspaces: Vec<KeyspaceInfo> = self.directory.iter().map(info).collect();
+        ChangeFacts { shards: topology::shards(self.directory.topology(), &keyspaces, &facts), ..facts }
+    }
+
+    /// The conditions that the changes under way wait for.
+    pub(super) fn change_waits(&self, now: Now) -> Vec<ChangeWait> {
+        let (topology, reports) =
+            (self.directory.topology(), self.steering.reports.of(self.reachable(now).into_iter()));
+        // Every probe asks for the status, so a settled cluster lists no shards.
+        if waits::is_settled(topology, &reports) {
+            Vec::new()
+        } else {
+            waits::of(topology, &self.change_facts(now))
         }
     }
 
@@ -168,7 +180,7 @@ impl Node {
         }
         let reports = self.steering.reports.of(self.reachable(now).into_iter());
         if let Some(next) = next_step(self.directory.topology(), &reports, self.directory.all_holders())
-            && (next.is_moving || !self.has_lost_acceptors())
+            && (next.is_moving || !self.has_lost_acceptors(now))
             && self.engines.raft.propose_own(GroupId::META, &topology::write(&next))
         {
             self.steering.proposed = Some((revision, now.mono_ms));
@@ -176,15 +188,12 @@ impl Node {
         Ok(())
     }
 
-    /// Whether all acceptors from which a Paxos group moves are lost. The new acceptors may lack decided keys and would
-    /// use their revisions again, so the move ends only by a recovery, or with the keyspace.
-    fn has_lost_acceptors(&self) -> bool {
-        let nodes = &self.directory.topology().nodes;
-        let is_lost = |node: &NodeId| nodes.get(node).is_none_or(|record| record.state == NodeState::Lost);
-        self.directory.shards_with(Replication::Paxos).any(|(_, _, group)| {
-            let holders = self.directory.holders(group);
-            holders.is_joint() && holders.outgoing.iter().all(is_lost)
-        })
+    /// Whether a Paxos group has lost a quorum of its acceptors, which release 0.3.0 permits. The new acceptors may lack
+    /// decided keys and would use their revisions again, so the move ends only by a recovery, or with the keyspace.
+    fn has_lost_acceptors(&self, now: Now) -> bool {
+        let ChangeFacts { shards, reachable, .. } = self.change_facts(now);
+        let mut paxos = shards.iter().filter(|shard| shard.contract.replication == Replication::Paxos);
+        paxos.any(|shard| shard.judge(&[], &reachable).needs_recovery)
     }
 
     fn own_report(&mut self, now: Now) -> Result<NodeReport, Fatal> {

@@ -168,7 +168,7 @@ impl Survivor<'_> {
             let item = RecoveryRisks {
                 group: keyspace.group,
                 keyspace: keyspace.name.clone(),
-                revision,
+                number: revision,
                 nodes: plan.lost.clone(),
                 wall_ms: plan.request.wall_ms,
                 risks: keyspace.risks.clone(),

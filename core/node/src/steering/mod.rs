@@ -4,6 +4,7 @@
 //! step is complete. The leader of each Raft group then moves its members towards that topology (`groups`).
 
 pub(crate) mod groups;
+pub mod waits;
 
 use std::{borrow::Cow, collections::BTreeMap};
 

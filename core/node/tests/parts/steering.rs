@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use node::steering::next_step;
+use node::steering::{next_step, waits};
 use proptest::{collection::vec, prelude::*};
 use types::{
-    DiskId, ErrorCode, GroupId, NodeId, Problem, Replica, Topology,
+    Contract, DiskId, ErrorCode, GroupId, NodeId, Problem, Replica, Topology,
+    contract::{Ack, Replication},
     limits::{INVITATION_MS, NODES_MAX, VOTERS_MAX},
     members::is_majority,
     topology::{ChangeFacts, Departure, NodeAddresses, NodeReport, NodeState, TopologyChange},
@@ -47,6 +48,16 @@ impl Cluster {
         let reports = self.reports();
         let reachable = reports.keys().copied().collect();
         ChangeFacts { wall_ms: self.wall_ms, reachable, reports, ..ChangeFacts::default() }
+    }
+
+    /// The facts of a cluster with a leaderless keyspace of 64 shards.
+    fn facts_with_carts(&self, ack: Ack, replicas: Option<u32>) -> ChangeFacts {
+        let contract =
+            Contract { replication: Replication::Leaderless, ack, replicas, ..Contract::default() };
+        let groups = (0..64).map(|shard| GroupId::of_keyspace(1).shard(shard));
+        let shards =
+            groups.map(|group| self.topology.shard_replicas("carts", group, contract, replicas, None));
+        ChangeFacts { shards: shards.collect(), ..self.facts() }
     }
 
     /// Writes the row, and reads it again. The revisions are above that of the keyspace in `next`.
@@ -149,9 +160,9 @@ fn a_removal_that_endangers_data_or_the_quorum_is_refused() {
     cluster.silent.insert(NodeId(2));
     assert_refused(cluster.change(&remove(2, RUNNING)), "cannot hand over");
     assert_refused(cluster.change(&remove(1, Departure { is_lost: false, ..LOST })), "no majority");
-    let facts = ChangeFacts { single_disk_keyspaces: vec!["carts".into()], ..cluster.facts() };
+    let facts = cluster.facts_with_carts(Ack::Leader, None);
     assert_refused(cluster.topology.changed(&remove(2, LOST), &facts), "only copy of writes to carts");
-    let facts = ChangeFacts { most_fixed_replicas: Some(("carts".into(), 3)), ..cluster.facts() };
+    let facts = cluster.facts_with_carts(Ack::Quorum, Some(3));
     assert_refused(cluster.topology.changed(&remove(2, LOST), &facts), "nodes would remain");
     assert_refused(Cluster::new(1).change(&remove(0, RUNNING)), "last voter");
 }
@@ -176,7 +187,11 @@ fn a_leaving_node_stays_until_the_data_has_moved_and_the_node_is_drained() {
 #[test]
 fn a_new_disk_is_bound_under_a_new_id_after_the_lost_disk_is_removed() {
     let (mut cluster, old) = (Cluster::new(3), Replica::founder(NodeId(2)));
-    let change = TopologyChange::ReplaceDisk { node: old.node, new_disk: Some(DiskId([1; 16])) };
+    let change = TopologyChange::ReplaceDisk {
+        node: old.node,
+        new_disk: Some(DiskId([1; 16])),
+        accepts_data_loss: false,
+    };
     cluster.silent.insert(old.node);
     cluster.change(&change).unwrap();
     assert_refused(cluster.change(&bind(2, 1, 0)), "another disk");
@@ -231,6 +246,57 @@ fn a_lagging_node_does_not_take_a_new_node_for_lost() {
     assert_eq!(cluster.topology.changed(&remove(3, LOST), &facts).unwrap_err().code, ErrorCode::Unavailable);
 }
 
+#[test]
+fn a_shard_does_not_move_to_silent_nodes() {
+    let mut cluster = Cluster::new(7);
+    cluster.silent.extend([5, 6].map(NodeId));
+    let facts = cluster.facts_with_carts(Ack::Quorum, Some(3));
+    assert_refused(cluster.topology.changed(&remove(0, RUNNING), &facts), "shards of carts would move");
+    assert!(cluster.topology.changed(&remove(5, LOST), &facts).is_ok());
+}
+
+#[test]
+fn two_disks_are_replaced_at_once_although_a_keyspace_needs_all_nodes() {
+    let mut cluster = Cluster::new(5);
+    cluster.silent.extend([3, 4].map(NodeId));
+    for node in [3, 4].map(NodeId) {
+        let change = TopologyChange::ReplaceDisk { node, new_disk: None, accepts_data_loss: false };
+        let next = cluster.topology.changed(&change, &cluster.facts_with_carts(Ack::Quorum, Some(5)));
+        cluster.commit(&next.unwrap());
+    }
+    assert_eq!(cluster.in_state(NodeState::Lost), [3, 4]);
+}
+
+#[test]
+fn a_drain_names_the_silent_holder_that_it_waits_for() {
+    let mut cluster = Cluster::new(5);
+    cluster.silent.insert(NodeId(4));
+    let awaited = |cluster: &Cluster| {
+        let waits = waits::of(&cluster.topology, &cluster.facts_with_carts(Ack::Quorum, None));
+        Vec::from_iter(waits.iter().map(|wait| (wait.node.0, wait.reason.name())))
+    };
+    assert_eq!(awaited(&cluster), []);
+    cluster.change(&remove(0, RUNNING)).unwrap();
+    assert!(cluster.step());
+    assert_eq!(awaited(&cluster), [(4, "unreachable")]);
+}
+
+#[test]
+fn the_cluster_chooses_no_number_twice() {
+    let mut cluster = Cluster::new(3);
+    for (node, joins) in [(3, false), (4, true), (5, false)] {
+        cluster
+            .change(&TopologyChange::AddNext { addresses: addresses(9), is_learner: true, invitation: 7 })
+            .unwrap();
+        assert_eq!(Vec::from_iter(cluster.topology.invitations.keys().copied()), [NodeId(node)]);
+        if joins {
+            cluster.change(&bind(node, 1, 7)).unwrap();
+        }
+        cluster.change(&remove(node, RUNNING)).unwrap();
+        cluster.settle();
+    }
+}
+
 /// One event of a history: its kind, two nodes, and two flags.
 type Event = (u8, u64, u64, bool, bool);
 
@@ -255,7 +321,11 @@ fn happen(cluster: &mut Cluster, serial: u8, event: Event) -> Option<TopologyCha
         11..=13 => return Some(replace(node, other, departure)),
         14 => {
             let new_disk = Some(DiskId([serial; 16]));
-            return Some(TopologyChange::ReplaceDisk { node: NodeId(node), new_disk });
+            return Some(TopologyChange::ReplaceDisk {
+                node: NodeId(node),
+                new_disk,
+                accepts_data_loss: flag,
+            });
         }
         15 | 16 => {
             cluster.silent = [node, other].into_iter().take(usize::from(kind) - 14).map(NodeId).collect()

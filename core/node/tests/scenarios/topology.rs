@@ -182,7 +182,12 @@ fn a_new_disk_joins_under_a_new_replica_id() {
     cluster.run_ms(1_000);
     cluster.kill(node);
     cluster.run_ms(3_000);
-    cluster.change_nodes(NodeId(0), TopologyChange::ReplaceDisk { node, new_disk: None }).unwrap();
+    cluster
+        .change_nodes(
+            NodeId(0),
+            TopologyChange::ReplaceDisk { node, new_disk: None, accepts_data_loss: false },
+        )
+        .unwrap();
     cluster.boot_applicant(node, 0);
     workload.settle_on(&[0, 1, 2]);
     assert_ne!(workload.cluster.machines[&node].node.own_replica().id, ReplicaId::of_founder(node));

@@ -322,6 +322,10 @@ catalogue! {
     RecoveryReusesNumbers,
     /// A recovery selects the survivor with the shortest log.
     RecoveryPicksShorterLog,
+    /// The check of a lost disk ignores the replicas from which a shard still moves.
+    MoveNotJudged,
+    /// A loss that an operator has accepted is not put on the list of lost writes.
+    AcceptedLossNotListed,
     /// A Redis program does not see the unapplied entries of other commands.
     PendingSkipsPuts,
     /// A node that leads again runs programs on the unapplied rows of its earlier term.

@@ -5,9 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Invitation, NodeAddresses, NodeRecord, NodeReport, NodeState, Promotion, Topology};
+use super::{
+    Invitation, NodeAddresses, NodeRecord, NodeReport, NodeState, Promotion, ShardReplicas, Topology,
+    WriteLoss,
+};
 use crate::{
-    DiskId, ErrorCode, NodeId, Problem, Replica, ReplicaId,
+    DiskId, ErrorCode, GroupId, Members, NodeId, Problem, Replica, ReplicaId,
     limits::{ADDRESS_BYTES_MAX, DISKS_MAX, INVITATION_MS, NODES_MAX, VOTERS_MAX},
     members::is_majority,
 };
@@ -17,7 +20,7 @@ use crate::{
 pub struct Departure {
     /// The node's disk is lost, so the node hands over nothing.
     pub is_lost: bool,
-    /// Writes that only the lost disk had may be lost.
+    /// Writes that only lost disks had may be lost.
     pub accepts_data_loss: bool,
     /// Fewer than three voters may remain.
     pub allows_below_three: bool,
@@ -37,7 +40,7 @@ pub enum TopologyChange {
         /// A random number other than 0, for the invitation.
         invitation: u64,
     },
-    /// Invites a node under the number after the highest number that the topology records.
+    /// Invites a node under a number that no node has had.
     AddNext {
         /// The node's addresses, of which the peer address is required.
         addresses: NodeAddresses,
@@ -75,6 +78,8 @@ pub enum TopologyChange {
         /// The empty disk that the node already runs on. If that disk is bound, nothing changes. Without this disk, a
         /// repetition takes a new disk that cannot be reached for the lost disk.
         new_disk: Option<DiskId>,
+        /// Writes that a quorum acknowledged may be lost. The change itself accepts the loss of single copies.
+        accepts_data_loss: bool,
     },
     /// Sets those addresses of a node that are given.
     Update(NodeId, NodeAddresses),
@@ -91,10 +96,10 @@ pub struct ChangeFacts {
     pub reports: BTreeMap<NodeId, NodeReport>,
     /// Addresses from the configuration and from the peers' hellos. They complete the founders' records.
     pub addresses: BTreeMap<NodeId, NodeAddresses>,
-    /// The keyspace with the highest fixed number of replicas, and that number.
-    pub most_fixed_replicas: Option<(String, u32)>,
-    /// The keyspaces that may have writes on a single disk, by their contracts or because their data moves.
-    pub single_disk_keyspaces: Vec<String>,
+    /// The members of the Raft groups, as far as the checking node knows them.
+    pub members: BTreeMap<GroupId, Members>,
+    /// The replicas of all shards before the change, including the meta group.
+    pub shards: Vec<ShardReplicas>,
     /// The first replica ID whose binding the checking node has not applied. The facts say nothing about such a disk.
     pub unknown_from: Option<ReplicaId>,
 }
@@ -168,16 +173,9 @@ impl Topology {
                 next.invite(*node, invitation, facts)?;
             }
             TopologyChange::AddNext { addresses, is_learner, invitation } => {
-                let earlier = self
-                    .stages
-                    .iter()
-                    .flat_map(|stage| &stage.replicas)
-                    .chain(&self.lost)
-                    .map(|replica| replica.node);
-                let used = earlier.chain(self.node_ids()).chain(self.invitations.keys().copied());
                 let invited =
                     self.invitations.iter().find(|(_, open)| open.id == *invitation).map(|(node, _)| *node);
-                let node = invited.unwrap_or(NodeId(used.max().map_or(0, |node| node.0.saturating_add(1))));
+                let node = invited.unwrap_or_else(|| self.unused_node());
                 let (addresses, is_learner, invitation) = (addresses.clone(), *is_learner, *invitation);
                 return self.changed(&TopologyChange::Add { node, addresses, is_learner, invitation }, facts);
             }
@@ -185,12 +183,14 @@ impl Topology {
             TopologyChange::Promote(node) => next.promote_on_request(*node, facts)?,
             TopologyChange::Remove(node, departure) => {
                 next.invitations.remove(node);
-                next.let_leave(*node, *departure, 0, facts)?;
+                next.let_leave(*node, *departure, false, facts)?;
             }
             TopologyChange::Replace { node, with, departure } => {
                 next.replace(*node, *with, *departure, facts)?
             }
-            TopologyChange::ReplaceDisk { node, new_disk } => next.replace_disk(*node, *new_disk, facts)?,
+            TopologyChange::ReplaceDisk { node, new_disk, accepts_data_loss } => {
+                next.replace_disk(*node, *new_disk, *accepts_data_loss, facts)?
+            }
             TopologyChange::Update(node, addresses) => {
                 addresses.check()?;
                 next.refuse_shared_address(*node, addresses, facts)?;
@@ -207,6 +207,7 @@ impl Topology {
             record.addresses =
                 record.addresses.clone().or(facts.addresses.get(node).cloned().unwrap_or_default());
         }
+        next.next_node = self.unused_node().0;
         next.begin_stage();
         Ok(next)
     }
@@ -348,7 +349,7 @@ impl Topology {
             return Err(not_ready("has not caught up yet"));
         }
         self.promote(node);
-        self.refuse_lost_quorum(facts)
+        self.refuse_lost_quorum(false, facts)
     }
 
     /// Whether a promotion lets an active node leave.
@@ -373,12 +374,12 @@ impl Topology {
         }
     }
 
-    /// Lets a node leave. `successors` is the number of nodes that are about to take its place.
+    /// Lets a node leave. `has_successor` is whether the topology records a node that takes its place.
     fn let_leave(
         &mut self,
         node: NodeId,
         departure: Departure,
-        successors: usize,
+        has_successor: bool,
         facts: &ChangeFacts,
     ) -> Result<(), Problem> {
         let Some(&NodeRecord { replica, state: before, .. }) = self.nodes.get(&node) else { return Ok(()) };
@@ -403,18 +404,8 @@ impl Topology {
                 ));
             }
         };
-        let at_risk = &facts.single_disk_keyspaces;
-        if state == NodeState::Lost
-            && before != NodeState::Learner
-            && !at_risk.is_empty()
-            && !departure.accepts_data_loss
-        {
-            let message =
-                format!("node {node} may have had the only copy of writes to {}", at_risk.join(", "));
-            return Err(refused(
-                message,
-                "start the node if its disk still exists; otherwise add --accept-data-loss",
-            ));
+        if state == NodeState::Lost {
+            self.refuse_loss(node, departure.accepts_data_loss.then_some(WriteLoss::Quorum), facts)?;
         }
         self.nodes.entry(node).and_modify(|record| record.state = state);
         if before != NodeState::Active {
@@ -427,17 +418,17 @@ impl Topology {
                 "add another node first: quorate node add",
             ));
         }
-        self.refuse_lost_quorum(facts)?;
-        let voters = voters + successors;
-        if let Some((keyspace, replicas)) =
-            facts.most_fixed_replicas.as_ref().filter(|(_, count)| *count as usize > voters)
-        {
+        self.refuse_lost_quorum(departure.is_lost, facts)?;
+        // The successors of other lost nodes count too, since each replacement may wait for the other.
+        let voters = if has_successor { self.lasting_size() as usize } else { voters };
+        let fixed = facts.shards.iter().filter_map(|shard| Some((shard.fixed_replicas?, &shard.keyspace)));
+        if let Some((replicas, keyspace)) = fixed.max().filter(|(count, _)| *count as usize > voters) {
             let message = format!(
                 "keyspace {keyspace:?} has {replicas} replicas, and only {voters} nodes would remain"
             );
             return Err(refused(message, "add another node first: quorate node add"));
         }
-        if voters < 3 && successors == 0 && !departure.allows_below_three {
+        if voters < 3 && !has_successor && !departure.allows_below_three {
             let message = format!(
                 "without node {node}, the cluster has fewer than three voters, and survives no failure"
             );
@@ -449,10 +440,21 @@ impl Topology {
         Ok(())
     }
 
-    fn refuse_lost_quorum(&self, facts: &ChangeFacts) -> Result<(), Problem> {
+    fn refuse_loss(
+        &self,
+        node: NodeId,
+        accepted: Option<WriteLoss>,
+        facts: &ChangeFacts,
+    ) -> Result<(), Problem> {
+        let earlier = self.in_state(NodeState::Lost).map(|replica| replica.node);
+        facts.refuse_loss(node, &Vec::from_iter(earlier.chain([node])), accepted)
+    }
+
+    /// A lost node's shards must move in any case, so only the cluster's own quorum can refuse its removal.
+    fn refuse_lost_quorum(&self, is_lost: bool, facts: &ChangeFacts) -> Result<(), Problem> {
         let voters: Vec<NodeId> = self.goal_voters().iter().map(|replica| replica.node).collect();
         if is_majority(voters.iter().copied(), |node| facts.reachable.contains(&node)) {
-            return Ok(());
+            return if is_lost { Ok(()) } else { facts.refuse_move(&voters) };
         }
         let list = |nodes: &mut dyn Iterator<Item = &NodeId>| {
             nodes.map(NodeId::to_string).collect::<Vec<_>>().join(", ")
@@ -464,11 +466,11 @@ impl Topology {
         let message = format!(
             "the voters would be the nodes {all}, which have no majority while node {silent} cannot be reached"
         );
-        Err(Problem::not_applied(
-            ErrorCode::NoQuorum,
-            message,
-            "start the silent nodes, or remove them first with --lost",
-        ))
+        let next_step = match is_lost {
+            true => "start the silent nodes; if their disks are lost too, use `quorate recover`",
+            false => "start the silent nodes, or remove them first with --lost",
+        };
+        Err(Problem::not_applied(ErrorCode::NoQuorum, message, next_step))
     }
 
     fn replace(
@@ -489,7 +491,7 @@ impl Topology {
         let invited = self.invitations.get_mut(&with).map(|invitation| &mut invitation.promotion);
         let Some(promotion) = learner.map(|record| &mut record.promotion).or(invited) else {
             if self.nodes.get(&with).is_some_and(|record| record.state == NodeState::Active) {
-                return self.let_leave(node, departure, 0, facts);
+                return self.let_leave(node, departure, false, facts);
             }
             let next_step = format!("invite it first: quorate node add {with} --peer HOST:PORT --learner");
             return Err(refused(format!("node {with} is neither invited nor a learner"), next_step));
@@ -507,7 +509,7 @@ impl Topology {
         // A running voter stays until its successor is promoted. No promotion lets a learner leave.
         let is_learner = replica.is_some_and(|replica| self.state_of(replica) == Some(NodeState::Learner));
         if departure.is_lost || is_learner || !facts.reachable.contains(&node) {
-            self.let_leave(node, departure, 1, facts)?;
+            self.let_leave(node, departure, true, facts)?;
         }
         Ok(())
     }
@@ -516,6 +518,7 @@ impl Topology {
         &mut self,
         node: NodeId,
         new_disk: Option<DiskId>,
+        accepts_data_loss: bool,
         facts: &ChangeFacts,
     ) -> Result<(), Problem> {
         let ends_ms = facts.wall_ms.saturating_add(INVITATION_MS);
@@ -539,9 +542,11 @@ impl Topology {
             NodeState::Learner => record.promotion,
             _ => Promotion { is_manual: false, replaces: Some(Replica { node, id: record.replica }) },
         };
-        let departure = Departure { is_lost: true, accepts_data_loss: true, allows_below_three: true };
-        self.let_leave(node, departure, 1, facts)?;
+        if !accepts_data_loss {
+            self.refuse_loss(node, Some(WriteLoss::SingleCopy), facts)?;
+        }
         self.invitations.insert(node, Invitation { id: 0, ends_ms, addresses, promotion });
-        Ok(())
+        let departure = Departure { is_lost: true, accepts_data_loss: true, allows_below_three: true };
+        self.let_leave(node, departure, true, facts)
     }
 }

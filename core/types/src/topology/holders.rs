@@ -1,7 +1,9 @@
 //! The nodes that hold a Paxos or leaderless group. Such a group has no log that could decide its members.
 
-use super::Topology;
-use crate::{GroupId, NodeId, Replica, members::is_majority, placement};
+use super::{NodeState, ShardReplicas, Topology};
+use crate::{
+    Contract, GroupId, Members, NodeId, Replica, contract::Replication, members::is_majority, placement,
+};
 
 /// The holders of a group in one [generation](Topology::generation).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,10 +72,31 @@ impl Holders {
     }
 }
 
+fn nodes_of(replicas: impl IntoIterator<Item = Replica>) -> Vec<NodeId> {
+    replicas.into_iter().map(|replica| replica.node).collect()
+}
+
 impl Topology {
     /// The holders of a group with a fixed number of replicas, or with a replica on every active node. The node with
     /// the greatest [weight](placement) is first.
     pub fn holders(&self, group: GroupId, fixed_replicas: Option<u32>) -> Holders {
+        let (current, mut outgoing, is_recovery) = self.holder_sets(group, fixed_replicas);
+        // Half of the old holders are no majority, but together they meet every majority.
+        let lost = outgoing.iter().filter(|replica| self.is_lost(**replica)).count();
+        let needs_all_outgoing = is_recovery || (lost > 0 && 2 * lost == outgoing.len());
+        if needs_all_outgoing {
+            outgoing.retain(|replica| !self.is_lost(*replica));
+        }
+        Holders {
+            generation: self.generation(),
+            current: nodes_of(current),
+            outgoing: nodes_of(outgoing),
+            needs_all_outgoing,
+        }
+    }
+
+    /// The current and the outgoing holders, including lost holders, and whether the move follows a recovery.
+    fn holder_sets(&self, group: GroupId, fixed_replicas: Option<u32>) -> (Vec<Replica>, Vec<Replica>, bool) {
         let mut stages = self.holders_by_stage(group, fixed_replicas);
         let current = stages.pop().expect("a group begins in a stage");
         let mut outgoing = stages.pop().filter(|_| self.is_moving).unwrap_or_default();
@@ -86,18 +109,37 @@ impl Topology {
         {
             outgoing.clear();
         }
-        // Half of the old holders are no majority, but together they meet every majority.
-        let lost = outgoing.iter().filter(|replica| self.is_lost(**replica)).count();
-        let needs_all_outgoing = is_recovery || (lost > 0 && 2 * lost == outgoing.len());
-        if needs_all_outgoing {
-            outgoing.retain(|replica| !self.is_lost(*replica));
-        }
-        let nodes = |replicas: Vec<Replica>| replicas.into_iter().map(|replica| replica.node).collect();
-        Holders {
-            generation: self.generation(),
-            current: nodes(current),
-            outgoing: nodes(outgoing),
-            needs_all_outgoing,
+        (current, outgoing, is_recovery)
+    }
+
+    /// The replicas of a shard. `members` are those of a Raft group. Without them, or if they are older than a removal,
+    /// the nodes of the last stage stand for its voters.
+    pub fn shard_replicas(
+        &self,
+        keyspace: &str,
+        group: GroupId,
+        contract: Contract,
+        fixed_replicas: Option<u32>,
+        members: Option<&Members>,
+    ) -> ShardReplicas {
+        let members = members.filter(|members| !members.all_voters().any(|voter| self.is_removed(voter)));
+        let (current, outgoing, is_recovering) = match (contract.replication, members) {
+            (Replication::Raft, Some(members)) => (members.voters.clone(), members.outgoing.clone(), false),
+            (Replication::Raft, None) => (self.last_stage().to_vec(), Vec::new(), false),
+            _ => self.holder_sets(group, fixed_replicas),
+        };
+        let bound = self.nodes.iter().map(|(node, record)| Replica { node: *node, id: record.replica });
+        // A subset's holder keeps its place until it leaves.
+        let others = bound.filter(|replica| fixed_replicas.is_none() || !self.last_stage().contains(replica));
+        let others = others.filter(|replica| !current.contains(replica) && !outgoing.contains(replica));
+        let former = nodes_of(others.filter(|replica| self.has_held(group, fixed_replicas, *replica)));
+        ShardReplicas {
+            fixed_replicas,
+            outgoing: nodes_of(outgoing),
+            former,
+            lost: nodes_of(self.in_state(NodeState::Lost)),
+            is_recovering,
+            ..ShardReplicas::settled(keyspace, group, contract, nodes_of(current))
         }
     }
 

@@ -9,6 +9,8 @@
 mod change;
 mod holders;
 mod report;
+mod review;
+mod shard;
 
 use std::collections::BTreeMap;
 
@@ -18,6 +20,8 @@ pub use self::{
     change::{ChangeFacts, Departure, TopologyChange},
     holders::Holders,
     report::NodeReport,
+    review::{KeyspaceLoss, name_keyspaces},
+    shard::{ShardReplicas, ShardVerdict, WriteLoss},
 };
 use crate::{DiskId, GroupId, Members, NodeId, Replica, ReplicaId};
 
@@ -115,6 +119,10 @@ pub struct Topology {
     pub revision: u64,
     /// The ID for the next disk that is bound.
     pub next_replica: ReplicaId,
+    /// A number above those of the nodes that have left, and of withdrawn invitations. Release 0.3.0 drops this field
+    /// when it writes the row.
+    #[serde(default)]
+    pub next_node: u64,
     /// The nodes whose disks are bound, and that are not removed.
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// Invitations that no disk has used.
@@ -154,6 +162,7 @@ impl Topology {
         Topology {
             revision: 0,
             next_replica: ReplicaId(replicas.last().map_or(0, |replica| replica.id.0).saturating_add(1)),
+            next_node: 0,
             nodes: replicas.iter().map(record).collect(),
             invitations: BTreeMap::new(),
             stages: vec![Stage { from_revision: Some(0), replicas, is_recovery: false }],
@@ -187,7 +196,17 @@ impl Topology {
         self.nodes.keys().copied()
     }
 
-    /// All such nodes but one.
+    /// The lowest number above those of all nodes that were ever members or invited.
+    pub fn unused_node(&self) -> NodeId {
+        let earlier = self.stages.iter().flat_map(|stage| &stage.replicas).chain(&self.lost);
+        let used = earlier
+            .map(|replica| replica.node)
+            .chain(self.node_ids())
+            .chain(self.invitations.keys().copied());
+        NodeId(used.map(|node| node.0.saturating_add(1)).fold(self.next_node, u64::max))
+    }
+
+    /// All bound nodes but one.
     pub fn peers_of(&self, node: NodeId) -> impl Iterator<Item = NodeId> + Clone {
         self.node_ids().filter(move |peer| *peer != node)
     }

@@ -13,7 +13,7 @@ use gateway::NodeHandle;
 use quorate_api::{
     cluster::{Attention, ClusterNode, ClusterStatus, KeyspaceSummary, NodeSummary, Warning},
     nodes::{Node, Nodes},
-    plan::{PlanRequest, Prediction},
+    plan::{PlanRequest, PredictionInDetail},
 };
 use types::{Contract, SYSTEM_KEYSPACE};
 
@@ -40,7 +40,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/v1/plan", plan::predict, "predictFaults", plan_summary)
             .parameters(&[DEADLINE])
             .optional_body(Content::json::<PlanRequest>("The faults."))
-            .response(200, Content::json::<Prediction>("The prediction."))
+            .response(200, Content::json::<PredictionInDetail>("The prediction."))
             .errors(&[400, 404, 422, 429, 503]),
     ]
 }
@@ -52,7 +52,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, Http
     params::Query::of(&uri)?.end("none")?;
     let upgrade = upgrade::in_body(status.upgrade.clone());
     let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
-    let Nodes { nodes, changing, progress, .. } = nodes::known(&state, TOPOLOGY_WAIT).await?;
+    let (Nodes { nodes, changing, progress, .. }, shards) = nodes::known(&state, TOPOLOGY_WAIT).await?;
     let (observer, statuses) = (state.node_id().0, snapshot.statuses());
     let mut summaries = survey::keyspaces::summaries(&statuses);
     let meta = summaries.remove(node::META_NAME).unwrap_or_default();
@@ -70,7 +70,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, Http
         observer,
         cluster: state.cluster().to_string(),
         gathered: snapshot.is_gathered,
-        tolerance: survey::tolerance(observer, &statuses),
+        tolerance: survey::tolerance(observer, &statuses, &shards),
         nodes: nodes.into_iter().map(|member| with_status(member, &snapshot)).collect(),
         changing,
         progress,

@@ -8,14 +8,17 @@ use axum::{
 use gateway::tasks::spawn_blocking;
 use planner::{Answer, FaultError, Faults, Loss, NodePlan, Plan};
 use quorate_api::{
-    plan::{KeyspacePrediction, NodePrediction, PlanRequest, PredictedAnswer, PredictedLoss, Prediction},
+    plan::{
+        KeyspacePrediction, NodePrediction, PlanRequest, PredictedAnswer, PredictedLoss, Prediction,
+        PredictionInDetail,
+    },
     strict::Object,
 };
 use survey::plan::Cluster;
 use tokio::time::Instant;
 use types::{ErrorCode, NodeId, Problem};
 
-use crate::{HttpProblem, RequestState, body, params};
+use crate::{HttpProblem, RequestState, body, nodes, params};
 
 /// Largest request, in bytes. It has room for every link of the largest cluster.
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
@@ -25,7 +28,7 @@ pub(super) async fn predict(
     uri: Uri,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<Prediction>, HttpProblem> {
+) -> Result<Json<PredictionInDetail>, HttpProblem> {
     params::Query::of(&uri)?.end("none")?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let bytes = body::read(&state, &headers, body, deadline, REQUEST_BYTES_MAX).await?.bytes;
@@ -42,7 +45,8 @@ pub(super) async fn predict(
         }
     }
     let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
-    let cluster = Cluster::running(&snapshot.statuses(), contracts);
+    let (_, shards) = nodes::known(&state, super::TOPOLOGY_WAIT).await?;
+    let cluster = Cluster { shards, ..Cluster::running(&snapshot.statuses(), contracts) };
     // A partial partition of many keyspaces takes the planner a while.
     let predicted = spawn_blocking(move || prediction(&cluster, &request)).await.map_err(|_| {
         Problem::not_applied(ErrorCode::Unavailable, "the planner ended without a result", "use another node")
@@ -59,7 +63,7 @@ fn parse(bytes: &[u8]) -> Result<PlanRequest, HttpProblem> {
     })
 }
 
-fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<Prediction, FaultError> {
+fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<PredictionInDetail, FaultError> {
     let mut faults = Faults::default();
     faults.lost.extend(request.lose.iter().copied().map(NodeId));
     faults.destroyed.extend(request.destroy.iter().copied().map(NodeId));
@@ -71,14 +75,16 @@ fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<Prediction, Fa
     }
     cluster.add_silent(&mut faults);
     faults.check(&cluster.nodes.union(&cluster.learners).copied().collect())?;
+    let shard_risks = cluster.shard_risks(&faults);
     let plans = cluster.plans(&faults.among(&cluster.nodes))?;
     let has_all = request.keyspace.is_some();
-    Ok(Prediction {
+    let prediction = Prediction {
         nodes: numbers(&cluster.nodes),
         silent: numbers(&cluster.silent),
         keyspaces: plans.planned.into_iter().map(|(name, plan)| of_keyspace(name, plan, has_all)).collect(),
         not_planned: plans.not_planned,
-    })
+    };
+    Ok(PredictionInDetail { prediction, shard_risks })
 }
 
 /// A plan with all its operations, or only with the contract's default operations.

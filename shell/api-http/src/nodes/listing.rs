@@ -7,11 +7,14 @@ use gateway::{
     Members, Participation,
     member::{Member, reachable},
 };
-use node::TopologyAnswer;
-use quorate_api::nodes::{self as api, Membership, Node, Nodes};
+use node::{
+    TopologyAnswer,
+    steering::waits::{self, ChangeWait},
+};
+use quorate_api::nodes::{self as api, Membership, Node, Nodes, NodesInDetail};
 use types::{
     ErrorCode, NodeId, Problem, Topology,
-    topology::{ChangeFacts, NodeReport, NodeState},
+    topology::{ChangeFacts, NodeReport, NodeState, ShardReplicas},
 };
 
 use super::progress::Progress;
@@ -27,9 +30,13 @@ pub(super) async fn own_view(state: &RequestState, time_limit: Duration) -> Resu
     unchecked_view(state, time_limit).await
 }
 
-/// The nodes in this node's replica, for a caller whose permission `monitor` is checked already.
-pub(crate) async fn known(state: &RequestState, time_limit: Duration) -> Result<Nodes, Problem> {
-    nodes(state, &unchecked_view(state, time_limit).await?)
+/// The nodes and shards in this node's replica, for a caller whose permission `monitor` is checked already.
+pub(crate) async fn known(
+    state: &RequestState,
+    time_limit: Duration,
+) -> Result<(Nodes, Vec<ShardReplicas>), Problem> {
+    let answer = unchecked_view(state, time_limit).await?;
+    Ok((nodes(state, &answer)?, answer.facts.shards))
 }
 
 async fn unchecked_view(state: &RequestState, time_limit: Duration) -> Result<TopologyAnswer, Problem> {
@@ -108,6 +115,40 @@ pub(super) fn nodes(state: &RequestState, answer: &TopologyAnswer) -> Result<Nod
         changing: fraction.is_some(),
         progress: fraction.unwrap_or(1.0),
     })
+}
+
+/// The nodes of an answer. The details name all keyspaces, so only monitors and operators get them.
+pub(super) fn in_detail(
+    state: &RequestState,
+    answer: &TopologyAnswer,
+    with_shards: bool,
+) -> Result<NodesInDetail, Problem> {
+    let mut listed = NodesInDetail { cluster: nodes(state, answer)?, waits: Vec::new(), shards: Vec::new() };
+    let node = state.node()?;
+    let is_permitted = node.may(&Need::Cluster(Action::Monitor)) || node.may(&Need::Cluster(Action::Operate));
+    // A node that takes no requests knows neither shards nor reports.
+    if is_permitted && !answer.facts.shards.is_empty() {
+        listed.waits = waits::of(&answer.topology, &answer.facts).into_iter().map(wait).collect();
+        listed.shards = answer.facts.shards.iter().filter(|_| with_shards).map(placement).collect();
+    }
+    Ok(listed)
+}
+
+fn wait(ChangeWait { node, reason, message }: ChangeWait) -> api::ChangeWait {
+    api::ChangeWait { node: node.0, reason: reason.name().to_owned(), stalled: reason.is_stalled(), message }
+}
+
+fn placement(shard: &ShardReplicas) -> api::ShardPlacement {
+    let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+    api::ShardPlacement {
+        keyspace: shard.keyspace.clone(),
+        group: shard.group.0,
+        fixed_replicas: shard.fixed_replicas,
+        current: numbers(&shard.current),
+        outgoing: numbers(&shard.outgoing),
+        former: numbers(&shard.former),
+        recovering: shard.is_recovering,
+    }
 }
 
 fn participation(state: Participation) -> api::NodeState {

@@ -15,7 +15,7 @@ use axum::{
 use gateway::{NodeHandle, kafka_users::entropy};
 use node::TopologyAnswer;
 use quorate_api::{
-    nodes::{JoinToken, NewNode, NodeChange, NodeUpdate, Nodes, Promotion, Removal, Replacement},
+    nodes::{JoinToken, NewNode, NodeChange, NodeUpdate, NodesInDetail, Promotion, Removal, Replacement},
     strict::Object,
 };
 use serde::de::DeserializeOwned;
@@ -29,7 +29,7 @@ use types::{
 use super::{HttpProblem, RequestState, body, options, params};
 use crate::route::{
     Content, Parameter, Route,
-    parameters::{DEADLINE, READ, number},
+    parameters::{DEADLINE, READ, flag, number},
 };
 
 pub(crate) use listing::known;
@@ -38,6 +38,7 @@ pub(crate) use listing::known;
 const DOCUMENT_BYTES_MAX: usize = 16 * 1024;
 
 const NODE: Parameter = Parameter::path("node", number, "Number of the node.");
+const SHARDS: Parameter = Parameter::query("shards", flag, "Include the replicas of each shard.");
 const READ_OF_NODES: Parameter = READ.described(
     "With `eventual`, which is the default, this node answers alone. Any other level needs a majority, and shows all \
      earlier changes.",
@@ -58,8 +59,8 @@ pub(super) fn routes() -> Vec<Route> {
     let replace_summary = "Let another node or an empty disk take a node's place";
     vec![
         Route::new(Method::GET, "/v1/nodes", list, "listNodes", list_summary)
-            .parameters(&[READ_OF_NODES, DEADLINE])
-            .response(200, Content::json::<Nodes>("This node's view of the current state."))
+            .parameters(&[READ_OF_NODES, SHARDS, DEADLINE])
+            .response(200, Content::json::<NodesInDetail>("This node's view of the current state."))
             .errors(&[400, 429, 503, 504]),
         changing(Route::new(Method::PUT, "/v1/nodes/{node}", add, "addNode", add_summary))
             .body(Content::json::<NewNode>("The node's addresses.")),
@@ -93,14 +94,15 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `GET /v1/nodes`. Unknown parameters are ignored, as in all releases.
-async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<Nodes>, HttpProblem> {
-    let read = options::of_read(&mut params::Query::of(&uri)?, &headers)?.read;
+async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<NodesInDetail>, HttpProblem> {
+    let mut query = params::Query::of(&uri)?;
+    let (read, with_shards) = (options::of_read(&mut query, &headers)?.read, query.flag("shards")?);
     let time_limit = params::time_limit(&headers)?;
     let answer = match read {
         None | Some(Read::Eventual) => listing::own_view(&state, time_limit).await?,
         Some(_) => state.accepted_node()?.show_nodes(false, time_limit).await?.0,
     };
-    Ok(Json(listing::nodes(&state, &answer)?))
+    Ok(Json(listing::in_detail(&state, &answer, with_shards)?))
 }
 
 /// `PUT /v1/nodes/{node}`.
@@ -178,8 +180,12 @@ async fn replace(
     let (call, replacement) = ChangeCall::read(state, &node, &headers, body, form).await?;
     let Replacement { new_disk, with, lost, accept_data_loss, dry_run } = replacement;
     let change = match (new_disk, with) {
-        (true, None) if !dry_run => return call.replace_disk().await,
-        (true, None) => TopologyChange::ReplaceDisk { node: call.number, new_disk: None },
+        (true, None) if !dry_run => return call.replace_disk(accept_data_loss).await,
+        (true, None) => TopologyChange::ReplaceDisk {
+            node: call.number,
+            new_disk: None,
+            accepts_data_loss: accept_data_loss,
+        },
         (false, Some(with)) => {
             let departure =
                 Departure { is_lost: lost, accepts_data_loss: accept_data_loss, allows_below_three: false };
@@ -244,22 +250,26 @@ impl ChangeCall {
         })
     }
 
-    /// Adds what may be lost with the node's disk.
+    /// Adds what may be lost with the node's disk, according to the shards before the change.
     async fn with_losses(&self, result: NodeChange, answer: &TopologyAnswer) -> Result<NodeChange, Problem> {
-        let keyspaces_at_risk = answer.facts.single_disk_keyspaces.clone();
-        let reservations =
-            losses::reservations(&self.node, self.number, &keyspaces_at_risk, self.time_limit).await;
+        let keyspaces_at_risk =
+            answer.facts.losses_with(self.number).into_iter().map(|loss| loss.keyspace).collect();
+        let mut keyspaces: Vec<String> =
+            answer.facts.shards.iter().map(|shard| shard.keyspace.clone()).collect();
+        keyspaces.dedup();
+        let reservations = losses::reservations(&self.node, self.number, &keyspaces, self.time_limit).await;
         let (reservations, reservation_count) =
             if result.dry_run { reservations? } else { reservations.map_err(after_change)? };
         Ok(NodeChange { keyspaces_at_risk, reservations, reservation_count, ..result })
     }
 
-    async fn replace_disk(&self) -> ChangeResult {
-        let start = self.node.replace_disk(self.number).await?;
+    async fn replace_disk(&self, accepts_data_loss: bool) -> ChangeResult {
+        let before = listing::own_view(&self.state, self.time_limit).await?;
+        let start = self.node.replace_disk(self.number, accepts_data_loss).await?;
         let answer = listing::own_view(&self.state, self.time_limit).await?;
         let result =
             NodeChange { changed: true, disk: Some(start.disk.to_string()), ..self.result(&answer, false)? };
-        Ok(Json(self.with_losses(result, &answer).await?))
+        Ok(Json(self.with_losses(result, &before).await?))
     }
 }
 

@@ -105,10 +105,10 @@ pub struct ClientAddresses {
 #[derive(Clone, Debug, Args)]
 pub struct DiskLoss {
     /// State that the node's disk is lost; the node then hands over nothing, and can never return with that disk
-    #[arg(long)]
+    #[arg(long, group = "lost_disk")]
     pub lost: bool,
-    /// With --lost, accept the loss of writes that only this disk had
-    #[arg(long, requires = "lost")]
+    /// Accept the loss of writes that only lost disks had; `quorate lost-writes` then lists the keyspaces
+    #[arg(long, requires = "lost_disk")]
     pub accept_data_loss: bool,
 }
 
@@ -247,7 +247,7 @@ pub struct ReplaceNode {
     #[arg(long, value_name = "NODE")]
     pub with: Option<u64>,
     /// Confirm that the node now runs on an empty data directory
-    #[arg(long, conflicts_with_all = ["peer", "ca_key", "zone", "http", "etcd", "kafka", "lost", "accept_data_loss"])]
+    #[arg(long, group = "lost_disk", conflicts_with_all = ["peer", "ca_key", "zone", "http", "etcd", "kafka"])]
     pub new_disk: bool,
     /// Invite the node of --with, which the other nodes reach at this address
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]

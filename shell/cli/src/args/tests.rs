@@ -67,6 +67,7 @@ fn sensible_lines_are_accepted() {
         "quorate dev --data-dir d remove 0 --below-three --json",
         "quorate node add 3 --peer [::1]:7500 --zone z --ca-key k --learner --dry-run --wait",
         "quorate node replace 2 --new-disk",
+        "quorate node replace 2 --new-disk --accept-data-loss",
         "quorate node replace 2 --with 3 --peer h:1 --ca-key k --lost --accept-data-loss",
         "quorate node update 2 --peer h:1 --zone z",
         "quorate node certificate 0 1 2 --new-authority",

@@ -19,9 +19,9 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
     let answer = if args.wait {
         wait::follow(&client).await;
         wait::until(&client, Goal::Settled, json).await?;
-        client.nodes().read(Read::Strong).send().await?
+        client.nodes_in_detail(false).read(Read::Strong).send().await?
     } else {
-        client.nodes().send().await?
+        client.nodes_in_detail(false).send().await?
     };
     if json {
         say!("{}", answer.json());
@@ -30,7 +30,7 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     table.set_header(["NODE", "STATE", "DISK", "RELEASE", "ADDRESS", "MEMBERSHIP"]);
-    for node in &answer.nodes {
+    for node in &answer.cluster.nodes {
         // Eight characters tell disks apart; --json prints the whole ID.
         let disk: String = cell(node.disk.as_ref()).chars().take(8).collect();
         table.add_row([
@@ -43,12 +43,13 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
         ]);
     }
     say!("{table}");
-    for node in &answer.nodes {
+    for node in &answer.cluster.nodes {
         node.reason.iter().chain(&remarks(node)).for_each(|line| say!("{line}"));
     }
-    if answer.changing {
-        say!("a change is under way, and {:.0}% complete", answer.progress * 100.0);
+    if answer.cluster.changing {
+        say!("a change is under way, and {:.0}% complete", answer.cluster.progress * 100.0);
     }
+    answer.waits.iter().for_each(|wait| say!("{}", wait.message));
     Ok(())
 }
 

@@ -117,12 +117,17 @@ async fn remove(args: RemoveNode, json: bool) -> Result<(), Failure> {
 }
 
 async fn replace_disk(
-    ReplaceNode { node, options, connection, .. }: ReplaceNode,
+    ReplaceNode { node, loss, options, connection, .. }: ReplaceNode,
     json: bool,
 ) -> Result<(), Failure> {
     let timeout_ms = connection.timeout_ms.max(REPLACE_TIMEOUT.as_millis() as u64);
     let client = client_for(&Connection { timeout_ms, ..connection }, &options).await?;
-    let replacement = Replacement { new_disk: true, dry_run: options.dry_run, ..Replacement::default() };
+    let replacement = Replacement {
+        new_disk: true,
+        accept_data_loss: loss.accept_data_loss,
+        dry_run: options.dry_run,
+        ..Replacement::default()
+    };
     let change = submit(client.replace_node(node, &replacement)).await?;
     let summary = match options.dry_run {
         true => format!("node {node} would catch up with the others on its new disk"),

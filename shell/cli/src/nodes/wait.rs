@@ -7,12 +7,13 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate::{
-    Client,
-    api::nodes::{Membership, Node, Nodes},
+    Client, Read,
+    api::nodes::{Membership, Node, Nodes, NodesInDetail},
 };
 use tokio::time::sleep;
 
 use crate::{
+    client::Call,
     failure::{Exit, Failure},
     output::{escaped, readable_bytes, tell},
 };
@@ -106,11 +107,13 @@ pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<Nodes, Fa
     let mut display = ProgressDisplay::new(quiet);
     let mut answered = Instant::now();
     loop {
-        match super::current(client).await {
-            Ok(nodes) => {
+        match client.nodes_in_detail(false).read(Read::Strong).send().await.map_err(Failure::from) {
+            Ok(answer) => {
+                let NodesInDetail { cluster: nodes, waits, .. } = answer.into_result();
                 answered = Instant::now();
                 let Some(part) = goal.progress(&nodes)? else { return Ok(nodes) };
-                display.show(part, &activity(&nodes));
+                let stall = waits.into_iter().find(|wait| wait.stalled);
+                display.show(part, &stall.map_or_else(|| activity(&nodes), |wait| wait.message));
             }
             Err(failure) if failure.exit == Exit::Unavailable && answered.elapsed() < SILENCE_MAX => {
                 display.show(0.0, "no majority answers");

@@ -221,7 +221,7 @@ function lossText(loss) {
   if (loss.kind === 'more')
     return `Up to ${plural(loss.writes, 'more write')} of node ${loss.leader} in term ${loss.term}.`;
   if (loss.kind === 'recovery')
-    return `The cluster was recovered without ${nodes}. ${loss.risks.map(sentence).join(' ')}`;
+    return `The cluster continues without the data of ${nodes}. ${loss.risks.map(sentence).join(' ')}`;
   if (loss.kind === 'bound') {
     const elected = time(loss.elected_wall_ms);
     return `Writes before the election at ${elected} may be lost. They are listed after the return of ${nodes}.`;

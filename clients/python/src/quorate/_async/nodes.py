@@ -81,9 +81,10 @@ class AsyncClusterNodes:
         body = _body(**{"with": successor}, lost=lost, accept_data_loss=accept_data_loss, dry_run=dry_run)
         return await self.client.call(_change("POST", f"{node}/replace", body))
 
-    async def replace_disk(self, node: int, *, dry_run: bool = False) -> NodeChange:
+    async def replace_disk(self, node: int, *, accept_data_loss: bool = False, dry_run: bool = False) -> NodeChange:
         """Lets a node that has lost its disk join again with its new, empty disk."""
-        request = _change("POST", f"{node}/replace", _body(new_disk=True, dry_run=dry_run), repeatable=False)
+        body = _body(new_disk=True, accept_data_loss=accept_data_loss, dry_run=dry_run)
+        request = _change("POST", f"{node}/replace", body, repeatable=False)
         return await self.client.call(request, deadline_s=max(self.client.deadline_s, REPLACE_DISK_S))
 
 

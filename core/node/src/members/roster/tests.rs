@@ -157,7 +157,10 @@ fn a_founder_returns_on_a_new_disk_and_its_old_disk_is_removed() {
     );
     let mut emptied = Roster::new(old.node, disk(9, &FOUNDERS), None, None, false, false);
     assert_eq!(meet(&mut member, &mut emptied)[0], Err(Mismatch::PeerDisk { peer: old.node }));
-    change(&mut member, &TopologyChange::ReplaceDisk { node: old.node, new_disk: None });
+    change(
+        &mut member,
+        &TopologyChange::ReplaceDisk { node: old.node, new_disk: None, accepts_data_loss: false },
+    );
     remove(&mut member, old.node);
     admit(&mut member, &mut emptied);
 

@@ -4,7 +4,7 @@
 //!   it was committed, and whose entry is about to leave that leader's log.
 //! - `lost-bound/`, group and term: a bound of the writes that may be lost, while they are not known exactly.
 //! - `lost-more/`, group, term and node: a count of the writes beyond [`LOST_WRITES_MAX`].
-//! - `lost-recovery/`, group and revision of the meta group: the risks that a recovery stated for a keyspace.
+//! - `lost-recovery/`, group and number: the risks that a recovery or the removal of a lost disk stated for a keyspace.
 
 use keyspace::{KeyRange, prefix_range};
 use prost::Message;
@@ -175,7 +175,7 @@ impl UnlistedLosses {
 
 impl RecoveryRisks {
     pub(crate) fn row_key(&self) -> Vec<u8> {
-        [RECOVERY, &[self.group.0, self.revision].map(u64::to_be_bytes).concat()].concat()
+        [RECOVERY, &[self.group.0, self.number].map(u64::to_be_bytes).concat()].concat()
     }
 
     pub(crate) fn row_value(&self) -> Vec<u8> {
@@ -207,13 +207,13 @@ impl LostItem {
             }));
         }
         if let Some(rest) = key.strip_prefix(RECOVERY) {
-            let [group, revision] = numbers(rest)?;
+            let [group, number] = numbers(rest)?;
             let RecoveryRow { keyspace, nodes, wall_ms, risks } = RecoveryRow::decode(value).ok()?;
             let (group, nodes) = (GroupId(group), nodes.into_iter().map(NodeId).collect());
             return Some(LostItem::Recovery(RecoveryRisks {
                 group,
                 keyspace,
-                revision,
+                number,
                 nodes,
                 wall_ms,
                 risks,
@@ -249,7 +249,7 @@ impl LostItem {
         match self {
             LostItem::Write(at) => format!("write-{}-{}-{}", at.group, at.term, at.index),
             LostItem::Bound(at) => format!("bound-{}-{}", at.group, at.term),
-            LostItem::Recovery(at) => format!("recovery-{}-{}", at.group, at.revision),
+            LostItem::Recovery(at) => format!("recovery-{}-{}", at.group, at.number),
             LostItem::More(at) => format!("more-{}-{}-{}", at.group, at.term, at.leader),
         }
     }
@@ -346,7 +346,7 @@ mod tests {
         let recovery = RecoveryRisks {
             group: GroupId(64),
             keyspace,
-            revision: 8,
+            number: 8,
             nodes: vec![NodeId(1)],
             wall_ms: 5,
             risks,

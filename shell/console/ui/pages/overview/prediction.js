@@ -48,6 +48,7 @@ export function prediction(plan, lose, cut) {
   return [
     h('p', h('strong', `Without ${list(faults)}. `), h('span.muted', 'The cluster is not changed.')),
     plan.silent.length > 0 && h('p.muted', `The prediction also counts the silent ${nodeList(plan.silent)} as lost.`),
+    (plan.shard_risks ?? []).map((/** @type {string} */ risk) => h('p', h('strong', risk))),
     sections,
     plan.not_planned.length > 0 && h('p.muted', `There is no prediction for ${few(plan.not_planned)}.`),
     command(

@@ -53,7 +53,7 @@ impl World {
                 let host = &mut self.hosts[node.0 as usize];
                 (host.gone, host.join) = (false, host.join.and(Some(NO_TOKEN)));
                 self.start_later(node, 100 * MS);
-                vec![TopologyChange::ReplaceDisk { node, new_disk: None }]
+                vec![TopologyChange::ReplaceDisk { node, new_disk: None, accepts_data_loss: false }]
             }),
             Fault::TwoOperators => {
                 let before = self.operators.count();

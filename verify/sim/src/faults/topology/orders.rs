@@ -169,7 +169,7 @@ impl World {
     /// Sends an order's next command, or takes the response to it.
     fn continue_order(&mut self, number: usize) -> Result<(), Violation> {
         let order = &mut self.operators.orders[number];
-        if let TopologyChange::ReplaceDisk { node, new_disk } = &mut order.steps[0] {
+        if let TopologyChange::ReplaceDisk { node, new_disk, .. } = &mut order.steps[0] {
             // Without the disk's ID, a repeated command could remove the new disk too.
             *new_disk = self.hosts[node.0 as usize].labels.own.as_ref().map(|own| own.starts.disk());
             if new_disk.is_none() {
@@ -229,7 +229,7 @@ impl World {
                 }
                 topology.nodes.contains_key(node)
             }
-            TopologyChange::ReplaceDisk { node, new_disk } => {
+            TopologyChange::ReplaceDisk { node, new_disk, .. } => {
                 topology.nodes.get(node).is_some_and(|record| record.disk == *new_disk)
             }
             _ => true,

@@ -1,0 +1,110 @@
+//! The [verdicts](ShardReplicas::judge) on all shards, as refusals of a change and as its losses.
+//!
+//! Guarantee G-LOSS-ACCEPTED: a disk is declared lost only if each shard keeps the writes that a quorum acknowledged, or
+//! if the operator accepts their loss. The list of lost writes then names the keyspace.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ChangeFacts, ShardReplicas, WriteLoss};
+use crate::{ErrorCode, GroupId, NodeId, Problem};
+
+/// The writes of one keyspace that may have been only on lost disks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyspaceLoss {
+    /// Name of the keyspace.
+    pub keyspace: String,
+    /// Group of the keyspace's first shard.
+    pub group: GroupId,
+    /// The worst loss of any shard.
+    pub loss: WriteLoss,
+    /// The affected shards by their numbers.
+    shards: BTreeMap<u64, WriteLoss>,
+}
+
+impl KeyspaceLoss {
+    /// The losses of these shards with the disks of the nodes `lost`, sorted by keyspace.
+    pub fn of(shards: &[ShardReplicas], lost: &[NodeId]) -> Vec<KeyspaceLoss> {
+        let mut losses: BTreeMap<&str, KeyspaceLoss> = BTreeMap::new();
+        for shard in shards {
+            let Some(loss) = shard.judge(lost, &BTreeSet::new()).loss else { continue };
+            let group = GroupId::of_keyspace(shard.group.create_revision()).max(GroupId::META);
+            let new =
+                || KeyspaceLoss { keyspace: shard.keyspace.clone(), group, loss, shards: BTreeMap::new() };
+            let known = losses.entry(&shard.keyspace).or_insert_with(new);
+            known.loss = known.loss.max(loss);
+            known.shards.insert(shard.group.0.saturating_sub(group.0), loss);
+        }
+        losses.into_values().collect()
+    }
+
+    /// Sentences for the operator.
+    pub fn risks(&self) -> Vec<String> {
+        let kinds = [
+            (WriteLoss::Quorum, "writes that a quorum acknowledged may be lost, and deleted keys may return"),
+            (WriteLoss::SingleCopy, "the contract allows writes on a single disk, and these may be lost"),
+        ];
+        let sentence = |(kind, risk): (WriteLoss, &str)| {
+            let affected = self.shards.iter().filter(|(_, loss)| **loss == kind);
+            let numbers: Vec<String> = affected.map(|(number, _)| number.to_string()).collect();
+            let noun = if numbers.len() == 1 { "shard" } else { "shards" };
+            (!numbers.is_empty()).then(|| format!("{noun} {}: {risk}", numbers.join(", ")))
+        };
+        kinds.into_iter().filter_map(sentence).collect()
+    }
+}
+
+/// The names of these shards' keyspaces for a message, each once; `None` without a shard.
+pub fn name_keyspaces<'a>(shards: impl IntoIterator<Item = &'a ShardReplicas>) -> Option<String> {
+    let names: BTreeSet<&str> = shards.into_iter().map(|shard| shard.keyspace.as_str()).collect();
+    (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
+}
+
+impl ChangeFacts {
+    /// The losses with one node's disk, also if that disk was declared lost before.
+    pub fn losses_with(&self, node: NodeId) -> Vec<KeyspaceLoss> {
+        let mut shards = self.shards.clone();
+        shards.iter_mut().for_each(|shard| shard.lost.retain(|lost| *lost != node));
+        KeyspaceLoss::of(&shards, &[node])
+    }
+
+    /// Refuses to declare a node's disk lost if a shard could not continue, or could lose more than `accepted`.
+    /// `lost` has that node, and all nodes that were declared lost before.
+    pub(super) fn refuse_loss(
+        &self,
+        node: NodeId,
+        lost: &[NodeId],
+        accepted: Option<WriteLoss>,
+    ) -> Result<(), Problem> {
+        let held = self.shards.iter().filter(|shard| shard.all().any(|holder| holder == node));
+        if let Some(names) =
+            name_keyspaces(held.filter(|shard| shard.judge(lost, &self.reachable).needs_recovery))
+        {
+            let message =
+                format!("without the disk of node {node}, too few replicas of {names} remain for a quorum");
+            let next_step = "start the node if its disk still exists; otherwise stop all nodes and use \
+                             `quorate recover`, or delete these keyspaces";
+            return Err(Problem::not_applied(ErrorCode::NoQuorum, message, next_step));
+        }
+        let mut losses = KeyspaceLoss::of(&self.shards, lost);
+        losses.retain(|found| Some(found.loss) > accepted);
+        let Some(worst) = losses.iter().map(|found| found.loss).max() else { return Ok(()) };
+        let names = Vec::from_iter(losses.into_iter().map(|found| found.keyspace)).join(", ");
+        let also =
+            if worst == WriteLoss::Quorum { ", also of writes that a quorum acknowledged" } else { "" };
+        let message = format!("node {node} may have had the only copy of writes to {names}{also}");
+        let next_step = "start the node if its disk still exists; otherwise add --accept-data-loss";
+        Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step))
+    }
+
+    /// Refuses new voters on which a shard would lose the quorum that it has now.
+    pub(super) fn refuse_move(&self, voters: &[NodeId]) -> Result<(), Problem> {
+        let serves = |shard: &ShardReplicas| shard.judge(&[], &self.reachable).spare_nodes.is_some();
+        let stops = |shard: &&ShardReplicas| {
+            shard.needs_quorum() && serves(shard) && !serves(&shard.moved_to(voters))
+        };
+        let Some(names) = name_keyspaces(self.shards.iter().filter(stops)) else { return Ok(()) };
+        let message = format!("shards of {names} would move to nodes of which no majority can be reached");
+        let next_step = "start the silent nodes, or remove them first with --lost";
+        Err(Problem::not_applied(ErrorCode::NoQuorum, message, next_step))
+    }
+}
