@@ -64,6 +64,15 @@ pub enum Input {
     PeerDown(NodeId),
     /// A peer's disk was replaced by an empty disk: the peer's earlier acknowledgements no longer count.
     PeerReplaced(NodeId),
+    /// A member was refused because its disk is empty. Its release still counts for the finalization of an upgrade.
+    EmptyPeer {
+        /// The member.
+        peer: NodeId,
+        /// The newest cluster version that its release knows.
+        newest_version: u32,
+        /// The name of that release.
+        release: String,
+    },
     /// The cluster has bound this node's disk. The node has no data yet, and has not taken part.
     Admitted {
         /// The ID of this node's replicas.

@@ -141,12 +141,13 @@ impl Catalog {
 
     /// Records the release in a peer's heartbeat. Releases of version 1 send none.
     pub fn on_heartbeat(&mut self, now: Now, from: NodeId, heartbeat: &NodeHeartbeat) {
-        let newest_version = heartbeat.newest_version.max(versions::FIRST);
-        let release = if heartbeat.release.len() <= RELEASE_BYTES_MAX {
-            heartbeat.release.clone()
-        } else {
-            String::new()
-        };
+        self.on_release(now, from, heartbeat.newest_version, &heartbeat.release);
+    }
+
+    /// Records the release that a peer runs now.
+    pub fn on_release(&mut self, now: Now, from: NodeId, newest_version: u32, release: &str) {
+        let newest_version = newest_version.max(versions::FIRST);
+        let release = if release.len() <= RELEASE_BYTES_MAX { release.to_owned() } else { String::new() };
         self.upgrade
             .reports
             .insert(from, Report { newest_version, release, heard_ms: now.mono_ms, is_down: false });
@@ -283,7 +284,9 @@ impl Catalog {
             {
                 let message =
                     format!("node {node} is disconnected, or has not reported its release in the last 10 s");
-                return refused(message, "start that node, then finalize again: all members must run");
+                let next_step = "start that node, then finalize again: all members must run; a node whose disk is \
+                                 lost counts once it runs on a new, empty data directory";
+                return refused(message, next_step);
             }
         }
         None

@@ -39,6 +39,9 @@ impl Node {
             Input::PeerReplaced(peer) => {
                 self.engines.raft.forget_acknowledged(peer);
             }
+            Input::EmptyPeer { peer, newest_version, release } => {
+                self.catalog.on_release(now, peer, newest_version, &release);
+            }
             Input::Admitted { replica, founders } => self.on_admitted(now, replica, founders)?,
             Input::Applicant { node, disk, invitation } => self.on_applicant(now, node, disk, invitation),
             Input::DecideAnew { run } => self.engines.paxos.decide_anew(run),

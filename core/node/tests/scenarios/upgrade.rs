@@ -161,6 +161,22 @@ fn nobody_finalizes_while_a_member_is_stopped() {
 }
 
 #[test]
+fn a_member_on_an_empty_disk_counts_with_its_release() {
+    let mut cluster = upgraded(1_000);
+    let peer = NodeId(2);
+    cluster.kill(peer);
+    cluster.run_ms(4_000);
+    for newest_version in [versions::NEWEST - 1, versions::NEWEST] {
+        for machine in cluster.machines.values_mut() {
+            let hello = node::Input::EmptyPeer { peer, newest_version, release: String::new() };
+            machine.node.handle(cluster.now, hello).expect("no node fails");
+        }
+        let finalized = change(&mut cluster, NodeId(0), UpgradeOp::Finalize);
+        assert_eq!(finalized.is_ok(), newest_version == versions::NEWEST);
+    }
+}
+
+#[test]
 fn nobody_finalizes_what_a_member_does_not_know() {
     let mut cluster = Cluster::of_first_version(3);
     cluster.elect();

@@ -75,11 +75,20 @@ impl Disks {
 
     /// Whether messages may be exchanged with a peer that sent this hello.
     pub(super) async fn check(self: &Arc<Self>, peer: NodeId, hello: &Hello) -> Result<(), Refusal> {
-        let (disks, hello) = (self.clone(), hello.clone());
+        let (disks, copy) = (self.clone(), hello.clone());
         let checked =
-            spawn_blocking(move || disks.change(|roster, now_ms| roster.check_peer(now_ms, peer, &hello)));
+            spawn_blocking(move || disks.change(|roster, now_ms| roster.check_peer(now_ms, peer, &copy)));
         let checked: Result<(), Mismatch> =
             checked.await.expect("the check does not panic").map_err(Refusal::Unrecorded)?;
+        if let (Err(Mismatch::PeerDisk { .. }), Some(said)) = (&checked, &hello.introduction)
+            && said.is_new
+        {
+            (self.tell)(Input::EmptyPeer {
+                peer,
+                newest_version: said.cluster_version,
+                release: hello.build.clone(),
+            });
+        }
         Ok(checked?)
     }
 

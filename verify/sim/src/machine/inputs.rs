@@ -62,6 +62,7 @@ impl std::fmt::Display for InputSummary<'_> {
                 }
             }
             Input::Standing(standing) => write!(f, "standing: {standing:?}"),
+            Input::EmptyPeer { peer, .. } => write!(f, "node {peer} runs on an empty disk"),
             Input::PeerReplaced(peer) => write!(f, "node {peer} has a new disk"),
             Input::Admitted { replica, founders } => {
                 write!(f, "admitted as replica {replica} of {founders:?}")

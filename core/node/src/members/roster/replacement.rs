@@ -68,7 +68,10 @@ pub enum ReplacementError {
     #[error("node {0} is not a member of this cluster")]
     NoMember(NodeId),
     /// A member did not report.
-    #[error("node {0} does not answer; all other members must run, and run this release")]
+    #[error(
+        "node {0} does not answer; all other members must run, and run this release; if its disk is lost too, start it \
+         with an empty data directory, and run `quorate upgrade finalize` first"
+    )]
     Silent(NodeId),
     /// The member is not refused.
     #[error("the other members accept node {0}: nothing has to be replaced")]
