@@ -48,7 +48,7 @@ pub enum OwnDiskError {
     /// The disk was first used to join a cluster, and has no record of an admission.
     #[error(
         "the data directory was made for a node that joins a cluster, and records no admission; nothing was changed; \
-         start with the join token, or with an empty directory"
+         start with the join token, or move the directory aside"
     )]
     NotAdmitted,
     /// The disk was used before, but its log is missing.

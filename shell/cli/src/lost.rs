@@ -110,6 +110,7 @@ fn describe(loss: &Loss) -> String {
         Loss::More { writes, term, leader } => {
             format!("{writes} more writes of term {term} by node {leader}, not listed individually")
         }
+        Loss::Recovery { nodes, risks, .. } if nodes.is_empty() => format!("recovery: {}", risks.join("; ")),
         Loss::Recovery { nodes, risks, .. } => {
             let nodes: Vec<types::NodeId> = nodes.iter().copied().map(types::NodeId).collect();
             format!("recovery from the loss of {}: {}", server::offline::name_nodes(&nodes), risks.join("; "))

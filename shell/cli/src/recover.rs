@@ -31,7 +31,7 @@ const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub fn run(command: RecoverCommand, json: bool) -> Result<(), Failure> {
     match command {
         RecoverCommand::Inspect { data_dir } => inspect(&data_dir, json),
-        RecoverCommand::Plan { inspections, lost } => plan(&inspections, lost, json),
+        RecoverCommand::Plan { inspections, lost, undone } => plan(&inspections, lost, undone, json),
         RecoverCommand::Apply { plan, data_dir, accept_data_loss, accept_empty } => {
             let plan: Plan = read(&plan, "plan")?;
             check_consent(&plan, accept_data_loss, accept_empty, json)?;
@@ -51,11 +51,11 @@ fn inspect(data_dir: &Path, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn plan(files: &[PathBuf], lost: Vec<u64>, json: bool) -> Result<(), Failure> {
+fn plan(files: &[PathBuf], lost: Vec<u64>, undone: u8, json: bool) -> Result<(), Failure> {
     let inspections: Vec<Inspection> =
         files.iter().map(|file| read(file, "inspect")).collect::<Result<_, _>>()?;
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-    let request = PlanRequest::new(lost.into_iter().map(NodeId).collect(), wall_ms);
+    let request = PlanRequest { undone, ..PlanRequest::new(lost.into_iter().map(NodeId).collect(), wall_ms) };
     let plan = offline::plan(&inspections, &request)
         .map_err(|error| Failure::error(format!("{error}; no plan was made")).next(error.next_step()))?;
     print_document(&plan, json);

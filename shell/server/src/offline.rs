@@ -36,7 +36,7 @@ pub enum OfflineError {
     /// The record of the disk is damaged.
     #[error(transparent)]
     Disk(#[from] OwnDiskError),
-    /// The records of the peers cannot be read or written.
+    /// The records of the peers cannot be read.
     #[error(transparent)]
     Peers(#[from] RecordError),
     /// The write-ahead log is damaged.
@@ -102,14 +102,8 @@ pub fn apply(
     plan: &Plan,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<ApplyOutcome, OfflineError> {
-    let (data_dir, node) = open(path)?;
-    let outcome = recovery::apply(node, plan, progress)?;
-    // The node's configuration need not list the founders any more.
-    let files = data_dir.files();
-    if let Some(records) = PeerRecords::load(&*files)?.filter(|records| !records.has_changed) {
-        PeerRecords { has_changed: true, ..records }.save(&*files).map_err(RecordError::from)?;
-    }
-    Ok(outcome)
+    let (_lock, node) = open(path)?;
+    Ok(recovery::apply(node, plan, progress)?)
 }
 
 fn open(path: &Path) -> Result<(DataDir, StoppedNode), OfflineError> {

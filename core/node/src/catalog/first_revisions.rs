@@ -21,6 +21,11 @@ use crate::{
 /// The fact that a keyspace was deleted.
 const DELETED: &str = "keyspaces/deleted";
 
+/// The row of that fact. A recovery from a lost majority writes it too.
+pub(crate) fn deleted_key() -> Vec<u8> {
+    facts::key(DELETED)
+}
+
 impl Catalog {
     /// The number above which revisions begin in a keyspace that is created now.
     pub(super) fn revisions_from_now(&self, clock: &mut NodeClock) -> u64 {
@@ -31,7 +36,7 @@ impl Catalog {
     /// version is too old.
     pub(super) fn note_deletion(&self, store: &Store) -> Option<Op> {
         // A read error is harmless here: the fact is recorded only once, however often that is requested.
-        let noted = store.meta(GroupId::META, &facts::key(DELETED)).is_ok_and(|noted| noted.is_some());
+        let noted = store.meta(GroupId::META, &deleted_key()).is_ok_and(|noted| noted.is_some());
         let put = FactOp::Put { value: Vec::new(), revision: 0 };
         (self.cluster_version().has(Feature::FirstRevisions) && !noted).then(|| facts::asked(DELETED, &put))
     }
@@ -42,7 +47,7 @@ pub(crate) fn revisions_from(store: &Store, name: &str) -> Result<u64, Fatal> {
     let Some(record) = store.get(GroupId::META, &records::keyspace_key(name))? else {
         return Ok(0);
     };
-    let deleted = store.meta(GroupId::META, &facts::key(DELETED))?;
+    let deleted = store.meta(GroupId::META, &deleted_key())?;
     let again = deleted.is_some_and(|deleted| deleted.create_revision < record.create_revision);
     Ok(if again { records::creation(&record.value).revisions_from } else { 0 })
 }

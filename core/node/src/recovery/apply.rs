@@ -11,12 +11,13 @@ use storage::{ReadRows, RecoveredWal, Store, StoreError};
 use types::{ClusterVersion, Feature, GroupId, LogPosition, Members, Replica, contract::Replication};
 
 use super::{
-    FORMAT, GroupPlan, Inspection, KeyspaceSummary, Plan, Progress, RecoveryError, StoppedNode, inspect,
+    FORMAT, GroupPlan, Inspection, KeyspaceSummary, Plan, Progress, RecoveryError, StoppedNode, disks,
+    inspect,
     replay::{self, LogTail},
 };
 use crate::{
     api::{Fatal, lost_writes::RecoveryRisks},
-    catalog::{records, topology},
+    catalog::{first_revisions, records, topology},
 };
 
 /// The result of [`apply`].
@@ -38,10 +39,15 @@ pub fn apply(
     progress: &mut dyn FnMut(Progress),
 ) -> Result<ApplyOutcome, RecoveryError> {
     let inspection = own_inspection(&node, plan)?;
-    if topology::read(&node.store, &node.founders)?.stages.starts_with(&plan.topology.stages) {
+    let found = topology::read(&node.store, &node.founders)?;
+    if found.stages.starts_with(&plan.topology.stages) {
+        // A crash may have followed the checkpoint.
+        if found.revision == plan.revision() {
+            disks::reconcile(&node.store, node.own(), &plan.inspections)?;
+        }
         return Ok(ApplyOutcome::AppliedBefore);
     }
-    check_unchanged(&node, inspection)?;
+    check_unchanged(&node, inspection, plan)?;
     let own = node.own();
     let StoppedNode { mut store, log, .. } = node;
     let survivor = Survivor { own, plan, log: &log };
@@ -65,6 +71,7 @@ pub fn apply(
     }
     let job = store.begin_checkpoint().expect("the meta group has changed");
     store.finish_checkpoint(job.run()?);
+    disks::reconcile(&store, own, &plan.inspections)?;
     Ok(ApplyOutcome::Applied)
 }
 
@@ -84,11 +91,15 @@ fn own_inspection<'a>(node: &StoppedNode, plan: &'a Plan) -> Result<&'a Inspecti
     own.ok_or(RecoveryError::NotPlanned(node.identity.node))
 }
 
-fn check_unchanged(node: &StoppedNode, inspection: &Inspection) -> Result<(), RecoveryError> {
-    let mut is_unchanged = node.start == inspection.start;
-    for (group, inspected) in &inspection.raft_groups {
-        let last = LogTail::of(&node.store, &node.log, *group)?.last;
-        is_unchanged &= last == LogPosition { index: inspected.last_index, term: inspected.last_term };
+/// Checks that the logs are as they were inspected. A start by mistake changes no log unless it finds a quorum.
+fn check_unchanged(node: &StoppedNode, inspection: &Inspection, plan: &Plan) -> Result<(), RecoveryError> {
+    let (start, inspected) = (node.start, inspection.start);
+    let mut is_unchanged =
+        start == inspected || (start.disk == inspected.disk && start.count > inspected.count);
+    for (group, planned) in &plan.raft_groups {
+        let tail = LogTail::of(&node.store, &node.log, *group)?;
+        let last = inspection.raft_groups.get(group).map_or((0, 0), |own| (own.last_index, own.last_term));
+        is_unchanged &= (tail.last.index, tail.last.term) == last && tail.term < planned.term;
     }
     if is_unchanged { Ok(()) } else { Err(RecoveryError::Outdated(node.identity.node)) }
 }
@@ -174,6 +185,10 @@ impl Survivor<'_> {
                 risks: keyspace.risks.clone(),
             };
             rows.push((item.row_key(), item.row_value()));
+        }
+        // A keyspace that only the lost nodes knew is deleted in effect, and may be created again.
+        if is_source && store.meta(GroupId::META, &first_revisions::deleted_key())?.is_none() {
+            rows.push((first_revisions::deleted_key(), Vec::new()));
         }
         // The lost nodes may have given the next versions to other contracts.
         for keyspace in plan.summaries().iter().filter(|_| is_source) {

@@ -34,7 +34,7 @@ pub enum RecoveryError {
     #[error("the plan lacks {}: each member must be inspected or named as lost", name_nodes(.0))]
     Unaccounted(Vec<NodeId>),
     /// An inspected disk was removed from the cluster, or never joined it.
-    #[error("the inspected disk of node {0} is not a member: it was removed, or has not joined")]
+    #[error("the inspected disk of node {0} is not a member: it was removed or emptied, or has not joined")]
     NotMember(NodeId),
     /// The survivors can continue without a recovery.
     #[error("the inspected nodes are a quorum of every group, so no recovery is needed")]
@@ -43,7 +43,7 @@ pub enum RecoveryError {
     #[error("node {0} is not a survivor in this plan")]
     NotPlanned(NodeId),
     /// The disk is not as it was inspected.
-    #[error("node {0} has started since its inspection, or its data directory is another one")]
+    #[error("the logs of node {0} have changed since its inspection, or its data directory is another one")]
     Outdated(NodeId),
 }
 
@@ -56,8 +56,12 @@ impl RecoveryError {
                  this node among --lost"
             }
             RecoveryError::Format(_) => "use the same release for all steps",
-            RecoveryError::Edited(_) | RecoveryError::NoSurvivor | RecoveryError::Outdated(_) => {
+            RecoveryError::Edited(_) | RecoveryError::NoSurvivor => {
                 "stop all survivors, run `quorate recover inspect` on each, and plan again"
+            }
+            RecoveryError::Outdated(_) => {
+                "keep this directory, and stop all survivors; put back the copies of those that have the plan, inspect \
+                 all again, and plan with --undone 1 if any of them has run with the plan"
             }
             RecoveryError::TooManySurvivors(_) => {
                 "name the surplus learners with --lost, and add them again later"
@@ -67,7 +71,10 @@ impl RecoveryError {
                 "give each survivor's inspection once, and only the others with --lost"
             }
             RecoveryError::Unaccounted(_) => "add their inspections, or name them with --lost",
-            RecoveryError::NotMember(_) => "omit its inspection, and name the node with --lost",
+            RecoveryError::NotMember(_) => {
+                "keep its directory, omit its inspection, and name the node with --lost; if a recovery removed it by \
+                 mistake, inspect the other nodes' copies from before that recovery instead, and plan with --undone 1"
+            }
             RecoveryError::HasQuorum => {
                 "start the inspected nodes, and remove each lost node with `quorate node remove N --lost`"
             }

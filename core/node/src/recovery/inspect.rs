@@ -8,7 +8,7 @@ use storage::{ReadRows, RecoveredWal, Store};
 use types::{Contract, GroupId, KnownStart, Replica, Topology, contract::Replication, versions};
 
 use super::{
-    FORMAT, Progress, RecoveryError, StoppedNode,
+    DiskRecords, FORMAT, Progress, RecoveryError, StoppedNode, disks,
     replay::{self, LogTail},
 };
 use crate::{
@@ -31,6 +31,9 @@ pub struct Inspection {
     pub replica: Replica,
     /// Its last start.
     pub start: KnownStart,
+    /// Its records of disks.
+    #[serde(default)]
+    pub disks: DiskRecords,
     /// The cluster's nodes at the end of the survivor's log, without their revision.
     pub topology: Topology,
     /// The keyspaces at the end of that log.
@@ -124,8 +127,8 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
     for group in storage::differing::list(&*store.files()).map_err(storage::StoreError::from)?.keys() {
         raft_groups.entry(*group).and_modify(|found| found.differs = true);
     }
-    let cluster = identity.cluster.to_string();
-    Ok(Inspection { format: FORMAT, cluster, replica, start, topology, keyspaces, raft_groups })
+    let (cluster, disks) = (identity.cluster.to_string(), disks::inspect(&store)?);
+    Ok(Inspection { format: FORMAT, cluster, replica, start, disks, topology, keyspaces, raft_groups })
 }
 
 /// Applies a group's whole log in memory. `created` is called after each entry that puts a new key.

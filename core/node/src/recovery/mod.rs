@@ -18,6 +18,7 @@
 //! revisions, offsets and fencing tokens above the jump.
 
 mod apply;
+mod disks;
 mod error;
 mod inspect;
 mod plan;
@@ -30,6 +31,7 @@ use types::{KnownStart, NodeId, Replica, ReplicaId};
 
 pub use self::{
     apply::{ApplyOutcome, apply},
+    disks::DiskRecords,
     error::RecoveryError,
     inspect::{GroupInspection, Inspection, KeyspaceSummary, inspect},
     plan::{GroupPlan, KeyspacePlan, Plan, PlanRequest, plan},

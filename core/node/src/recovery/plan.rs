@@ -13,7 +13,7 @@ use types::{
     topology::{NodeState, Promotion, Stage},
 };
 
-use super::{FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, risks};
+use super::{FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, risks};
 use crate::directory::META_NAME;
 
 /// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery.
@@ -33,6 +33,9 @@ pub struct PlanRequest {
     pub lost: Vec<NodeId>,
     /// The time, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
+    /// Number of earlier recoveries that were undone with copies of the disks. Clients may have seen their numbers.
+    #[serde(default)]
+    pub undone: u8,
     /// The planted bug.
     #[cfg(feature = "planted")]
     #[serde(skip)]
@@ -40,11 +43,12 @@ pub struct PlanRequest {
 }
 
 impl PlanRequest {
-    /// A request without a planted bug.
+    /// The first request after a loss, without a planted bug.
     pub fn new(lost: Vec<NodeId>, wall_ms: u64) -> PlanRequest {
         PlanRequest {
             lost,
             wall_ms,
+            undone: 0,
             #[cfg(feature = "planted")]
             planted: None,
         }
@@ -150,9 +154,13 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
     let mut inspections = inspections.to_vec();
     inspections.sort_by_key(|inspection| inspection.replica);
     check_inputs(&inspections, request)?;
+    // A member that believes in its removal has met the survivors of another recovery, and would not start.
+    let is_repeated = request.undone > 0 || inspections.iter().any(|found| found.disks.is_removed);
+    let has_copies = inspections.iter().any(|found| disks::is_old_copy(found, &inspections));
+    let undone = usize::from(request.undone).max(usize::from(is_repeated || has_copies));
     let planner = Planner {
         inspections: &inspections,
-        jump: jump(&inspections, request),
+        jump: jump(&inspections, undone, request),
         #[cfg(feature = "planted")]
         planted: request.planted,
     };
@@ -170,8 +178,8 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
     }];
     // Running nodes refuse each removal while the active nodes have no majority, even if no group has promoted them.
     let active = known.topology.goal_voters();
-    let surviving = active.iter().filter(|replica| planner.survives(**replica)).count();
-    let mut is_needed = !meta.has_quorum || surviving <= active.len() / 2;
+    let surviving = active.iter().filter(|replica| planner.is_intact(**replica)).count();
+    let mut is_needed = is_repeated || !meta.has_quorum || surviving <= active.len() / 2;
     for keyspace in &known.keyspaces {
         let (has_quorum, is_empty, risks) = if keyspace.contract.replication == Replication::Raft {
             let shards: Vec<GroupPlan> = keyspace
@@ -202,7 +210,7 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
     let dropped = listed.filter(|listed| known.keyspaces.iter().all(|kept| kept.name != listed.name));
     let dropped_keyspaces =
         BTreeSet::from_iter(dropped.map(|listed| listed.name.clone())).into_iter().collect();
-    let (jump, topology) = (planner.jump, planner.topology(&known.topology, meta.revision));
+    let (jump, topology) = (planner.jump, planner.topology(&known.topology, meta.revision, undone));
     let request = request.clone();
     Ok(Plan {
         format: FORMAT,
@@ -241,7 +249,7 @@ fn check_inputs(inspections: &[Inspection], request: &PlanRequest) -> Result<(),
         let mut numbers = groups
             .flat_map(|found| [found.last_index, found.term, found.revision])
             .chain(inspection.keyspaces.iter().map(|keyspace| keyspace.revisions_from))
-            .chain([inspection.topology.next_replica.0]);
+            .chain([inspection.topology.next_replica.0, inspection.topology.unused_node().0]);
         if numbers.any(|number| number > NUMBER_MAX) {
             return Err(RecoveryError::Edited("a number is impossibly high"));
         }
@@ -259,9 +267,11 @@ fn lost_members(
     inspections: &[Inspection],
     request: &PlanRequest,
 ) -> Result<Vec<NodeId>, RecoveryError> {
-    for Inspection { replica, start, .. } in inspections {
+    for inspection @ Inspection { replica, start, .. } in inspections {
         let record = topology.nodes.get(&replica.node).filter(|record| record.replica == replica.id);
-        if record.is_none_or(|record| record.disk.is_some_and(|disk| disk != start.disk)) {
+        if record.is_none_or(|record| record.disk.is_some_and(|disk| disk != start.disk))
+            || disks::is_emptied(inspection, inspections)
+        {
             return Err(RecoveryError::NotMember(replica.node));
         }
     }
@@ -274,13 +284,13 @@ fn lost_members(
 
 /// Each recovery jumps twice as far as the last one, because a survivor may have missed the snapshots with the earlier
 /// jumps.
-fn jump(inspections: &[Inspection], _request: &PlanRequest) -> u64 {
+fn jump(inspections: &[Inspection], undone: usize, _request: &PlanRequest) -> u64 {
     types::planted!(if _request.planted == Some(types::Planted::RecoveryReusesNumbers) {
         return 1;
     });
     let recoveries =
         |found: &Inspection| found.topology.stages.iter().filter(|stage| stage.is_recovery).count();
-    JUMP << inspections.iter().map(recoveries).max().unwrap_or(0).min(DOUBLINGS_MAX)
+    JUMP << (inspections.iter().map(recoveries).max().unwrap_or(0) + undone).min(DOUBLINGS_MAX)
 }
 
 struct Planner<'a> {
@@ -300,6 +310,13 @@ impl<'a> Planner<'a> {
 
     fn survives(&self, replica: Replica) -> bool {
         self.inspections.iter().any(|found| found.replica == replica)
+    }
+
+    /// Whether a replica survives with every write that it has acknowledged.
+    fn is_intact(&self, replica: Replica) -> bool {
+        self.inspections
+            .iter()
+            .any(|found| found.replica == replica && !disks::is_old_copy(found, self.inspections))
     }
 
     /// The survivor with the highest last term and index. Its log has all entries that any survivor has applied (thesis
@@ -326,7 +343,7 @@ impl<'a> Planner<'a> {
             self.replicas(group).map(|(_, other)| number(other)).max().unwrap_or(0)
         };
         let has_majority =
-            |set: &Vec<Replica>| set.iter().filter(|voter| self.survives(**voter)).count() > set.len() / 2;
+            |set: &Vec<Replica>| set.iter().filter(|voter| self.is_intact(**voter)).count() > set.len() / 2;
         let is_newest = self
             .replicas(group)
             .all(|(_, other)| (other.last_term, other.last_index) <= (own.last_term, own.last_index));
@@ -352,21 +369,21 @@ impl<'a> Planner<'a> {
     /// survivor.
     fn holders(&self, keyspace: &KeyspaceSummary, topology: &Topology) -> (bool, bool) {
         let (mut has_quorum, mut is_empty) = (true, false);
+        let KeyspaceSummary { name, contract, fixed_replicas, .. } = keyspace;
+        let survivors = || self.inspections.iter().map(|found| found.replica);
+        let intact = survivors().filter(|own| self.is_intact(*own)).map(|own| own.node).collect();
         for group in keyspace.groups() {
-            let has_data = |node: NodeId| {
-                let mut survivors = self.inspections.iter().map(|found| found.replica);
-                survivors
-                    .any(|own| own.node == node && topology.has_held(group, keyspace.fixed_replicas, own))
-            };
-            has_quorum &= topology.holders(group, keyspace.fixed_replicas).is_quorum(has_data);
-            is_empty |= !topology.node_ids().any(has_data);
+            let shard = topology.shard_replicas(name, group, *contract, *fixed_replicas, None);
+            has_quorum &= shard.judge(&[], &intact).spare_nodes.is_some();
+            is_empty |= !survivors().any(|own| topology.has_held(group, *fixed_replicas, own));
         }
         (has_quorum, is_empty)
     }
 
     /// The topology in which all survivors are active, whatever change was under way. The lost nodes may have bound
-    /// further disks, so the next replica ID jumps.
-    fn topology(&self, before: &Topology, revision: u64) -> Topology {
+    /// further disks, so the next replica ID and node number jump. Each undone recovery gets a stage too, because
+    /// the stages decide the revisions of Paxos keys and the next jump.
+    fn topology(&self, before: &Topology, revision: u64, undone: usize) -> Topology {
         let mut after = before.clone();
         let bound = before.nodes.iter().map(|(node, record)| Replica { node: *node, id: record.replica });
         after.lost.extend(bound.filter(|replica| !self.survives(*replica)));
@@ -376,8 +393,9 @@ impl<'a> Planner<'a> {
         }
         after.invitations.clear();
         after.next_replica.0 += self.jump.div_ceil(JUMP_PER_TERM);
-        let replicas = after.goal_voters();
-        after.stages.push(Stage { from_revision: Some(revision), replicas, is_recovery: true });
+        after.next_node = before.unused_node().0 + self.jump.div_ceil(JUMP_PER_TERM);
+        let stage = Stage { from_revision: Some(revision), replicas: after.goal_voters(), is_recovery: true };
+        after.stages.extend(std::iter::repeat_n(stage, 1 + undone));
         after.is_moving = true;
         after
     }

@@ -10,7 +10,7 @@ use node::{
 };
 use proptest::prelude::*;
 use serde_json::Value;
-use storage::{Identity, MemFiles, Store, StoreOptions, wal};
+use storage::{Identity, MemFiles, PeerRecords, Store, StoreOptions, wal};
 use stream::{
     Change, ChangeResult, Fetch, FetchPart, GroupSummary, NewRecord, Partition, Refusal, Transactional,
     batch::Header,
@@ -72,7 +72,7 @@ impl Disks {
     }
 }
 
-fn recover(cluster: &mut Cluster, survivors: &[NodeId]) -> Plan {
+pub(super) fn recover(cluster: &mut Cluster, survivors: &[NodeId]) -> Plan {
     let disks = Disks::stop(cluster);
     let plan = disks.plan(survivors).expect("a majority is lost");
     survivors.iter().for_each(|node| assert_eq!(disks.apply(*node, &plan), Ok(ApplyOutcome::Applied)));
@@ -102,7 +102,7 @@ fn outcome(answer: Answer) -> Outcome {
     }
 }
 
-fn has_key(cluster: &mut Cluster, at: NodeId, keyspace: &str, key: &str) -> bool {
+pub(super) fn has_key(cluster: &mut Cluster, at: NodeId, keyspace: &str, key: &str) -> bool {
     match call(cluster, at, keyspace, get(key)).expect("it is read").body {
         ReplyBody::Answer(QueryAnswer::Get { row, .. }) => row.is_some(),
         other => panic!("not the answer to a get: {other:?}"),
@@ -131,6 +131,7 @@ fn one_survivor_continues_above_the_lost_numbers() {
     let lost_lease = lease(cluster.call(leader, grant()));
     let contract = Op::Catalog(CatalogOp::Create(Contract::default()));
     let lost_group = created(call(&mut cluster, leader, "later", contract.clone())).0.group;
+    let lost_in_later = outcome(call(&mut cluster, leader, "later", put("k", "v"))).revision();
 
     let plan = recover(&mut cluster, &[survivor]);
     assert_eq!(plan.raft_groups[&group].last_revision, lost_revision - 1);
@@ -141,7 +142,7 @@ fn one_survivor_continues_above_the_lost_numbers() {
     assert!(outcome(cluster.call(survivor, put("new", "3"))).revision() > lost_revision + plan.jump / 2);
     assert!(lease(cluster.call(survivor, grant())).0 > lost_lease.0 + plan.jump / 2);
     assert!(created(call(&mut cluster, survivor, "later", contract)).0.group > lost_group);
-    call(&mut cluster, survivor, "later", put("k", "v")).expect("a new keyspace begins on the survivor");
+    assert!(outcome(call(&mut cluster, survivor, "later", put("k", "v"))).revision() > lost_in_later);
 
     let request = WatchRequest {
         keyspace: "default".into(),
@@ -425,13 +426,88 @@ fn plans_that_do_not_fit_are_refused() {
 
     let plan = disks.plan(&[first]).expect("a majority is lost");
     assert_eq!(disks.apply(second, &plan), Err(RecoveryError::NotPlanned(second)));
-    let mut restarted = disks.open(first);
-    restarted.start.count += 1;
-    assert_eq!(recovery::apply(restarted, &plan, &mut |_| {}), Err(RecoveryError::Outdated(first)));
+    let changes: [fn(&mut StoppedNode); 3] = [
+        |older| older.start.count -= 1,
+        |other| other.start = KnownStart { disk: DiskId([9; 16]), count: 2, boot: 2 },
+        |longer| {
+            let entries = &mut longer.log.groups.get_mut(&GroupId::META).expect("it has a log").entries;
+            let last = entries.last().expect("it has entries").clone();
+            entries.push(types::Entry { index: last.index + 1, ..last });
+        },
+    ];
+    for change in changes {
+        let mut changed = disks.open(first);
+        change(&mut changed);
+        assert_eq!(recovery::apply(changed, &plan, &mut |_| {}), Err(RecoveryError::Outdated(first)));
+    }
     let mut edited = plan.clone();
     edited.raft_groups.remove(&GroupId::META);
     assert!(matches!(disks.apply(first, &edited), Err(RecoveryError::Edited(_))));
     assert_eq!(disks.apply(first, &plan), Ok(ApplyOutcome::Applied), "no refusal has changed the disk");
+}
+
+#[test]
+fn a_survivor_that_was_started_by_mistake_still_takes_the_plan() {
+    let (mut cluster, leader, _) = with_key(Cluster::new(3, Limits::default()));
+    let disks = Disks::stop(&mut cluster);
+    let plan = disks.plan(&[leader]).expect("a majority is lost");
+    disks.start(&mut cluster, &[leader]);
+    cluster.kill(leader);
+    let mut restarted = disks.open(leader);
+    restarted.start.count += 1;
+    assert_eq!(recovery::apply(restarted, &plan, &mut |_| {}), Ok(ApplyOutcome::Applied));
+    disks.start(&mut cluster, &[leader]);
+    assert!(has_key(&mut cluster, leader, "default", "kept"));
+}
+
+#[test]
+fn an_old_copy_or_an_emptied_disk_completes_no_quorum() {
+    let (mut cluster, witness, followers) = with_key(Cluster::new(3, Limits::default()));
+    let (mut disks, copy) = (Disks::stop(&mut cluster), followers[0]);
+    let (start, files) = (disks.open(copy).start, disks.0[&witness].clone());
+    let remember =
+        |start| PeerRecords { known: [(copy, start)].into(), ..PeerRecords::default() }.save(&files).unwrap();
+    remember(start);
+    assert_eq!(disks.plan(&[witness, copy]), Err(RecoveryError::HasQuorum));
+    remember(KnownStart { count: 2, ..start });
+    let plan = disks.plan(&[witness, copy]).expect("one disk is intact");
+    assert!(plan.keyspaces.iter().all(|keyspace| !keyspace.has_quorum));
+    disks.apply(witness, &plan).expect("it is applied");
+    assert_eq!(PeerRecords::load(&files).unwrap().unwrap().known[&copy], start);
+
+    remember(KnownStart { disk: DiskId([9; 16]), ..start });
+    cluster.boot(copy, MemFiles::new());
+    disks.0.insert(copy, cluster.kill(copy));
+    assert_eq!(disks.plan(&[witness, copy]), Err(RecoveryError::NotMember(copy)));
+}
+
+#[test]
+fn an_undone_recovery_returns_the_lost_writes_and_repeats_no_revision() {
+    let (mut cluster, leader, followers) = with_key(Cluster::new(3, Limits::default()));
+    let (survivor, all) = (followers[0], [0, 1, 2].map(NodeId));
+    let paxos = Contract { replication: Replication::Paxos, ..Contract::default() };
+    created(call(&mut cluster, leader, "paxos", Op::Catalog(CatalogOp::Create(paxos))));
+    cluster.run_ms(400);
+    leave_behind(&mut cluster, survivor);
+    cluster.call(leader, put("newest", "1")).expect("it is written");
+    let mut disks = Disks::stop(&mut cluster);
+    let copy = disks.0[&survivor].copy();
+    disks.apply(survivor, &disks.plan(&[survivor]).expect("a majority is lost")).expect("it is applied");
+    disks.start(&mut cluster, &[survivor]);
+    let write = |cluster: &mut Cluster| {
+        ["default", "paxos"].map(|name| outcome(call(cluster, survivor, name, put("k", "v"))).revision())
+    };
+    let mistaken = (0..5).map(|_| write(&mut cluster)).max().expect("there are writes");
+
+    cluster.kill(survivor);
+    disks.0.insert(survivor, copy);
+    let request = PlanRequest { undone: 1, ..PlanRequest::new(Vec::new(), 0) };
+    let plan = recovery::plan(&disks.inspect(&all), &request).expect("the numbers must jump");
+    all.iter().for_each(|node| assert_eq!(disks.apply(*node, &plan), Ok(ApplyOutcome::Applied)));
+    disks.start(&mut cluster, &all);
+    assert!(has_key(&mut cluster, survivor, "default", "newest"));
+    let later = write(&mut cluster);
+    assert!(later[0] > mistaken[0] && later[1] > mistaken[1], "{later:?} after {mistaken:?}");
 }
 
 /// All numbers in a document.

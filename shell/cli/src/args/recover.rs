@@ -54,8 +54,11 @@ lost. Inspect every disk that can be read, because any of them may have the newe
         /// The nodes whose disks are lost, separated by commas
         #[arg(long, value_name = "NODES", value_delimiter = ',')]
         lost: Vec<u64>,
+        /// Number of earlier recoveries that you have undone with copies of the data directories
+        #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=10))]
+        undone: u8,
     },
-    /// Apply a plan to a stopped survivor. This cannot be undone.
+    /// Apply a plan to a stopped survivor. Only a copy of its data directory undoes this.
     #[command(after_help = "\
 Examples:
   quorate recover apply plan.json --data-dir /var/lib/quorate                      only shows the risks

@@ -139,6 +139,7 @@ impl World {
             let request = PlanRequest {
                 lost: (0..self.machines()).map(NodeId).filter(|node| !survivors.contains(node)).collect(),
                 wall_ms: self.now(NodeId(0)).wall_ms,
+                undone: 0,
                 #[cfg(feature = "planted")]
                 planted: self.options.planted,
             };

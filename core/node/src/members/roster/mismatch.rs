@@ -107,8 +107,8 @@ pub enum Mismatch {
     },
     /// The peer survived the loss of a majority, and was started without the plan of the recovery.
     #[error(
-        "node {peer} was started without the plan of the recovery; stop it, and run `quorate recover apply` on it; if \
-         that is refused, empty its data directory, and run `quorate node replace {peer} --new-disk`"
+        "node {peer} was started without the plan of the recovery; stop it, and run `quorate recover apply` on it; keep \
+         its data directory, which may have the only copy of the newest writes"
     )]
     PeerUnrecovered {
         /// The peer.
@@ -147,7 +147,8 @@ pub enum Mismatch {
     /// This node's disk was removed.
     #[error(
         "node {node} was removed from the cluster, and its data directory cannot be used again; to add this \
-         machine again, empty the directory, and run `quorate node add`"
+         machine again, move the directory aside, and run `quorate node add`; if the node was removed as lost or by a \
+         recovery, that directory may have the only copy of some writes"
     )]
     Removed {
         /// This node.

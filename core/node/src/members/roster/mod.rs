@@ -292,6 +292,7 @@ impl Roster {
         };
         match (mismatch, said) {
             (Some((Mismatch::Members { .. }, _)), _) => DiskKnowledge::OtherMembers,
+            (Some((Mismatch::PeerUnrecovered { .. }, _)), _) => DiskKnowledge::Unrecovered,
             (Some((_, since_ms)), Some(said)) => DiskKnowledge::Refused {
                 start: said.starts.last(),
                 is_new: said.is_new,

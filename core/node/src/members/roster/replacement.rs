@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use types::{GroupId, KnownStart, NodeId};
 
+use super::Mismatch;
+
 /// Time for which a member must have been refused, in milliseconds. After it, no read lease depends on the member's
 /// acknowledgements.
 pub const REFUSED_MS_MIN: u64 = 1_000;
@@ -44,6 +46,8 @@ pub enum DiskKnowledge {
     },
     /// The member is refused since its list of members differs.
     OtherMembers,
+    /// The member is refused until it has the plan of a recovery.
+    Unrecovered,
 }
 
 /// State of one replica.
@@ -78,7 +82,8 @@ pub enum ReplacementError {
     NotRefused(NodeId),
     /// The member does not run, or cannot reach all others.
     #[error(
-        "node {by} has not heard from node {node} since it lost its disk; start node {node} with an empty data directory"
+        "node {by} has not heard from node {node} on an empty disk; start node {node} on its disk if that still exists, and \
+         otherwise with a new, empty data directory"
     )]
     NotHeard {
         /// The member.
@@ -92,9 +97,13 @@ pub enum ReplacementError {
          command"
     )]
     HasData(NodeId),
+    /// The member survived the loss of a majority, and lacks the plan of the recovery.
+    #[error("{}", Mismatch::PeerUnrecovered { peer: *.0 })]
+    Unrecovered(NodeId),
     /// The lists of members differ.
     #[error(
-        "node {0} was configured with other members; correct its list, and start it with an empty data directory"
+        "node {0} was configured with other members; correct its list, move its data directory aside, and start it with an \
+         empty one"
     )]
     OtherMembers(NodeId),
     /// The member has not been refused for long enough.
@@ -234,6 +243,7 @@ fn refused_start(node: NodeId, reports: &[(NodeId, &Report)]) -> Result<KnownSta
         let start = match report.peer {
             DiskKnowledge::Nothing => return Err(ReplacementError::NotHeard { node, by: *by }),
             DiskKnowledge::OtherMembers => return Err(ReplacementError::OtherMembers(node)),
+            DiskKnowledge::Unrecovered => return Err(ReplacementError::Unrecovered(node)),
             DiskKnowledge::Refused { is_new: false, .. } => return Err(ReplacementError::HasData(node)),
             DiskKnowledge::Refused { for_ms, .. } if for_ms < REFUSED_MS_MIN => {
                 return Err(ReplacementError::TooSoon { node, for_ms });

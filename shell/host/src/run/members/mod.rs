@@ -182,6 +182,7 @@ impl Members {
             DiskKnowledge::Refused { start, is_new: true, .. } => return Ok(start),
             DiskKnowledge::Refused { .. } => ReplacementError::HasData(node),
             DiskKnowledge::OtherMembers => ReplacementError::OtherMembers(node),
+            DiskKnowledge::Unrecovered => ReplacementError::Unrecovered(node),
             DiskKnowledge::Nothing | DiskKnowledge::Accepted(_) => {
                 ReplacementError::NotHeard { node, by: self.node }
             }
