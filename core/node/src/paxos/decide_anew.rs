@@ -8,18 +8,25 @@
 //!
 //! An old acceptor hands over in the same way, with the joint quorums of the move. Its registers, promises and floor
 //! are then with a majority of the new acceptors. A run is kept only in memory, and begins again after a restart.
+//!
+//! The old acceptors divide the keys among themselves, so that their ballots do not compete. Each decides its share in
+//! batches, and then visits its other keys. A register that it has accepted in this generation has a ballot above all
+//! its earlier promises. A read proves that a joint quorum has such a ballot, and writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::{Operation, REPEAT_MS, Reply};
 use rand_core::RngCore;
-use types::{GroupId, NodeId};
+use storage::ReadRows;
+use types::{GroupId, NodeId, shard::shard_of};
 
 use super::{PaxosGroups, acceptors};
 use crate::{api::Fatal, engine::EngineContext};
 
 /// Keys under way at once.
 const KEYS_MAX: usize = 256;
+/// Most batches that one poll scans. Keys with a common tag can all be in another share.
+const BATCHES_PER_POLL_MAX: usize = 32;
 /// Ids of these operations are above this number, and ids of requests are below it.
 const FIRST_ID: u64 = 1 << 63;
 
@@ -46,14 +53,35 @@ enum Purpose {
 #[derive(Debug)]
 struct RedecisionRun {
     purpose: Purpose,
-    /// Remaining groups, with the current group last.
-    groups: Vec<GroupId>,
-    /// Key at which the current group continues.
+    /// Remaining scans, with the current scan last.
+    scans: Vec<(GroupId, KeyShare)>,
+    /// Key at which the current scan continues.
     next: Vec<u8>,
     /// The keys of the undecided operations, by their ids.
     open: BTreeMap<u64, (GroupId, Vec<u8>)>,
     /// Groups whose floor has not reached a majority yet.
     floors: BTreeMap<GroupId, FloorTransfer>,
+}
+
+/// One of `count` parts of a group's keys.
+#[derive(Clone, Copy, Debug)]
+struct KeyShare {
+    number: u32,
+    count: u32,
+}
+
+impl KeyShare {
+    const ALL: KeyShare = KeyShare { number: 0, count: 1 };
+
+    /// The shares of a group's running old acceptors, in this node's order. Its own share is the last.
+    fn of_handover(context: &EngineContext<'_>, group: GroupId) -> impl Iterator<Item = KeyShare> + use<> {
+        let own = context.config.node;
+        let outgoing = context.directory.holders(group).outgoing.iter();
+        let running = outgoing.filter(|node| **node == own || context.peers.seems_there(context.now, **node));
+        let (count, first) =
+            (running.clone().count() as u32, running.filter(|node| **node < own).count() as u32);
+        (0..count).rev().map(move |step| KeyShare { number: (first + step) % count, count })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -119,10 +147,10 @@ impl RedecisionProgress {
         self.running.as_ref().is_some_and(|running| running.purpose == purpose)
     }
 
-    fn begin(&mut self, purpose: Purpose, groups: Vec<GroupId>, with_floors: &[GroupId]) {
+    fn begin(&mut self, purpose: Purpose, scans: Vec<(GroupId, KeyShare)>, with_floors: &[GroupId]) {
         let floors = with_floors.iter().map(|group| (*group, FloorTransfer::default())).collect();
         self.running =
-            Some(RedecisionRun { purpose, groups, next: Vec::new(), open: BTreeMap::new(), floors });
+            Some(RedecisionRun { purpose, scans, next: Vec::new(), open: BTreeMap::new(), floors });
     }
 }
 
@@ -137,7 +165,8 @@ impl PaxosGroups {
     pub fn decide_anew(&mut self, run: u64) {
         if self.anew.done != run && !self.anew.is_running(Purpose::Replacement { run }) {
             let groups = self.groups();
-            self.anew.begin(Purpose::Replacement { run }, groups.clone(), &groups);
+            let scans = groups.iter().map(|group| (*group, KeyShare::ALL)).collect();
+            self.anew.begin(Purpose::Replacement { run }, scans, &groups);
         }
     }
 
@@ -157,7 +186,9 @@ impl PaxosGroups {
             let skips_floors = types::has_bug!(context.has_bug(types::Planted::FloorNotAdopted));
             let skips_keys = types::has_bug!(context.has_bug(types::Planted::KeysNotDecidedAnew));
             let with_floors = if skips_floors { Vec::new() } else { groups.clone() };
-            let with_keys = if skips_keys { Vec::new() } else { groups };
+            let scans = |group| KeyShare::of_handover(context, group).map(move |share| (group, share));
+            let with_keys =
+                if skips_keys { Vec::new() } else { groups.into_iter().flat_map(scans).collect() };
             self.anew.begin(Purpose::Handover { generation }, with_keys, &with_floors);
         }
         false
@@ -165,8 +196,12 @@ impl PaxosGroups {
 
     /// Lets a key's proposer decide the key anew.
     pub(super) fn ask_anew(&mut self, group: GroupId, key: Vec<u8>, id: u64) {
+        self.ask_proposer(group, key, id, Operation::Anew);
+    }
+
+    fn ask_proposer(&mut self, group: GroupId, key: Vec<u8>, id: u64, operation: Operation) {
         let keys = self.keys(group);
-        keys.proposers.entry(key.clone()).or_default().ask(id, Operation::Anew);
+        keys.proposers.entry(key.clone()).or_default().ask(id, operation);
         keys.asked.insert(key);
     }
 
@@ -214,9 +249,10 @@ impl PaxosGroups {
     /// Continues to decide keys anew.
     pub(super) fn continue_anew(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
         self.transfer_floors(context)?;
-        while let Some(running) = &self.anew.running {
+        for _ in 0..BATCHES_PER_POLL_MAX {
+            let Some(running) = &self.anew.running else { break };
             let room = KEYS_MAX - running.open.len();
-            let Some(group) = running.groups.last().copied() else {
+            let Some((group, share)) = running.scans.last().copied() else {
                 if running.open.is_empty() && running.floors.is_empty() {
                     match running.purpose {
                         Purpose::Replacement { run } => self.anew.done = run,
@@ -232,16 +268,21 @@ impl PaxosGroups {
             }
             let found = acceptors::keys_from(context.store, group, &running.next, room);
             let (keys, next) = found.map_err(Fatal::Store)?;
-            for key in keys {
+            let is_handover = matches!(running.purpose, Purpose::Handover { .. });
+            let began =
+                self.topologies.get(&group).and_then(|known| known.generation_began).filter(|_| is_handover);
+            for key in keys.into_iter().filter(|key| shard_of(key, share.count) == share.number) {
+                let register = context.store.meta(group, &key)?;
+                let is_recent = register.zip(began).is_some_and(|(row, (_, index))| row.mod_revision > index);
                 let id = self.anew.next_id();
                 self.anew.running.as_mut().expect("it was just there").open.insert(id, (group, key.clone()));
-                self.ask_anew(group, key, id);
+                self.ask_proposer(group, key, id, if is_recent { Operation::Read } else { Operation::Anew });
             }
             let running = self.anew.running.as_mut().expect("it was just there");
             match next {
                 Some(next) => running.next = next,
                 None => {
-                    running.groups.pop();
+                    running.scans.pop();
                     running.next.clear();
                 }
             }

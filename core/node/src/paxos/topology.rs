@@ -27,6 +27,8 @@ pub(super) struct GroupTopology {
     proposers_revision: u64,
     /// Changes get revisions above this number.
     pub revisions_above: u64,
+    /// The generation, and an index of the group's log after which no request of an earlier generation was accepted.
+    pub generation_began: Option<(u64, u64)>,
 }
 
 fn record_key() -> Vec<u8> {
@@ -63,6 +65,10 @@ impl PaxosGroups {
             let first = context.directory.of_group(group).map_or(0, |keyspace| keyspace.revisions_from);
             found.revisions_above = first + recoveries * RECOVERY_JUMP;
         }
+        let generation = context.directory.topology().generation();
+        let known = self.topologies.get(&group).and_then(|known| known.generation_began);
+        let now = self.logs.get(group).map(|log| (generation, log.last_index()));
+        found.generation_began = known.filter(|(of, _)| *of == generation).or(now);
         self.topologies.insert(group, found);
         Ok(())
     }

@@ -337,6 +337,23 @@ fn new_acceptors_adopt_the_floor() {
     assert!(!new_acceptors_repeat_a_revision(Cluster::new(1, Limits::default())));
 }
 
+#[test]
+fn the_old_acceptors_divide_the_keys_of_a_move() {
+    const KEYS: u64 = 900;
+    let mut cluster = Cluster::new(3, Limits::default());
+    create_paxos_keyspace(&mut cluster);
+    for key in 0..KEYS {
+        call(&mut cluster, NodeId(0), "paxos", put(&key.to_string(), "v")).unwrap();
+    }
+    cluster.add_node(NodeId(0), NodeId(3), false);
+    cluster.run_until("the node votes", Cluster::is_settled);
+    let [old, new] =
+        [0, 3].map(|node| cluster.machines[&NodeId(node)].node.status(cluster.now).paxos.remove(0));
+    assert_eq!((new.keys, new.state_hash), (KEYS, old.state_hash));
+    // Each decision logs a promise and a register.
+    assert!(new.last_index < 3 * KEYS, "{} entries", new.last_index);
+}
+
 /// Lets a node miss the growth from three nodes to five. Returns whether it reads an old value from two old acceptors.
 fn a_lagging_proposer_reads_an_old_value(mut cluster: Cluster) -> bool {
     create_paxos_keyspace(&mut cluster);
