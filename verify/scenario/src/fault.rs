@@ -184,6 +184,8 @@ faults! {
     RestartRemoved "restart_removed",
     /// A majority of the disks is lost, and an operator recovers the cluster from the others.
     MajorityLoss "majority_loss",
+    /// Two disks of at least five are lost at once, and an operator follows the cluster's advice.
+    TwoDisksLost "two_disks_lost",
 }
 
 impl fmt::Display for Fault {

@@ -185,6 +185,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::RecoveryReusesNumbers | Planted::RecoveryPicksShorterLog => {
             Outcomes("topology_recovery_lagging")
         }
+        Planted::MoveNotJudged | Planted::AcceptedLossNotListed => Outcomes("topology_two_disks"),
         Planted::MembersNotCompared => Outcomes("edited_lists"),
         Planted::OtherDiskAccepted | Planted::OldCopyAccepted | Planted::EmptyVotesAtOnce => {
             Directed("core/node/tests/scenarios/disks.rs")

@@ -24,6 +24,7 @@ mod leaderless_space;
 mod leases;
 mod long_work;
 mod lost;
+mod lost_disks;
 mod pacing;
 mod paxos;
 mod program_data;

@@ -72,7 +72,7 @@ impl Disks {
     }
 }
 
-pub(super) fn recover(cluster: &mut Cluster, survivors: &[NodeId]) -> Plan {
+fn recover(cluster: &mut Cluster, survivors: &[NodeId]) -> Plan {
     let disks = Disks::stop(cluster);
     let plan = disks.plan(survivors).expect("a majority is lost");
     survivors.iter().for_each(|node| assert_eq!(disks.apply(*node, &plan), Ok(ApplyOutcome::Applied)));

@@ -85,6 +85,7 @@ support! {
         => Never("needs a disk that fails on demand; the simulator has one"),
     EditedList => Never("needs an operator who removes members from a node's configuration; the simulator has one"),
     TwoOperators => Never("one operator changes the nodes here; the simulator has several"),
+    TwoDisksLost => Never("a shard may lose acknowledged writes; use verify/process/lost_disks.py"),
     MajorityLoss => Never("a recovery may lose acknowledged writes, which no checker of histories accepts"),
     Release => Never("needs the binary of another release; use verify/process/upgrade.py"),
     LeaderTransfer | SnapshotCrash | CompactionUnderLoad | HotKey | HugeValue | RetryStorm | SlowConsumer

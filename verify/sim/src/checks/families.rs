@@ -307,6 +307,9 @@ families! {
         /// A recovery from a lost majority continues from the best surviving log, and keeps all committed writes of
         /// that log. No term, index or revision is used again. The cluster then serves requests (`rescue.rs`).
         recovery_loses_only_what_it_says,
+        /// After the loss of two disks, a leaderless write that a quorum acknowledged is missing only if an operator
+        /// had to accept that, and the list of lost writes names its keyspace (`lost_disks.rs`).
+        no_loss_without_consent,
     }
     damage {
         /// A node does not start with a corrupt log, and does not change the log.

@@ -30,7 +30,7 @@ pub enum Stage {
         /// Virtual time at which the stage must be over, in microseconds.
         by_us: u64,
     },
-    /// The cluster has been recovered from a lost majority; see [`crate::checks::rescue`].
+    /// The cluster has lost several disks at once; see [`crate::checks::rescue`].
     Rescued,
     /// Clients write and read through every node.
     Probing {

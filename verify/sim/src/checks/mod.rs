@@ -10,6 +10,7 @@ pub mod invariants;
 pub(crate) mod keyspaces;
 pub(crate) mod lease_expiry;
 pub(crate) mod leases;
+mod lost_disks;
 pub(crate) mod membership;
 mod moves;
 pub(crate) mod oracle;

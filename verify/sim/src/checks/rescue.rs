@@ -31,12 +31,14 @@ use crate::{
 
 /// The result that a request after the recovery must have.
 #[derive(Clone, Debug)]
-enum Expectation {
+pub(super) enum Expectation {
     /// A read finds this row, or a row above the revision `used`. That row has the same value if the plan renumbers
     /// entries, and any value if the source has entries that were never committed.
     Row { row: Option<Row>, used: u64, is_renumbered: bool, has_uncommitted: bool },
     /// A write gets a higher revision than this one.
     RevisionAbove(u64),
+    /// A read of a set finds these marks, unless their loss was accepted and listed.
+    Marks(Vec<String>),
 }
 
 /// The remaining checks after a recovery.
@@ -61,17 +63,26 @@ fn put(keyspace: &str, key: &str) -> Request {
 }
 
 impl World {
-    /// Stops all nodes, and recovers the cluster from a minority of the voters. If these nodes need no recovery, all
-    /// nodes start again.
+    /// Recovers the cluster from a minority of the voters.
     pub(crate) fn lose_majority(&mut self) -> Result<(), Violation> {
         if !self.may_destroy() {
             return Ok(());
         }
-        let mut survivors = self.draw_survivors();
-        let machines: Vec<NodeId> = (0..self.machines()).map(NodeId).collect();
-        for node in &machines {
-            self.end(*node, End::Power);
+        let survivors = self.draw_survivors();
+        self.recover_from(survivors)
+    }
+
+    /// Cuts the power of all machines.
+    pub(super) fn stop_all(&mut self) {
+        for node in 0..self.machines() {
+            self.end(NodeId(node), End::Power);
         }
+    }
+
+    /// Stops all nodes, and recovers the cluster from these nodes. If they need no recovery, all nodes start again.
+    pub(super) fn recover_from(&mut self, mut survivors: Vec<NodeId>) -> Result<(), Violation> {
+        let machines: Vec<NodeId> = (0..self.machines()).map(NodeId).collect();
+        self.stop_all();
         let Some(plan) = self.plan_recovery(&mut survivors)? else {
             machines.into_iter().for_each(|node| self.start_later(node, 100 * MS));
             return Ok(());
@@ -89,7 +100,7 @@ impl World {
                 self.take_away(node);
             }
         }
-        self.continue_from(&plan, Rescue { requests, attempt: None, by_us: self.now_us + 2 * PROGRESS_US })
+        self.continue_from(&plan, requests)
     }
 
     /// Draws at most half of the voters, and some of the other members.
@@ -128,7 +139,7 @@ impl World {
 
     /// Inspects the survivors, and plans. A survivor that the others do not know yet counts as lost. Returns `None` if
     /// no survivor is left, or if no recovery is needed.
-    fn plan_recovery(&mut self, survivors: &mut Vec<NodeId>) -> Result<Option<Plan>, Violation> {
+    pub(super) fn plan_recovery(&mut self, survivors: &mut Vec<NodeId>) -> Result<Option<Plan>, Violation> {
         loop {
             let mut inspections = Vec::new();
             for node in survivors.iter() {
@@ -221,15 +232,35 @@ impl World {
             }
         }
         if plan.keyspaces.iter().any(|keyspace| keyspace.name == paxos::NAME) {
-            for (key, revision) in self.paxos_clients.known() {
-                requests.push_back((put(paxos::NAME, key), Expectation::RevisionAbove(*revision)));
-            }
+            requests.extend(self.paxos_writes());
         }
         requests
     }
 
+    /// Returns a write of each Paxos key, which must get a new revision.
+    pub(super) fn paxos_writes(&self) -> VecDeque<(Request, Expectation)> {
+        let mut writes = VecDeque::new();
+        for (key, revision) in self.paxos_clients.known() {
+            writes.push_back((put(paxos::NAME, key), Expectation::RevisionAbove(*revision)));
+        }
+        writes
+    }
+
+    /// Ends all clients and faults while no node runs. These requests are the remaining checks.
+    pub(super) fn begin_rescue(&mut self, requests: VecDeque<(Request, Expectation)>) {
+        self.operators.rescue =
+            Some(Rescue { requests, attempt: None, by_us: self.now_us + 2 * PROGRESS_US });
+        self.calm_all();
+        self.queue = Queue::default();
+        self.stage = Stage::Rescued;
+    }
+
     /// Ends all clients and faults, and starts the survivors and one lost node.
-    fn continue_from(&mut self, plan: &Plan, rescue: Rescue) -> Result<(), Violation> {
+    fn continue_from(
+        &mut self,
+        plan: &Plan,
+        requests: VecDeque<(Request, Expectation)>,
+    ) -> Result<(), Violation> {
         let revision = plan.raft_groups[&GroupId::META].revision;
         let topology = plan.topology.clone().at_revision(revision).map_err(|reason| untrue(reason.into()))?;
         let members = |planned: &GroupPlan| Members {
@@ -243,10 +274,7 @@ impl World {
             plan.raft_groups.iter().map(|(group, planned)| (*group, members(planned))).collect();
         self.oracle.membership.on_recovery(groups);
         self.operators.cancel_orders();
-        self.operators.rescue = Some(rescue);
-        self.calm_all();
-        self.queue = Queue::default();
-        self.stage = Stage::Rescued;
+        self.begin_rescue(requests);
         self.on_newer_topology(Arc::new(topology))?;
         self.repair_everything();
         self.restart_removed();
@@ -279,7 +307,9 @@ impl World {
         let mut is_done = false;
         match result {
             Some(Ok(reply)) => {
-                if !expectation.is_met_by(&reply.body) {
+                if let Expectation::Marks(due) = &expectation {
+                    self.check_marks(due, &reply.body).unless_left_out()?;
+                } else if !expectation.is_met_by(&reply.body) {
                     Err(untrue(format!("{request:?} got {:?}, not {expectation:?}", reply.body)))
                         .unless_left_out()?;
                 }

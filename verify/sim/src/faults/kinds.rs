@@ -198,6 +198,9 @@ effects! {
         /// All nodes stop, and a majority of the voters' disks is lost. An operator recovers the cluster from the other
         /// disks, and lets it grow again. The run ends with this fault.
         MajorityLoss,
+        /// All nodes stop, and two of at least five voters lose their disks. An operator removes or replaces them, and
+        /// accepts a loss or recovers the cluster only if a refusal says so. The run ends with this fault.
+        TwoDisksLost,
     }
     ;
     // Only real processes have these faults.

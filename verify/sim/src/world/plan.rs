@@ -41,7 +41,7 @@ pub const PROGRESS_US: u64 = 20 * SECOND;
 /// Kinds of fault that were added after the first seeds were recorded: see [`Plan::draw`].
 const LATER: [Fault; 2] = [Fault::VoterCrash, Fault::SnapshotCut];
 /// Kinds of fault that occur only if a scenario names them.
-pub const NAMED_FAULTS: [Fault; 17] = [
+pub const NAMED_FAULTS: [Fault; 18] = [
     Fault::SegmentDamage,
     Fault::PowerLossInCheckpoint,
     Fault::SplitInThree,
@@ -59,6 +59,7 @@ pub const NAMED_FAULTS: [Fault; 17] = [
     Fault::TwoOperators,
     Fault::RestartRemoved,
     Fault::MajorityLoss,
+    Fault::TwoDisksLost,
 ];
 /// Number of spare machines in a world whose nodes change, beyond the founders or three machines.
 const SPARES: u64 = 2;

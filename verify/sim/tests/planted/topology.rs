@@ -59,3 +59,10 @@ fn bugs_of_the_recovery_are_caught() {
         is_caught(bug, "recovery_loses_only_what_it_says");
     }
 }
+
+#[test]
+fn silent_losses_with_two_disks_are_caught() {
+    for bug in [Planted::MoveNotJudged, Planted::AcceptedLossNotListed] {
+        is_caught(bug, "no_loss_without_consent");
+    }
+}

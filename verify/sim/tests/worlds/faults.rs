@@ -126,6 +126,7 @@ fn changes_of_the_nodes() {
         ("replace_disk", &["disks_admitted"]),
         ("two_operators", &["topologies"]),
         ("majority_loss", &["recoveries"]),
+        ("two_disks_lost", &["pairs_of_disks_lost"]),
     ]);
 }
 

@@ -2,9 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use keyspace::Item;
+use keyspace::{Item, Query};
+use node::{Op, Options, Request};
+use types::contract::Copies;
 use values::{Body, Part, codec::decode_value};
 
+use super::LeaderlessClients;
+
+/// The keyspace of the sets.
+pub(crate) const KEYSPACE: &str = "merged";
 /// Number of sets.
 pub(crate) const KEYS: u64 = 3;
 
@@ -31,4 +37,17 @@ pub(crate) fn listed(items: &[Item], key: u64) -> Option<BTreeSet<String>> {
 /// Returns the key of a set.
 pub(crate) fn name(key: u64) -> Vec<u8> {
     format!("s{key}").into_bytes()
+}
+
+impl LeaderlessClients {
+    /// Returns a quorum read of each set that has marks on a quorum, with those marks that no client has removed.
+    pub(crate) fn quorum_reads(&self) -> impl Iterator<Item = (Request, Vec<String>)> {
+        (0..KEYS).filter_map(|key| {
+            let kept = self.on_quorum.difference(&self.doomed).filter(|mark| mark.0 == key);
+            let due: Vec<String> = kept.map(|mark| mark.1.clone()).collect();
+            let read = Request::new(KEYSPACE, Op::Query(Query::Value { key: name(key), part: whole() }));
+            let options = Options { copies: Some(Copies::Quorum), ..Options::default() };
+            (!due.is_empty()).then_some((Request { options, ..read }, due))
+        })
+    }
 }

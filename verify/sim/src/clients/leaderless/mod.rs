@@ -9,7 +9,7 @@
 
 mod copies;
 mod expiry;
-mod marks;
+pub(crate) mod marks;
 mod ops;
 pub(super) mod registers;
 pub(super) mod siblings;
@@ -44,7 +44,7 @@ use crate::{
 
 /// The keyspaces, each with the kind of its values.
 const KEYSPACES: [(&str, Values); 3] =
-    [("merged", Values::Set), (registers::NAME, Values::Register), (siblings::NAME, Values::Siblings)];
+    [(marks::KEYSPACE, Values::Set), (registers::NAME, Values::Register), (siblings::NAME, Values::Siblings)];
 const TOKENS_FROM: u64 = 1 << 53;
 
 #[derive(Clone, Debug)]

@@ -35,10 +35,10 @@ impl World {
     pub(super) fn change_nodes(&mut self, kind: Fault) -> bool {
         let steps = match kind {
             Fault::RestartRemoved => return self.restart_removed(),
-            Fault::MajorityLoss => {
+            Fault::MajorityLoss | Fault::TwoDisksLost => {
                 let is_late = self.now_us >= SECOND + self.plan.chaos_us / 2;
-                self.operators.is_majority_doomed = is_late && self.may_destroy();
-                return self.operators.is_majority_doomed;
+                self.operators.doom = (is_late && self.may_destroy()).then_some(kind);
+                return self.operators.doom.is_some();
             }
             _ if self.operators.count() >= ORDERS_MAX => None,
             Fault::AddNode => self.addition(false).map(|(_, add)| vec![add]),
@@ -48,13 +48,7 @@ impl World {
             Fault::RemoveNode => self.removal().map(|remove| vec![remove]),
             Fault::RemoveLostNode => self.destroy(false).map(|node| vec![TopologyChange::Remove(node, LOST)]),
             Fault::ReplaceNode => self.replacement(),
-            Fault::ReplaceDisk => self.destroy(true).map(|node| {
-                self.install_new_disk(node);
-                let host = &mut self.hosts[node.0 as usize];
-                (host.gone, host.join) = (false, host.join.and(Some(NO_TOKEN)));
-                self.start_later(node, 100 * MS);
-                vec![TopologyChange::ReplaceDisk { node, new_disk: None, accepts_data_loss: false }]
-            }),
+            Fault::ReplaceDisk => self.destroy(true).map(|node| vec![self.disk_replacement(node)]),
             Fault::TwoOperators => {
                 let before = self.operators.count();
                 for _ in 0..2 {
@@ -106,6 +100,15 @@ impl World {
         let addresses =
             NodeAddresses { peer: Some(format!("machine{node}:7500")), ..NodeAddresses::default() };
         Some((node, TopologyChange::Add { node, addresses, is_learner, invitation: self.dice.next().max(1) }))
+    }
+
+    /// Starts a destroyed node on an empty disk. Returns the change that admits that disk.
+    pub(crate) fn disk_replacement(&mut self, node: NodeId) -> TopologyChange {
+        self.install_new_disk(node);
+        let host = &mut self.hosts[node.0 as usize];
+        (host.gone, host.join) = (false, host.join.and(Some(NO_TOKEN)));
+        self.start_later(node, 100 * MS);
+        TopologyChange::ReplaceDisk { node, new_disk: None, accepts_data_loss: false }
     }
 
     fn removal(&mut self) -> Option<TopologyChange> {
@@ -194,8 +197,12 @@ impl World {
     /// Damages a segment on all other nodes, and removes this node, which then has the last good copy of a block. This
     /// happens once in a world, and only if no disk can be destroyed. Returns whether it was possible.
     pub(super) fn remove_last_copy(&mut self, node: NodeId) -> bool {
-        let destroys =
-            |kind: &Fault| matches!(kind, Fault::RemoveLostNode | Fault::ReplaceDisk | Fault::MajorityLoss);
+        let destroys = |kind: &Fault| {
+            matches!(
+                kind,
+                Fault::RemoveLostNode | Fault::ReplaceDisk | Fault::MajorityLoss | Fault::TwoDisksLost
+            )
+        };
         if self.plan.faults.iter().any(destroys)
             || self.hosts.iter().any(|host| host.has_damaged_segments)
             || self.moves_have_ended().is_err()

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use node::{CatalogAnswer, CatalogOp, Input, Op, Reply, ReplyBody, Request, TopologyOp};
+use scenario::Fault;
 use types::{
     Applied, ErrorCode, NodeId, Problem, Topology,
     topology::{Departure, NodeState, TopologyChange},
@@ -39,15 +40,26 @@ struct Order {
 pub(crate) struct Operators {
     pub dice: Dice,
     orders: Vec<Order>,
-    /// Whether a majority of the disks is lost in the next turn.
-    pub is_majority_doomed: bool,
-    /// The checks after the recovery from that loss.
+    /// The fault that destroys several disks in the next turn.
+    pub doom: Option<Fault>,
+    /// Whether a refusal has made an operator accept a loss of data.
+    pub has_accepted_loss: bool,
+    /// Whether a refusal since the last turn has advised a recovery.
+    is_recovery_advised: bool,
+    /// The checks after the loss of several disks.
     pub rescue: Option<Rescue>,
 }
 
 impl Operators {
     pub fn new(dice: Dice) -> Operators {
-        Operators { dice, orders: Vec::new(), is_majority_doomed: false, rescue: None }
+        Operators {
+            dice,
+            orders: Vec::new(),
+            doom: None,
+            has_accepted_loss: false,
+            is_recovery_advised: false,
+            rescue: None,
+        }
     }
 
     /// Returns the number of open orders.
@@ -63,6 +75,17 @@ impl Operators {
     /// Gives up all orders.
     pub fn cancel_orders(&mut self) {
         self.orders.clear();
+    }
+
+    /// Takes the next step that the refusal of an order's command names for a lost disk.
+    fn follow_advice(&mut self, number: usize, refusal: &Problem) {
+        self.is_recovery_advised |= refusal.next_step.contains("stop all nodes and use `quorate recover`");
+        if let TopologyChange::Remove(_, Departure { accepts_data_loss, .. })
+        | TopologyChange::ReplaceDisk { accepts_data_loss, .. } = &mut self.orders[number].steps[0]
+            && refusal.next_step.contains("--accept-data-loss")
+        {
+            (*accepts_data_loss, self.has_accepted_loss) = (true, true);
+        }
     }
 
     /// Whether an open order concerns a node.
@@ -114,8 +137,13 @@ impl World {
 
     pub(crate) fn on_operator_turn(&mut self) -> Result<(), Violation> {
         self.start_operators();
-        if std::mem::take(&mut self.operators.is_majority_doomed) && self.in_chaos() {
-            return self.lose_majority();
+        match self.operators.doom.take().filter(|_| self.in_chaos()) {
+            Some(Fault::TwoDisksLost) => return self.lose_two_disks(),
+            Some(_) => return self.lose_majority(),
+            None => {}
+        }
+        if std::mem::take(&mut self.operators.is_recovery_advised) && self.stage == Stage::Rescued {
+            return self.recover_as_advised();
         }
         for node in (0..self.machines()).map(NodeId) {
             self.dial(node)?;
@@ -195,6 +223,7 @@ impl World {
             }
             Err(problem) => {
                 self.counts.add("changes_refused", (problem.applied == Applied::NotApplied).into());
+                self.operators.follow_advice(number, &problem);
                 is_given_up(&change, &problem)
             }
         };
