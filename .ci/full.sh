@@ -300,7 +300,7 @@ step nodes "the pages about changes of nodes, refused nodes, and disks before an
     quorate curl ip mount faketime zstd
 step_nodes() {
     provide_release "$fixed_release"
-    each with_old_release operator_pages topology_refusals disks
+    each with_old_release operator_pages topology_refusals disks lost_disks
     process operator_pages --only recover
 }
 

@@ -1,4 +1,4 @@
-"""Three founders that serve all four APIs, and spare nodes that an operator can invite."""
+"""Founders that serve all four APIs, and spare nodes that an operator can invite."""
 
 import json
 import os
@@ -21,9 +21,14 @@ class ChangingCluster(Servers):
     """The founders run inside a `with` block. `settings` are top-level lines of each configuration."""
 
     def __init__(
-        self, binary: str, folder: str, settings: str = "", environment: Callable[[int], dict[str, str]] | None = None
+        self,
+        binary: str,
+        folder: str,
+        settings: str = "",
+        environment: Callable[[int], dict[str, str]] | None = None,
+        founders: tuple[int, ...] = FOUNDERS,
     ) -> None:
-        self._settings = settings
+        self._settings, self._founders = settings, founders
         super().__init__(binary, folder, nodes=NODES_MAX, environment=environment)
 
     def port(self, node: int, api: int = 0) -> int:
@@ -43,7 +48,7 @@ class ChangingCluster(Servers):
 
     def _configure(self, node: int, cluster: str, *_: object) -> None:
         self._cluster = cluster
-        self.configure(node, FOUNDERS if node in FOUNDERS else ())
+        self.configure(node, self._founders if node in self._founders else ())
 
     def configure(self, node: int, members: tuple[int, ...]) -> None:
         """Writes the node's configuration. A node without `members` joins with its token."""
@@ -68,7 +73,7 @@ class ChangingCluster(Servers):
 
     def __enter__(self) -> Self:
         try:
-            self.start(*FOUNDERS).wait_ready(FOUNDERS)
+            self.start(*self._founders).wait_ready(self._founders)
         except BaseException:
             self.stop()
             raise
