@@ -81,7 +81,7 @@ impl ServerConfig {
                 name.filter(|name| *name != KEYSPACE_DEFAULT).map(|name| format!("{key} = {name:?}")),
             );
         }
-        let databases = redis.into_iter().flat_map(|redis| &redis.databases);
+        let databases = redis.into_iter().flat_map(|redis| &redis.databases).flatten();
         let chosen = databases.filter(|(number, name)| *number != "0" || *name != KEYSPACE_DEFAULT);
         settings.extend(chosen.map(|(number, name)| format!("redis.databases.{number} = {name:?}")));
         settings
