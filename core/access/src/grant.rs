@@ -7,8 +7,7 @@ use types::{Feature, Problem, SYSTEM_KEYSPACE, contract::check_name};
 
 use crate::{invalid, words::words};
 
-/// What a grant allows. No action includes another, except for `admin`. Records store the position, so a new action
-/// comes last.
+/// What a grant allows. Records store the position, so a new action comes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Action {
     /// Reading and watching data, or subscribing to channels.
@@ -27,9 +26,23 @@ pub enum Action {
     Operate,
     /// Taking a complete backup.
     Backup,
+    /// Seeing a stream, a group or a transactional ID, with its offsets.
+    Describe,
+    /// Creating a stream.
+    Create,
+    /// Deleting or trimming a stream, or deleting a group or its offsets.
+    Delete,
+    /// Adding partitions to a stream.
+    Alter,
+    /// Reading a stream's settings.
+    DescribeConfigs,
+    /// Changing a stream's settings.
+    AlterConfigs,
+    /// Every action on a stream, a group or a transactional ID.
+    All,
 }
 
-words!(Action, "an action", 8, {
+words!(Action, "an action", 15, {
     Read = "read",
     Write = "write",
     Manage = "manage",
@@ -38,6 +51,13 @@ words!(Action, "an action", 8, {
     Audit = "audit",
     Operate = "operate",
     Backup = "backup",
+    Describe = "describe",
+    Create = "create",
+    Delete = "delete",
+    Alter = "alter",
+    DescribeConfigs = "describe-configs",
+    AlterConfigs = "alter-configs",
+    All = "all",
 });
 
 impl Action {
@@ -46,7 +66,24 @@ impl Action {
         use Action::*;
         match self {
             Read | Write | Manage | Admin | Monitor | Audit | Operate | Backup => Feature::Users.since(),
+            Describe | Create | Delete | Alter | DescribeConfigs | AlterConfigs | All => {
+                Feature::AclActions.since()
+            }
         }
+    }
+
+    /// Whether a grant of this action on names of a kind also allows the other action on them.
+    pub fn includes(self, other: Action, kind: Kind) -> bool {
+        use Action::*;
+        let is_implied = match (self, other) {
+            (Write, Describe) => kind != Kind::Groups,
+            (All, _)
+            | (Manage, Create | Delete | Alter | AlterConfigs)
+            | (Read | Manage | Delete | Alter, Describe)
+            | (Read | Write | Manage | AlterConfigs, DescribeConfigs) => true,
+            _ => self == other,
+        };
+        is_implied && kind.has(self) && kind.has(other)
     }
 }
 
@@ -111,11 +148,15 @@ pub struct Grant {
 
 impl Kind {
     /// Whether grants on names of this kind can have the action.
-    pub(crate) fn has(self, action: Action) -> bool {
-        matches!(
-            (action, self),
-            (Action::Read | Action::Write, _) | (Action::Manage, Kind::Streams | Kind::Groups)
-        )
+    pub fn has(self, action: Action) -> bool {
+        use Action::*;
+        match action {
+            Read | Write => true,
+            Describe | All => self != Kind::Keys,
+            Manage | Delete => matches!(self, Kind::Streams | Kind::Groups),
+            Create | Alter | DescribeConfigs | AlterConfigs => self == Kind::Streams,
+            Admin | Monitor | Audit | Operate | Backup => false,
+        }
     }
 }
 
@@ -140,6 +181,9 @@ impl Grant {
             let place = match action {
                 Action::Read | Action::Write => "a keyspace, on names in a keyspace, or on channels",
                 Action::Manage => "a keyspace, or on its streams or groups",
+                Action::Describe | Action::All => "streams, groups or transactions",
+                Action::Delete => "streams or groups",
+                Action::Create | Action::Alter | Action::DescribeConfigs | Action::AlterConfigs => "streams",
                 Action::Admin => "a whole keyspace",
                 Action::Monitor | Action::Audit | Action::Operate | Action::Backup => {
                     "the cluster, without a keyspace"

@@ -20,7 +20,7 @@ pub enum Span<'a> {
 /// A permission that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// `read`, `write` or `manage` on these names.
+    /// An action on these names.
     Named {
         /// The action.
         action: Action,

@@ -13,6 +13,14 @@ pub(crate) struct KeyspaceGrants {
     pub names: BTreeMap<(Action, Kind), Ranges>,
 }
 
+impl KeyspaceGrants {
+    fn add(&mut self, action: Action, kind: Kind, names: &Names) {
+        for included in Action::ALL.into_iter().filter(|other| action.includes(*other, kind)) {
+            self.names.entry((included, kind)).or_default().add(names.clone());
+        }
+    }
+}
+
 /// The grants of a role, by resource.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
@@ -45,12 +53,12 @@ impl Table {
             Resource::Keyspace(keyspace) => {
                 let grants = self.entry(keyspace.as_deref());
                 grants.is_admin |= action == Action::Admin;
-                for kind in Kind::ALL.into_iter().filter(|kind| kind.has(action)) {
-                    grants.names.entry((action, kind)).or_default().add(Names::Prefix(Vec::new()));
+                for kind in Kind::ALL {
+                    grants.add(action, kind, &Names::Prefix(Vec::new()));
                 }
             }
             Resource::Named { keyspace, kind, names } => {
-                self.entry(keyspace.as_deref()).names.entry((action, *kind)).or_default().add(names.clone());
+                self.entry(keyspace.as_deref()).add(action, *kind, names);
             }
         }
     }

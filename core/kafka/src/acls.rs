@@ -1,11 +1,12 @@
 //! Kafka's ACLs as a view of personal roles. An ACL is a grant on one name or a prefix in the API's keyspace.
 //!
-//! Several operations share an action, so a description can have more ACLs than were created, and a deletion can
-//! remove more ACLs than its filter matches. An action always includes `DESCRIBE`.
+//! Each operation has its own action. A grant of `manage` appears as one ACL for each of its parts, and is split when
+//! one of these ACLs is deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use access::{Action, Change, Grant, Kind, Names, PERSONAL, Record, Resource};
+use types::{ClusterVersion, Feature};
 
 use crate::{
     Code, Failure,
@@ -35,28 +36,61 @@ const WILDCARD: &str = "*";
 const PRINCIPAL: &str = "User:";
 /// Kafka's types of resources.
 const KINDS: [(i8, Kind); 3] = [(2, Kind::Streams), (3, Kind::Groups), (5, Kind::Transactions)];
-const ACTIONS: [Action; 3] = [Action::Read, Action::Write, Action::Manage];
+/// Kafka's operations.
+const OPERATIONS: [(i8, Action); 9] = [
+    (ALL, Action::All),
+    (READ, Action::Read),
+    (WRITE, Action::Write),
+    (CREATE, Action::Create),
+    (DELETE, Action::Delete),
+    (ALTER, Action::Alter),
+    (DESCRIBE, Action::Describe),
+    (DESCRIBE_CONFIGS, Action::DescribeConfigs),
+    (ALTER_CONFIGS, Action::AlterConfigs),
+];
+/// The actions that a cluster can store without [`Feature::AclActions`].
+const BROAD_ACTIONS: [Action; 3] = [Action::Read, Action::Write, Action::Manage];
 
-/// The operations that only this action allows.
-fn operations(kind: Kind, action: Action) -> &'static [i8] {
-    match (kind, action) {
-        (Kind::Streams | Kind::Groups, Action::Read) => &[READ],
-        (Kind::Streams | Kind::Transactions, Action::Write) => &[WRITE],
-        (Kind::Streams, Action::Manage) => &[CREATE, DELETE, ALTER, ALTER_CONFIGS],
-        (Kind::Groups, Action::Manage) => &[DELETE],
-        _ => &[],
-    }
+/// The ACLs that stand for a grant of an action: their operations, each with its own action.
+fn operations(kind: Kind, granted: Action) -> impl Iterator<Item = (i8, Action)> {
+    OPERATIONS.into_iter().filter(move |&(operation, action)| {
+        kind.has(action)
+            && match (kind, granted) {
+                (Kind::Groups, Action::Write) | (Kind::Transactions, Action::Read) => false,
+                (_, Action::Manage) => matches!(operation, CREATE | DELETE | ALTER | ALTER_CONFIGS),
+                _ => action == granted,
+            }
+    })
 }
 
-/// The operations that every action allows.
-fn implied(kind: Kind) -> &'static [i8] {
-    if kind == Kind::Streams { &[DESCRIBE, DESCRIBE_CONFIGS] } else { &[DESCRIBE] }
+fn has_acl(kind: Kind, action: Action) -> bool {
+    operations(kind, action).next().is_some()
+}
+
+/// The operations of a pattern's ACLs that a filter's operation selects. Without [`Feature::AclActions`], `ALL` is
+/// stored as `manage` and further actions, so `ALL` selects all ACLs of such a pattern.
+fn selected(wanted: i8, kind: Kind, actions: &BTreeSet<Action>) -> BTreeSet<i8> {
+    let selects_all = wanted == ANY || (wanted == ALL && actions.contains(&Action::Manage));
+    let all = actions.iter().flat_map(|action| operations(kind, *action));
+    all.map(|(operation, _)| operation).filter(|operation| selects_all || *operation == wanted).collect()
+}
+
+/// The broad actions that allow an action, and nothing beyond the wanted actions. The list is empty if none does.
+fn broad_actions(kind: Kind, action: Action, wanted: &BTreeSet<Action>) -> Vec<Action> {
+    let is_wanted = |part| wanted.iter().any(|wanted| wanted.includes(part, kind));
+    let fits = |broad: &Action| {
+        has_acl(kind, *broad)
+            && (action == Action::All || broad.includes(action, kind))
+            && operations(kind, *broad).all(|(_, part)| is_wanted(part))
+    };
+    BROAD_ACTIONS.into_iter().filter(fits).collect()
 }
 
 /// The ACLs of the users of a record.
 pub struct Acls<'a> {
     keyspace: &'a str,
     record: &'a Record,
+    cluster_version: u32,
     /// The actions of each user on each pattern.
     actions: BTreeMap<Binding, BTreeSet<Action>>,
 }
@@ -163,41 +197,32 @@ impl Binding {
     }
 }
 
-/// Whether an operation of an ACL or a filter stands for an action.
-fn selects(operation: i8, kind: Kind, action: Action) -> bool {
-    operations(kind, action).iter().any(|own| [ANY, ALL, *own].contains(&operation))
-}
-
 fn invalid(reason: &str) -> Failure {
     Code::INVALID_REQUEST.because(format!("the ACL was not created: {reason}"))
 }
 
 impl<'a> Acls<'a> {
     /// The ACLs for the topics, groups and transactional IDs of `keyspace`.
-    pub fn of(record: &'a Record, keyspace: &'a str) -> Acls<'a> {
+    pub fn of(record: &'a Record, keyspace: &'a str, cluster_version: u32) -> Acls<'a> {
         let mut actions = BTreeMap::<Binding, BTreeSet<Action>>::new();
         for (name, role) in &record.roles {
             let Some(user) = name.strip_prefix(PERSONAL) else { continue };
             for Grant { action, resource } in &role.grants {
                 if let Some(binding) = Binding::of_grant(user, resource, keyspace)
-                    && !operations(binding.kind, *action).is_empty()
+                    && has_acl(binding.kind, *action)
                 {
                     actions.entry(binding).or_default().insert(*action);
                 }
             }
         }
-        Acls { keyspace, record, actions }
+        Acls { keyspace, record, cluster_version, actions }
     }
 
     /// The ACLs that match a filter, by resource.
     pub fn describe(&self, filter: &AclFilter) -> Vec<AclResource> {
         let mut resources = BTreeMap::<_, Vec<_>>::new();
         for (binding, actions) in self.actions.iter().filter(|(binding, _)| binding.matches(filter)) {
-            let all = actions
-                .iter()
-                .flat_map(|action| operations(binding.kind, *action))
-                .chain(implied(binding.kind));
-            for operation in all.filter(|own| [ANY, ALL, **own].contains(&filter.operation)) {
+            for operation in selected(filter.operation, binding.kind, actions) {
                 let Acl {
                     resource_type,
                     resource_name,
@@ -206,7 +231,7 @@ impl<'a> Acls<'a> {
                     host,
                     operation,
                     permission_type,
-                } = binding.acl(*operation);
+                } = binding.acl(operation);
                 let acl = AclDescription { principal, host, operation, permission_type };
                 resources.entry((resource_type, resource_name, pattern_type)).or_default().push(acl);
             }
@@ -217,67 +242,74 @@ impl<'a> Acls<'a> {
         resources.collect()
     }
 
-    /// The changes for each new ACL. `DESCRIBE` needs no change, but another operation in the request or the role.
-    pub fn create(&mut self, acls: &[Acl]) -> Vec<Result<Vec<Change>, Failure>> {
-        let mut results: Vec<_> = acls.iter().map(|acl| self.add(acl)).collect();
-        for (acl, result) in acls.iter().zip(&mut results) {
-            if let Ok(binding) = Binding::of_acl(acl)
-                && result.is_ok()
-                && !self.actions.contains_key(&binding)
-            {
-                *result =
-                    Err(invalid("DESCRIBE comes with every other operation, and cannot be allowed alone"));
-            }
+    /// The changes for each new ACL.
+    pub fn create(mut self, acls: &[Acl]) -> Vec<Result<Vec<Change>, Failure>> {
+        let parsed: Vec<_> = acls.iter().map(|acl| self.parse(acl)).collect();
+        for (binding, action) in parsed.iter().flatten() {
+            self.actions.entry(binding.clone()).or_default().insert(*action);
         }
-        results
+        parsed
+            .into_iter()
+            .map(|acl| acl.and_then(|(binding, action)| self.grants(&binding, action)))
+            .collect()
     }
 
-    fn add(&mut self, acl: &Acl) -> Result<Vec<Change>, Failure> {
+    fn parse(&self, acl: &Acl) -> Result<(Binding, Action), Failure> {
         let binding = Binding::of_acl(acl)?;
         if !self.record.users.contains_key(&binding.user) {
             return Err(invalid("you administer no such user; add the user first with quorate user add"));
         }
-        let is_selected =
-            |action: &Action| acl.operation != ANY && selects(acl.operation, binding.kind, *action);
-        let actions: Vec<_> = ACTIONS.into_iter().filter(is_selected).collect();
-        if actions.is_empty() && !implied(binding.kind).contains(&acl.operation) {
-            return Err(invalid("this type of resource does not have the operation"));
+        match OPERATIONS.into_iter().find(|(operation, _)| *operation == acl.operation) {
+            Some((_, action)) if has_acl(binding.kind, action) => Ok((binding, action)),
+            _ => Err(invalid("this type of resource does not have the operation")),
         }
-        let mut changes = Vec::new();
-        for action in actions {
-            if self.actions.entry(binding.clone()).or_default().insert(action) {
-                changes.push(Change::Grant {
-                    role: binding.role(),
-                    grant: binding.grant(self.keyspace, action),
-                });
-            }
-        }
-        Ok(changes)
     }
 
-    /// Removes the actions that a filter matches. Adds their changes, and returns all ACLs that end with them.
+    fn grants(&self, binding: &Binding, action: Action) -> Result<Vec<Change>, Failure> {
+        let actions = match self.cluster_version.has(Feature::AclActions) {
+            true => vec![action],
+            false => broad_actions(binding.kind, action, &self.actions[binding]),
+        };
+        if actions.is_empty() {
+            return Err(invalid(
+                "this cluster version cannot allow the operation without others; run quorate upgrade finalize",
+            ));
+        }
+        let grant =
+            |action| Change::Grant { role: binding.role(), grant: binding.grant(self.keyspace, action) };
+        Ok(actions.into_iter().map(grant).collect())
+    }
+
+    /// Removes the ACLs that a filter matches, adds the changes, and returns the removed ACLs. A cluster version that
+    /// cannot store the other parts of `manage` removes them too.
     pub fn delete(&mut self, filter: &AclFilter, changes: &mut Vec<Change>) -> Vec<Acl> {
         let mut deleted = Vec::new();
         for (binding, actions) in self.actions.iter_mut().filter(|(binding, _)| binding.matches(filter)) {
-            for action in actions.extract_if(.., |action| selects(filter.operation, binding.kind, *action)) {
-                changes.push(Change::Revoke {
-                    role: binding.role(),
-                    grant: binding.grant(self.keyspace, action),
-                });
-                deleted
-                    .extend(operations(binding.kind, action).iter().map(|operation| binding.acl(*operation)));
+            let (kind, grant) = (binding.kind, |action| binding.grant(self.keyspace, action));
+            let mut ended = selected(filter.operation, kind, actions);
+            let has_ended = |action: &Action| operations(kind, *action).any(|(it, _)| ended.contains(&it));
+            let revoked: Vec<Action> = actions.extract_if(.., has_ended).collect();
+            for action in revoked {
+                changes.push(Change::Revoke { role: binding.role(), grant: grant(action) });
+                for (operation, part) in operations(kind, action) {
+                    if !self.cluster_version.has(Feature::AclActions) {
+                        ended.insert(operation);
+                    } else if !ended.contains(&operation) && actions.insert(part) {
+                        changes.push(Change::Grant { role: binding.role(), grant: grant(part) });
+                    }
+                }
             }
-            if actions.is_empty() {
-                deleted.extend(implied(binding.kind).iter().map(|operation| binding.acl(*operation)));
-            }
+            deleted.extend(ended.into_iter().map(|operation| binding.acl(operation)));
         }
-        self.actions.retain(|_, actions| !actions.is_empty());
         deleted
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use access::{Actor, Rights};
+    use types::versions::NEWEST;
+
     use super::*;
 
     fn acl(operation: i8) -> Acl {
@@ -302,38 +334,63 @@ mod tests {
         Record { users: [("ann".to_owned(), Default::default())].into(), ..Record::default() }
     }
 
+    fn apply(record: &mut Record, changes: &[Change]) {
+        record.apply(changes, &Actor { user: "", rights: &Rights::root() }).unwrap();
+    }
+
+    /// Returns whether each ACL was created.
+    fn create(record: &mut Record, version: u32, operations: &[i8]) -> Vec<bool> {
+        let acls: Vec<_> = operations.iter().copied().map(acl).collect();
+        let results = Acls::of(record, "default", version).create(&acls);
+        results.iter().flatten().for_each(|changes| apply(record, changes));
+        record.encode_for(version).unwrap();
+        results.iter().map(Result::is_ok).collect()
+    }
+
+    fn delete(record: &mut Record, version: u32, operation: i8) -> Vec<i8> {
+        let mut changes = Vec::new();
+        let deleted = Acls::of(record, "default", version).delete(&filter(operation), &mut changes);
+        apply(record, &changes);
+        deleted.iter().map(|acl| acl.operation).collect()
+    }
+
+    fn shown(record: &Record) -> Vec<i8> {
+        let resources = Acls::of(record, "default", NEWEST).describe(&filter(ANY));
+        resources.iter().flat_map(|resource| &resource.acls).map(|acl| acl.operation).collect()
+    }
+
     #[test]
-    fn acls_show_and_remove_all_operations_of_their_actions() {
-        let mut record = with_ann();
-        for changes in Acls::of(&record, "default").create(&[acl(DESCRIBE), acl(WRITE), acl(CREATE)]) {
-            for change in changes.unwrap() {
-                let Change::Grant { role, grant } = change else { panic!("{change:?}") };
-                record.roles.entry(role).or_default().grants.insert(grant);
+    fn every_set_of_acls_reads_back_and_is_deleted_one_by_one() {
+        for set in 0..1_u32 << OPERATIONS.len() {
+            let chosen = OPERATIONS.iter().enumerate().filter(|(at, _)| set & (1 << at) != 0);
+            let chosen: Vec<i8> = chosen.map(|(_, (operation, _))| *operation).collect();
+            let mut record = with_ann();
+            create(&mut record, NEWEST, &chosen);
+            assert_eq!(Acls::of(&record, "other", NEWEST).describe(&filter(ANY)), []);
+            for (at, operation) in chosen.iter().enumerate() {
+                assert_eq!(shown(&record), chosen[at..]);
+                assert_eq!(delete(&mut record, NEWEST, *operation), [*operation]);
             }
+            assert!(record.roles.values().all(|role| role.grants.is_empty()));
         }
-        assert_eq!(Acls::of(&record, "other").describe(&filter(ANY)), []);
-        let (mut acls, mut changes) = (Acls::of(&record, "default"), Vec::new());
-        let shown: Vec<_> = acls.describe(&filter(ANY))[0].acls.iter().map(|acl| acl.operation).collect();
-        assert_eq!(shown, [WRITE, CREATE, DELETE, ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS]);
-        assert_eq!(acls.delete(&filter(DESCRIBE), &mut changes), []);
-        assert_eq!(
-            acls.delete(&filter(ALTER), &mut changes),
-            [CREATE, DELETE, ALTER, ALTER_CONFIGS].map(acl)
-        );
-        assert_eq!(acls.delete(&filter(ANY), &mut changes), [WRITE, DESCRIBE, DESCRIBE_CONFIGS].map(acl));
-        let granted = &record.roles["user:ann"].grants;
-        assert_eq!(changes.len(), granted.len());
-        assert!(
-            changes
-                .iter()
-                .all(|change| matches!(change, Change::Revoke { grant, .. } if granted.contains(grant)))
-        );
+    }
+
+    #[test]
+    fn an_earlier_version_never_widens_an_acl_and_its_grants_are_split_later() {
+        let (mut record, earlier) = (with_ann(), Feature::AclActions.since() - 1);
+        assert_eq!(create(&mut record, earlier, &[DESCRIBE]), [false]);
+        assert_eq!(create(&mut record, earlier, &[DESCRIBE, WRITE, CREATE]), [true, true, false]);
+        assert_eq!(shown(&record), [WRITE]);
+        assert_eq!(create(&mut record, earlier, &[ALL]), [true]);
+        assert_eq!(delete(&mut record.clone(), NEWEST, ALL), shown(&record));
+        assert_eq!(delete(&mut record.clone(), earlier, ALTER), [CREATE, DELETE, ALTER, ALTER_CONFIGS]);
+        assert_eq!(delete(&mut record, NEWEST, DELETE), [DELETE]);
+        assert_eq!(shown(&record), [READ, WRITE, CREATE, ALTER, ALTER_CONFIGS]);
     }
 
     #[test]
     fn an_acl_that_no_grant_expresses_is_rejected() {
         for rejected in [
-            acl(DESCRIBE),
             acl(ANY),
             Acl { permission_type: 2, ..acl(READ) },
             Acl { host: "192.0.2.1".into(), ..acl(READ) },
@@ -344,7 +401,7 @@ mod tests {
             Acl { principal: "User:*".into(), ..acl(READ) },
             Acl { principal: "User:bob".into(), ..acl(READ) },
         ] {
-            let results = Acls::of(&with_ann(), "default").create(std::slice::from_ref(&rejected));
+            let results = Acls::of(&with_ann(), "default", NEWEST).create(std::slice::from_ref(&rejected));
             assert!(results[0].is_err(), "{rejected:?}");
         }
     }

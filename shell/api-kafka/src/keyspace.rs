@@ -145,6 +145,15 @@ impl Keyspace {
         self.submit(change.into(), TIME_LIMIT).await.await
     }
 
+    /// Like [`Keyspace::change`], with these permissions in place of those of the change.
+    pub(super) async fn change_under(
+        &self,
+        needs: Vec<Need<'static>>,
+        change: Change,
+    ) -> Result<ChangeResult, Failure> {
+        self.submit_through(&self.node.under(needs), change.into(), TIME_LIMIT).await.await
+    }
+
     pub(super) async fn query(&self, query: Query, read: Read) -> Result<Answer, Failure> {
         self.query_through(&self.node, query, read).await
     }

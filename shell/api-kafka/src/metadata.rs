@@ -21,7 +21,7 @@ use super::{
     api::KafkaApi,
     departed,
     leader::epoch_of,
-    permissions::{MANAGE, Permissions},
+    permissions::{CREATE, Permissions},
 };
 
 /// Maximum number of topics that one request creates. The client's next request creates more.
@@ -88,7 +88,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
 
 /// Returns whether a topic was missing. A topic that could not be created is reported as having no leader yet.
 async fn create_missing(call: &Call, topics: &Topics, wanted: &[WantedTopic]) -> bool {
-    let (kafka_api, creatable, mut creations) = (call.kafka_api(), call.topics().with(MANAGE), Vec::new());
+    let (kafka_api, creatable, mut creations) = (call.kafka_api(), call.topics().with(CREATE), Vec::new());
     let is_missing = |name: &&str| topics.get(name).is_none() && call.topics().allows(name);
     creatable.prepare(wanted.iter().filter_map(|wanted| wanted.name.as_deref()).filter(is_missing)).await;
     for name in wanted.iter().filter_map(|wanted| wanted.name.as_ref()) {
@@ -264,7 +264,7 @@ impl View {
         } else {
             validate_name(name).map_err(|_| Code::INVALID_TOPIC_EXCEPTION)?;
             if creates && self.leader.is_some() && self.topics.get(name).is_none() {
-                visible.with(MANAGE).code(name)?;
+                visible.with(CREATE).code(name)?;
             }
             (
                 self.topics.get(name),

@@ -74,7 +74,7 @@ pub(super) async fn epoch_ends(call: &Call) -> Result<Response, Close> {
 /// The local replica of a leader that was confirmed during the request.
 struct Log<'a> {
     kafka_api: &'a KafkaApi,
-    readable: Permissions<'a>,
+    visible: Permissions<'a>,
     leader: Leader,
     topics: Arc<Topics>,
 }
@@ -85,14 +85,14 @@ impl Log<'_> {
         leader.query(Query::Version).await.map_err(code)?;
         Ok(Log {
             kafka_api: call.kafka_api(),
-            readable: call.topics(),
+            visible: call.topics(),
             topics: leader.topics().await.map_err(code)?,
             leader,
         })
     }
 
     fn partition(&self, topic: &str, index: i32, epoch: i32) -> Result<Partition, Code> {
-        self.readable.code(topic)?;
+        self.visible.code(topic)?;
         self.leader.check_epoch(epoch)?;
         self.topics.partition(topic, index).map_err(code)
     }
@@ -156,8 +156,9 @@ impl Log<'_> {
         committed: bool,
     ) -> Result<ListedOffset, Code> {
         let options = Options { read: Some(Read::Eventual), ..Options::default() };
-        let (node, budget) =
-            (self.kafka_api.keyspace().node().clone(), self.kafka_api.gateway().fetch_budget().clone());
+        // The search reads records, but returns only an offset and its time.
+        let node = self.kafka_api.keyspace().node().under(vec![self.visible.need(&at.stream).into_owned()]);
+        let budget = self.kafka_api.gateway().fetch_budget().clone();
         let streams = NodeStreams::new(node, budget, self.kafka_api.config().keyspace.clone(), options);
         let found = seek(&streams, at, time_ms, committed).await.map_err(code)?;
         Ok(found.map_or_else(ListedOffset::default, |found| ListedOffset {

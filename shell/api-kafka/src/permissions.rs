@@ -21,11 +21,11 @@ type Actions = &'static [Action];
 
 const UNUSED: Actions = &[];
 pub(super) const READ: Actions = &[Action::Read];
-const WRITE: Actions = &[Action::Write];
+pub(super) const WRITE: Actions = &[Action::Write];
 pub(super) const MANAGE: Actions = &[Action::Manage];
-const DESCRIBE_TOPIC: Actions = &[Action::Read, Action::Write, Action::Manage];
-const DESCRIBE_GROUP: Actions = &[Action::Read, Action::Manage];
-const DESCRIBE_TRANSACTION: Actions = &[Action::Write, Action::Read];
+pub(super) const CREATE: Actions = &[Action::Create];
+pub(super) const DELETE: Actions = &[Action::Delete];
+const DESCRIBE: Actions = &[Action::Describe];
 
 /// The permissions of a kind of request.
 enum Requirement {
@@ -46,28 +46,29 @@ fn requirement(api: Api) -> Requirement {
         | Api::DescribeUserScramCredentials
         | Api::AlterUserScramCredentials => return Requirement::Admin,
         Api::DescribeCluster | Api::ListPartitionReassignments => [UNUSED, UNUSED, UNUSED],
-        Api::Metadata | Api::DescribeConfigs | Api::DescribeLogDirs => [DESCRIBE_TOPIC, UNUSED, UNUSED],
-        Api::FindCoordinator => [UNUSED, DESCRIBE_GROUP, DESCRIBE_TRANSACTION],
-        Api::Fetch | Api::ListOffsets | Api::OffsetForLeaderEpoch | Api::DescribeProducers => {
-            [READ, UNUSED, UNUSED]
+        Api::Metadata | Api::ListOffsets | Api::OffsetForLeaderEpoch | Api::DescribeLogDirs => {
+            [DESCRIBE, UNUSED, UNUSED]
         }
+        Api::FindCoordinator => [UNUSED, DESCRIBE, DESCRIBE],
+        Api::Fetch | Api::DescribeProducers => [READ, UNUSED, UNUSED],
         Api::Produce | Api::AddPartitionsToTxn => [WRITE, UNUSED, WRITE],
         Api::InitProducerId | Api::EndTxn => [UNUSED, UNUSED, WRITE],
         Api::AddOffsetsToTxn => [UNUSED, READ, WRITE],
         Api::TxnOffsetCommit => [READ, READ, WRITE],
-        Api::ListTransactions | Api::DescribeTransactions => [DESCRIBE_TOPIC, UNUSED, DESCRIBE_TRANSACTION],
-        Api::CreateTopics
-        | Api::DeleteTopics
-        | Api::CreatePartitions
-        | Api::DeleteRecords
-        | Api::AlterConfigs
-        | Api::IncrementalAlterConfigs => [MANAGE, UNUSED, UNUSED],
+        Api::ListTransactions | Api::DescribeTransactions => [DESCRIBE, UNUSED, DESCRIBE],
+        Api::CreateTopics => [CREATE, UNUSED, UNUSED],
+        Api::DeleteTopics | Api::DeleteRecords => [DELETE, UNUSED, UNUSED],
+        Api::CreatePartitions => [&[Action::Alter], UNUSED, UNUSED],
+        Api::DescribeConfigs => [&[Action::DescribeConfigs], UNUSED, UNUSED],
+        Api::AlterConfigs | Api::IncrementalAlterConfigs => [&[Action::AlterConfigs], UNUSED, UNUSED],
         Api::JoinGroup | Api::SyncGroup | Api::Heartbeat | Api::LeaveGroup => [UNUSED, READ, UNUSED],
         Api::ConsumerGroupHeartbeat | Api::OffsetCommit => [READ, READ, UNUSED],
         Api::OffsetFetch | Api::ListGroups | Api::DescribeGroups | Api::ConsumerGroupDescribe => {
-            [DESCRIBE_TOPIC, DESCRIBE_GROUP, UNUSED]
+            [DESCRIBE, DESCRIBE, UNUSED]
         }
-        Api::OffsetDelete | Api::DeleteGroups => [DESCRIBE_TOPIC, MANAGE, UNUSED],
+        Api::OffsetDelete | Api::DeleteGroups => {
+            [&[Action::Read, Action::Write, Action::Manage], DELETE, UNUSED]
+        }
     })
 }
 
@@ -145,7 +146,7 @@ impl<'a> Permissions<'a> {
             .unwrap_or_else(|| need(*first))
     }
 
-    fn need(self, name: &'a str) -> Need<'a> {
+    pub(super) fn need(self, name: &'a str) -> Need<'a> {
         self.choose(|action| Need::name(action, self.keyspace, self.kind, name))
     }
 

@@ -138,12 +138,16 @@ async fn alter_user(
     changed.map(drop).map_err(|problem| invalid.into_inner().unwrap_or_else(|| failure(problem)))
 }
 
+fn acls_of<'a>(call: &'a Call, record: &'a Record) -> Acls<'a> {
+    let kafka_api = call.kafka_api();
+    Acls::of(record, &kafka_api.config().keyspace, kafka_api.keyspace().node().cluster_version())
+}
+
 pub(super) async fn describe_acls(call: &Call) -> Result<Response, Close> {
     let filter: AclFilter = call.decode()?;
     let record = administered(call).await;
     let (error_code, error_message) = Role::Controller.report(&record);
-    let resources =
-        record.map(|record| Acls::of(&record, &call.kafka_api().config().keyspace).describe(&filter));
+    let resources = record.map(|record| acls_of(call, &record).describe(&filter));
     let resources = resources.unwrap_or_default();
     Ok(call.respond(&DescribeAclsResponse { throttle_time_ms: 0, error_code, error_message, resources }))
 }
@@ -152,7 +156,7 @@ pub(super) async fn describe_acls(call: &Call) -> Result<Response, Close> {
 pub(super) async fn create_acls(call: &Call) -> Result<Response, Close> {
     let AclsRequest::<Acl> { acls } = call.decode()?;
     let planned = match administered(call).await {
-        Ok(record) => Acls::of(&record, &call.kafka_api().config().keyspace).create(&acls),
+        Ok(record) => acls_of(call, &record).create(&acls),
         Err(failure) => vec![Err(failure); acls.len()],
     };
     let changes: Vec<Change> = planned.iter().flatten().flatten().cloned().collect();
@@ -185,7 +189,7 @@ async fn delete(call: &Call, filters: &[AclFilter]) -> Result<Vec<Vec<Acl>>, Fai
             Code::POLICY_VIOLATION.because(format!("no ACL was deleted: send at most {FILTERS_MAX} filters"))
         );
     }
-    let (mut acls, mut changes) = (Acls::of(&record, &call.kafka_api().config().keyspace), Vec::new());
+    let (mut acls, mut changes) = (acls_of(call, &record), Vec::new());
     let deleted = filters.iter().map(|filter| acls.delete(filter, &mut changes)).collect();
     apply(call, changes).await.map(|()| deleted)
 }

@@ -18,7 +18,11 @@ use kafka::{
 use stream::{Answer, Change, ChangeResult, Cleanup, Contract, Query, Refusal, Stream, limits::STREAMS_MAX};
 use types::contract::Read;
 
-use super::{Call, Close, Response, api::KafkaApi, permissions::Permissions};
+use super::{
+    Call, Close, Response,
+    api::KafkaApi,
+    permissions::{Permissions, WRITE},
+};
 
 /// Maximum number of changes of one request that run at a time.
 const CONCURRENT_MAX: usize = 16;
@@ -158,7 +162,7 @@ impl Admin<'_> {
                 let stream = stream.ok_or_else(|| Code::UNKNOWN_TOPIC_ID.because("no topic has this ID"))?;
                 // The gate's denial would reveal the name.
                 self.permissions.prepare([stream.name.as_str()]).await;
-                let denied = "the topic was not deleted: deleting it needs the permission manage";
+                let denied = "the topic was not deleted: deleting it needs the permission delete";
                 self.permissions.code(&stream.name).map_err(|code| code.because(denied))?;
                 stream
             }
@@ -196,11 +200,17 @@ impl Admin<'_> {
             (self.kafka_api.keyspace(), self.topics_for(topic).await?.require(topic)?.clone());
         for _ in 0..ATTEMPTS_MAX {
             let Stream { name, id, version, contract } = current;
-            let contract = edit(contract)?.into();
+            let contract = Box::new(edit(contract)?);
             if validate_only {
                 return Ok(());
             }
-            match keyspace.change(Change::Alter { stream: name.clone(), id, version, contract }).await {
+            // A request changes either the partitions or the settings, and the gate would require both actions.
+            let mut needs = vec![self.permissions.need(topic).into_owned()];
+            needs.extend(
+                contract.dead_letter.iter().map(|to| self.permissions.with(WRITE).need(to).into_owned()),
+            );
+            let change = Change::Alter { stream: name.clone(), id, version, contract };
+            match keyspace.change_under(needs, change).await {
                 Err(Failure::Refused(Refusal::OtherVersion(_))) => {}
                 result => return result.map(drop),
             }

@@ -26,7 +26,7 @@ use crate::{
     access::{AccessState, audit::Audit},
     admission::{self, FreeMemory, Paces},
     caller::Caller,
-    gate::{Administration, Clearance, Gate, Pass, PermittedWatch, WatchHandle, WatchSet, sees, waits},
+    gate::{Administration, Clearance, Gate, Pass, PermittedWatch, WatchHandle, WatchSet, waits},
     ledger::{CountedRead, Ledger, LedgerReport},
     member::Member,
     traffic::{CountedRequest, TrafficCounters},
@@ -215,11 +215,6 @@ impl NodeHandle {
     /// Whether the caller has a permission now. A refusal is not audited.
     pub fn may(&self, need: &Need<'_>) -> bool {
         self.pass.may(|rights| rights.allows(need))
-    }
-
-    /// Whether the caller may read, write or manage a stream, a group or a transactional ID.
-    pub fn may_see(&self, keyspace: &str, kind: Kind, name: &str) -> bool {
-        self.pass.may(|rights| sees(rights, keyspace, kind, name))
     }
 
     /// Completes when the caller loses one of these permissions, or the credential.

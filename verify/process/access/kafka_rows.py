@@ -10,11 +10,9 @@ from fixture import KafkaConnection, Login, kafka_bytes, kafka_fields
 from permissions import (
     ADMIN,
     GROUP,
-    MANAGE_GROUP,
-    MANAGE_STREAM,
+    ALTER_STREAM, CONFIGURE_STREAM, CREATE_STREAM, DELETE_GROUP, DELETE_STREAM,
     READ_GROUP,
     READ_STREAM,
-    SEE_STREAM,
     STREAM,
     TRANSACTION,
     USER,
@@ -104,8 +102,11 @@ def calls(shop: Shop) -> set[str]:
     return {NAMES.get(key, f"key {key}") for key, _, _ in versions}
 
 
-DESCRIBE_GROUP = on("read manage", "groups", GROUP, "the group")
-WRITE_ID, DESCRIBE_ID = (on(it, "transactions", TRANSACTION, "the transactional ID") for it in ("write", "read write"))
+DESCRIBE_STREAM, DESCRIBE_CONFIGS, USE_STREAM = (
+    on(actions, "streams", STREAM, "the stream") for actions in ("describe", "describe-configs", "read write manage")
+)
+DESCRIBE_GROUP = on("describe", "groups", GROUP, "the group")
+WRITE_ID, DESCRIBE_ID = (on(it, "transactions", TRANSACTION, "the transactional ID") for it in ("write", "describe"))
 WRITE_ANY = on_any("write", "streams", "shop.unused", "any stream")
 TOPIC, LITERAL, READ, ALLOW = i8(2), i8(3), i8(3), i8(3)
 ACL = (TOPIC, STREAM, LITERAL, "User:clerk", "*", READ, ALLOW)
@@ -123,16 +124,17 @@ ROWS = [
     row("SaslAuthenticate 36 0 !", (kafka_bytes(b"\0clerk\0correct-horse"),)),
     row("DescribeCluster 60 0c 4!", (i8(0),), USER),
     row("ListPartitionReassignments 46 0c 4!", (5000, b"\0"), USER),
-    row("Metadata 3 0 [4s4[!", ([STREAM],), SEE_STREAM),
+    row("Metadata 3 0 [4s4[!", ([STREAM],), DESCRIBE_STREAM),
     row("Metadata 3 0 [4s4[!", ([],), USER, filters=True, case="all topics"),
     row("Fetch 1 0 [s[4!", (-1, 0, 0, in_topic(i64(0), 9000)), READ_STREAM, reads=True),
-    row("ListOffsets 2 1 [s[4!", (-1, in_topic(i64(-1))), READ_STREAM),
-    row("OffsetForLeaderEpoch 23 0 [s[!", (in_topic(0),), READ_STREAM),
+    row("ListOffsets 2 1 [s[4!", (-1, in_topic(i64(-1))), DESCRIBE_STREAM),
+    row("ListOffsets 2 1 [s[4!", (-1, in_topic(i64(1))), DESCRIBE_STREAM, case="by time"),
+    row("OffsetForLeaderEpoch 23 0 [s[!", (in_topic(0),), DESCRIBE_STREAM),
     row("DescribeProducers 61 0c 4[s[4!", ([(STREAM, [0])],), READ_STREAM),
     row("Produce 0 0 [s[4!", (NULL, 5000, in_topic(message_set())), WRITE_STREAM),
     row("FindCoordinator 10 1 4!", (GROUP, i8(0)), DESCRIBE_GROUP, case="of a group"),
     row("OffsetCommit 8 2 [s[4!", (GROUP, -1, "", i64(-1), in_topic(i64(1), "")), READ_GROUP, READ_STREAM),
-    row("OffsetFetch 9 1 [s[48s!", (GROUP, [(STREAM, [0])]), DESCRIBE_GROUP, SEE_STREAM),
+    row("OffsetFetch 9 1 [s[48s!", (GROUP, [(STREAM, [0])]), DESCRIBE_GROUP, DESCRIBE_STREAM),
     row("ListGroups 16 0 !", (), USER, filters=True),
     row("DescribeGroups 15 0 [!", ([GROUP],), DESCRIBE_GROUP),
     row("ConsumerGroupDescribe 69 0c 4[!", ([GROUP], i8(0)), DESCRIBE_GROUP, error="code 69."),
@@ -141,8 +143,8 @@ ROWS = [
     row("Heartbeat 12 0 !", MEMBER, READ_GROUP, error=UNKNOWN_MEMBER),
     row("LeaveGroup 13 0 !", (GROUP, "stranger"), READ_GROUP, error=UNKNOWN_MEMBER),
     row("ConsumerGroupHeartbeat 68 0c 4!", HEARTBEAT, READ_GROUP, READ_STREAM, error=UNKNOWN_MEMBER),
-    row("OffsetDelete 47 0 !4[s[4!", (GROUP, in_topic()), MANAGE_GROUP, SEE_STREAM),
-    row("DeleteGroups 42 0 4[s!", ([GROUP],), MANAGE_GROUP),
+    row("OffsetDelete 47 0 !4[s[4!", (GROUP, in_topic()), DELETE_GROUP, USE_STREAM),
+    row("DeleteGroups 42 0 4[s!", ([GROUP],), DELETE_GROUP),
     row("InitProducerId 22 0 4!", (NULL, 60_000), WRITE_ANY, case="idempotent"),
     row("InitProducerId 22 0 4!", (TRANSACTION, 60_000), WRITE_ID, case="transactional"),
     row("FindCoordinator 10 1 4!", (TRANSACTION, i8(1)), DESCRIBE_ID, case="of a transaction"),
@@ -158,13 +160,13 @@ ROWS = [
     row("DescribeTransactions 65 0c 4[!", ([TRANSACTION],), DESCRIBE_ID),
     row("ListTransactions 66 0c 4!", ([], []), USER, filters=True),
     row("DescribeLogDirs 35 0 4[!", (-1,), USER, filters=True),
-    row("DescribeConfigs 32 0 4[!", ([(TOPIC, STREAM, -1)],), SEE_STREAM, case="of a topic"),
-    row("AlterConfigs 33 0 4[!", ([(TOPIC, STREAM, [RETENTION])], i8(0)), MANAGE_STREAM),
-    row("IncrementalAlterConfigs 44 0 4[!", ([(TOPIC, STREAM, [(RETENTION[0], i8(1), NULL)])], i8(0)), MANAGE_STREAM),
-    row("CreatePartitions 37 0 4[s!", ([(STREAM, 2, -1)], 5000, i8(0)), MANAGE_STREAM),
-    row("DeleteRecords 21 0 4[s[48!", (in_topic(i64(1)), 5000), MANAGE_STREAM),
-    row("DeleteTopics 20 0 [s!", ([STREAM], 5000), MANAGE_STREAM),
-    row("CreateTopics 19 0 [s!", ([(STREAM, 1, NULL, [], [])], 5000), MANAGE_STREAM),
+    row("DescribeConfigs 32 0 4[!", ([(TOPIC, STREAM, -1)],), DESCRIBE_CONFIGS, case="of a topic"),
+    row("AlterConfigs 33 0 4[!", ([(TOPIC, STREAM, [RETENTION])], i8(0)), CONFIGURE_STREAM),
+    row("IncrementalAlterConfigs 44 0 4[!", ([(TOPIC, STREAM, [(RETENTION[0], i8(1), NULL)])], i8(0)), CONFIGURE_STREAM),
+    row("CreatePartitions 37 0 4[s!", ([(STREAM, 2, -1)], 5000, i8(0)), ALTER_STREAM),
+    row("DeleteRecords 21 0 4[s[48!", (in_topic(i64(1)), 5000), DELETE_STREAM),
+    row("DeleteTopics 20 0 [s!", ([STREAM], 5000), DELETE_STREAM),
+    row("CreateTopics 19 0 [s!", ([(STREAM, 1, NULL, [], [])], 5000), CREATE_STREAM),
     row("CreateAcls 30 1 4[!", ([ACL],), ADMIN),
     row("DescribeAcls 29 1 4!", ACL, ADMIN),
     row("DeleteAcls 31 1 4[!", ([ACL],), ADMIN),

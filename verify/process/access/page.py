@@ -15,8 +15,8 @@ explains users, roles and grants. A [test](../internals/end-to-end-tests.md#acce
 with these permissions and without each of them.
 
 - A call needs all permissions in its row. A range or a prefix must be covered whole.
-- `admin` means `admin` of the keyspace. It includes `read`, `write` and `manage` on everything in that keyspace. The
-  role `root` allows every call.
+- `admin` means `admin` of the keyspace. It includes every action in that keyspace. The role `root` allows every call.
+- `manage` includes `create`, `delete`, `alter` and `alter-configs`. [ACLs](kafka.md#acls) lists the other inclusions.
 - `monitor`, `audit`, `operate` and `backup` are actions on the cluster.
 - "A login" is any valid credential. A client without a credential has the grants of the role `anonymous`, and counts as
   logged in if that role has any grant.

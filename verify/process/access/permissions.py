@@ -10,13 +10,24 @@ Role = tuple[Grant, ...]
 # Its name begins with that of `default`.
 NEIGHBOUR_KEYSPACE = "default-2"
 CLUSTER_ACTIONS = ("monitor", "audit", "operate", "backup")
-ACTIONS_OF_KIND = {
+ACTIONS_OF_KIND: dict[str, tuple[str, ...]] = {
     "keys": ("read", "write"),
     "streams": ("read", "write", "manage"),
     "groups": ("read", "write", "manage"),
     "transactions": ("read", "write"),
     "channels": ("read", "write"),
 }
+# The actions of Kafka's ACLs, each with the other actions that include it. `all` includes every action.
+INCLUDING = {
+    "streams": {
+        "describe": "read write manage delete alter",
+        "describe-configs": "read write manage alter-configs",
+        **dict.fromkeys(("create", "delete", "alter", "alter-configs"), "manage"),
+    },
+    "groups": {"describe": "read manage delete", "delete": "manage"},
+    "transactions": {"describe": "read write"},
+}
+ACTIONS_OF_KIND |= {kind: (*ACTIONS_OF_KIND[kind], *actions) for kind, actions in INCLUDING.items()}
 # Stands for the role `root`, which has no grants.
 ROOT_ROLE: Role = ((("role", "root"),),)
 
@@ -52,6 +63,10 @@ def either(words: list[str]) -> str:
 def on(actions: str, kind: str, name: str, noun: str, keyspace: str = "default") -> Permission:
     """One of the actions on a name, or on a prefix if the name ends with `*`."""
     chosen, stem = actions.split(), name.removesuffix("*")
+    words = "any action" if set(chosen) == set(ACTIONS_OF_KIND[kind]) else either([f"`{it}`" for it in chosen])
+    if kind in INCLUDING:
+        wider = [other for action in chosen for other in INCLUDING[kind].get(action, "").split()]
+        chosen = list(dict.fromkeys([*chosen, *wider, "all"]))
     names = {"name" if name == stem else "prefix": stem}
     # Longer names, a shorter name, and a neighbouring prefix. A range of keys covers only the start of a prefix.
     near = [{"prefix": stem + "/"}, {"name": stem[:-1] or "x"}, {"prefix": stem[:-1] + "~"}]
@@ -59,7 +74,7 @@ def on(actions: str, kind: str, name: str, noun: str, keyspace: str = "default")
         near.append({"start": stem or "\0", "end": stem + "b"})
     neighbours = tuple(grant(action, keyspace, kind, **other) for action in chosen for other in near)
     return Permission(
-        f"{either([f'`{action}`' for action in chosen])} on {noun}",
+        f"{words} on {noun}",
         tuple((grant(action, keyspace, kind, **names),) for action in chosen),
         (neighbours + all_names(keyspace, *((action, kind) for action in chosen)), elsewhere()),
     )
@@ -89,11 +104,13 @@ READ_RANGE, WRITE_RANGE = (on(action, "keys", PREFIX + "*", "the whole range") f
 READ_LOCK, WRITE_LOCK = (on(action, "keys", LOCK + "/*", "the prefix `NAME/`") for action in ("read", "write"))
 READ_LEASED, WRITE_LEASED = (on(action, "keys", LEASED_KEY, "the lease's keys") for action in ("read", "write"))
 LEASES = on_any("write", "keys", "shop/unused", "any key")
-READ_STREAM, WRITE_STREAM, MANAGE_STREAM, SEE_STREAM = (
-    on(actions, "streams", STREAM, "the stream") for actions in ("read", "write", "manage", "read write manage")
+READ_STREAM, WRITE_STREAM, CREATE_STREAM, DELETE_STREAM, ALTER_STREAM, CONFIGURE_STREAM, SEE_STREAM = (
+    on(actions, "streams", STREAM, "the stream")
+    for actions in ("read", "write", "create", "delete", "alter", "alter-configs", " ".join(ACTIONS_OF_KIND["streams"]))
 )
-READ_GROUP, MANAGE_GROUP, SEE_GROUP = (
-    on(actions, "groups", GROUP, "the group") for actions in ("read", "manage", "read write manage")
+READ_GROUP, MANAGE_GROUP, DELETE_GROUP, SEE_GROUP = (
+    on(actions, "groups", GROUP, "the group")
+    for actions in ("read", "manage", "delete", " ".join(ACTIONS_OF_KIND["groups"]))
 )
 
 USER = Permission("a login", ((),), ())

@@ -139,7 +139,7 @@ def acls(brokers: Brokers) -> None:
     send(kafka.producer(), topic, [b"allowed"])
     everything = AclBindingFilter(*pattern, AclOperation.ANY, AclPermissionType.ANY)
     shown = admin.admin.describe_acls(everything).result(WAIT_S)
-    equal({each.operation.name for each in shown}, {"WRITE", "DESCRIBE", "DESCRIBE_CONFIGS"})
+    equal({each.operation.name for each in shown}, {"WRITE"})
     equal(sorted(result(admin.admin.delete_acls([everything]))), sorted(shown))
     wait_until("the topic is hidden", lambda: not kafka.admin.list_topics(timeout=WAIT_S).topics, WAIT_S)
 

@@ -9,7 +9,7 @@ use kafka::{
 use stream::{Change, ChangeResult, Refusal};
 
 use super::{Call, LedTerm, term::summaries};
-use crate::permissions::{MANAGE, READ};
+use crate::permissions::{DELETE, READ};
 
 // Kafka's bits for the operations on a group.
 const MAY_READ: i32 = 1 << 3;
@@ -24,7 +24,7 @@ fn distinct(mut names: Vec<String>) -> Vec<String> {
 
 fn operations(call: &Call, group: &str, requested: bool) -> i32 {
     let groups = call.groups();
-    let all = [(groups.with(READ), MAY_READ), (groups.with(MANAGE), MAY_DELETE), (groups, MAY_DESCRIBE)];
+    let all = [(groups.with(READ), MAY_READ), (groups.with(DELETE), MAY_DELETE), (groups, MAY_DESCRIBE)];
     let allowed = all.into_iter().filter(|(permissions, _)| permissions.allows(group)).map(|(_, bit)| bit);
     if requested { allowed.sum() } else { i32::MIN }
 }

@@ -27,6 +27,8 @@ Actions:
   admin         everything in a keyspace, including its own users
   monitor       status and metrics         audit    read the audit log
   operate       nodes and keyspaces        backup   take a complete backup
+  describe, create, delete, alter, describe-configs, alter-configs, all
+                single operations of Kafka's ACLs, on named streams, groups or transactions
 
 Without names, a grant covers the whole keyspace. A consumer needs read on its stream and on its group.
 Every client has the role `anonymous`, and each user has the role `user:NAME`.

@@ -230,7 +230,9 @@ pub(super) fn strictness_of_write(contract: Option<Contract>) -> Strictness {
 /// Among the calls that are no requests to the node, administration needs a young proof, and monitoring needs none.
 pub(super) fn strictness_of_needs(needs: &[Need<'_>]) -> Strictness {
     let is_administration = |need: &Need<'_>| match need {
-        Need::Named { action, .. } | Need::AnyOf(action, ..) => *action == Action::Manage,
+        Need::Named { action, .. } | Need::AnyOf(action, ..) => {
+            !matches!(action, Action::Read | Action::Write | Action::Describe | Action::DescribeConfigs)
+        }
         Need::Cluster(action) => matches!(action, Action::Operate | Action::Backup),
         Need::Compaction(_) | Need::Admin(_) | Need::AdminOrOperator(_) | Need::Root => true,
         Need::Channels(..) | Need::Visible(_) | Need::Leases(_) | Need::Copy(_) | Need::Known => false,

@@ -349,10 +349,10 @@ impl Administration<'_> {
 }
 
 /// Whether the rights have any action on a name, which reveals that the name exists.
-pub(crate) fn sees(rights: &Rights, keyspace: &str, kind: Kind, name: &str) -> bool {
-    [Action::Read, Action::Write, Action::Manage]
+fn sees(rights: &Rights, keyspace: &str, kind: Kind, name: &str) -> bool {
+    Action::ALL
         .into_iter()
-        .any(|action| rights.allows(&Need::name(action, keyspace, kind, name)))
+        .any(|action| kind.has(action) && rights.allows(&Need::name(action, keyspace, kind, name)))
 }
 
 fn first_missing(rights: &Rights, needs: &[Need<'_>]) -> Option<Need<'static>> {

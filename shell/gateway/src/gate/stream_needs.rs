@@ -33,8 +33,8 @@ impl<'a> Walk<'a, '_> {
     }
 
     /// Consumers append to the `dead_letter` stream by the permission of the contract's author.
-    fn set_contract(&mut self, stream: &'a str, contract: &'a Contract) {
-        self.name(Action::Manage, Kind::Streams, stream);
+    fn set_contract(&mut self, action: Action, stream: &'a str, contract: &'a Contract) {
+        self.name(action, Kind::Streams, stream);
         if let Some(dead_letter) = &contract.dead_letter {
             self.produce(dead_letter);
         }
@@ -48,11 +48,14 @@ impl<'a> Walk<'a, '_> {
             | Change::Rewrite { .. }
             | Change::EndRewrite { .. }
             | Change::Restore { .. } => self.whole(Need::Admin),
-            Change::Create { stream, contract } | Change::Alter { stream, contract, .. } => {
-                self.set_contract(stream, contract);
+            Change::Create { stream, contract } => self.set_contract(Action::Create, stream, contract),
+            // A whole contract has both the partitions and the settings.
+            Change::Alter { stream, contract, .. } => {
+                self.name(Action::Alter, Kind::Streams, stream);
+                self.set_contract(Action::AlterConfigs, stream, contract);
             }
             Change::Delete { stream, .. } | Change::Trim { at: Partition { stream, .. }, .. } => {
-                self.name(Action::Manage, Kind::Streams, stream);
+                self.name(Action::Delete, Kind::Streams, stream);
             }
             Change::Append { stream, records: _ } => self.produce(stream),
             Change::Produce { batches, joins: _ } => {
@@ -80,7 +83,7 @@ impl<'a> Walk<'a, '_> {
                 offsets.iter().for_each(|(at, _)| self.see(Kind::Streams, &at.stream));
             }
             Change::DeleteOffsets { group, .. } | Change::DeleteGroup { group } => {
-                self.name(Action::Manage, Kind::Groups, group);
+                self.name(Action::Delete, Kind::Groups, group);
             }
             Change::StoreGroup { group, .. } => self.name(Action::Read, Kind::Groups, group),
             Change::Claim { group, at, .. } | Change::Settle { group, at, .. } => {
