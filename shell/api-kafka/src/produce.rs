@@ -104,6 +104,10 @@ pub(super) async fn submit(
 }
 
 async fn context(kafka_api: &KafkaApi, requests: &Requests) -> Result<(Leader, Arc<Topics>), Failure> {
+    // The gate counts the merged requests as one for the user's limit.
+    for _ in 1..requests.len() {
+        kafka_api.keyspace().node().charge(0).await?;
+    }
     let has_all = |topics: &Topics| {
         let mut named = requests.iter().flat_map(|(_, request)| &request.topics);
         named.all(|topic| topics.get(&topic.name).is_some())

@@ -11,7 +11,7 @@ use access::Need;
 use bytes::Bytes;
 use gateway::{Caller, Gateway, LogLimit, NodeHandle, Scope};
 use node::{Op, Options, Reply, Request};
-use redis::all_keys;
+use redis::{Failure, all_keys};
 use tokio::{sync::Semaphore, time::Instant};
 use types::{ClusterVersion, ErrorCode, Feature, Problem, SessionToken};
 
@@ -141,7 +141,7 @@ impl RedisApi {
         if let Some(node) = self.node.get() {
             return Ok(node);
         }
-        let node = self.shared.gateway.node(&self.caller)?;
+        let node = self.shared.gateway.node(&self.caller)?.charged_by_call();
         Ok(self.node.get_or_init(|| node))
     }
 
@@ -160,13 +160,19 @@ impl RedisApi {
         self.node()?.check(needs).await
     }
 
+    /// Waits for the turn of a command under the user's limits. It precedes the turns of keys, which other users need.
+    pub(super) async fn pace(&self) -> Result<(), Failure> {
+        let Ok(node) = self.node() else { return Ok(()) };
+        node.charge(0).await.map_err(|problem| Failure::from(&problem))
+    }
+
     /// Counts a `PUBLISH` for the user's limits, since it makes no request that the gateway would count.
     pub(super) async fn charge(&self, arguments: &[Bytes]) -> Result<(), Problem> {
         self.node()?.charge(arguments.iter().map(Bytes::len).sum()).await
     }
 
-    /// Checks permissions ahead of a command's requests. Only a denial is audited here, since the gateway checks and
-    /// counts the requests too.
+    /// Checks permissions ahead of a command's requests. Only a denial is audited here, since the gateway checks the
+    /// requests too.
     pub(super) async fn permit(&self, needs: &[Need<'_>]) -> Result<(), Problem> {
         if needs.iter().all(|need| self.may(need)) { Ok(()) } else { Box::pin(self.check(needs)).await }
     }

@@ -174,6 +174,10 @@ impl Session {
         server_command: ServerCommand,
         arguments: &[Bytes],
     ) -> Answer {
+        // Commands that walk through the keys count each page.
+        if matches!(command.name, "acl" | "flushall" | "flushdb" | "script" | "wait" | "watch") {
+            self.api.pace().await?;
+        }
         let mut needs = command.needs(self.keyspace(), arguments);
         // No revoked credential closes an anonymous client's connection when the client loses its rights.
         if needs.is_empty() && !is_open_to_all(command) && self.api.is_anonymous() {

@@ -254,6 +254,7 @@ impl RedisApi {
         query: Query,
         at: Option<u64>,
     ) -> Result<QueryAnswer, Failure> {
+        self.pace().await?;
         let query = match at {
             Some(revision) => Query::At { revision, query: Box::new(query) },
             None => query,

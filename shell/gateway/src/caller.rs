@@ -172,6 +172,7 @@ impl Caller {
 
     /// The place of a request to this keyspace in the fair queue. A stored user has one flow under all names.
     pub(crate) fn queue_key(&self, keyspace: &str) -> QueueKey {
-        QueueKey::new(self.stored_user().unwrap_or(&self.name), keyspace, self.priority)
+        let key = QueueKey::new(self.stored_user().unwrap_or(&self.name), keyspace, self.priority);
+        self.user().filter(|_| self.is_of_old_scheme()).map_or(key, |user| key.of_user(user))
     }
 }

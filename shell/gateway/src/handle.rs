@@ -126,8 +126,10 @@ impl RunningNode {
 pub struct NodeHandle {
     node: Arc<RunningNode>,
     pass: Pass,
-    /// Whether requests count for the `requests_per_s` of a contract and of the user.
+    /// Whether requests count for the `requests_per_s` of a contract.
     is_paced: bool,
+    /// Whether requests count for the `requests_per_s` of the user.
+    is_charged: bool,
 }
 
 impl Deref for NodeHandle {
@@ -140,7 +142,7 @@ impl Deref for NodeHandle {
 
 impl NodeHandle {
     pub(crate) fn new(node: Arc<RunningNode>, caller: Caller) -> NodeHandle {
-        NodeHandle { pass: Pass::new(node.gate.clone(), caller), node, is_paced: true }
+        NodeHandle { pass: Pass::new(node.gate.clone(), caller), node, is_paced: true, is_charged: true }
     }
 
     pub(crate) fn running(&self) -> &Arc<RunningNode> {
@@ -158,12 +160,18 @@ impl NodeHandle {
 
     /// The same node for another caller, whose requests need their own permissions.
     pub fn on_behalf_of(&self, caller: Caller) -> NodeHandle {
-        NodeHandle { is_paced: self.is_paced, ..NodeHandle::new(self.node.clone(), caller) }
+        NodeHandle { node: self.node.clone(), pass: Pass::new(self.node.gate.clone(), caller), ..*self }
     }
 
     /// A handle whose requests do not count for the `requests_per_s` of a contract or of the user.
     pub fn unpaced(&self) -> NodeHandle {
-        NodeHandle { is_paced: false, ..self.clone() }
+        NodeHandle { is_paced: false, is_charged: false, ..self.clone() }
+    }
+
+    /// A handle for an API that merges calls into requests. The API [charges](NodeHandle::charge) each call, and the
+    /// requests do not count again for the user's `requests_per_s`.
+    pub fn charged_by_call(self) -> NodeHandle {
+        NodeHandle { is_charged: false, ..self }
     }
 
     /// A handle whose requests need these permissions instead of their own, and whose lists are not filtered.
@@ -172,7 +180,7 @@ impl NodeHandle {
     /// # Panics
     /// If `needs` is empty.
     pub fn under(&self, needs: Vec<Need<'static>>) -> NodeHandle {
-        NodeHandle { node: self.node.clone(), pass: self.pass.under(needs), is_paced: self.is_paced }
+        NodeHandle { node: self.node.clone(), pass: self.pass.under(needs), ..*self }
     }
 
     /// Checks the permissions of a call that never reaches the node. A denial is audited.
@@ -222,7 +230,7 @@ impl NodeHandle {
         self.pass.lost(needs)
     }
 
-    /// Counts a call that never reaches the node for the user's limits, and waits for its turn.
+    /// Counts a call that is no request of its own for the user's limits, and waits for its turn.
     pub async fn charge(&self, bytes: usize) -> Result<(), Problem> {
         self.pass.charge(1, || bytes, CHARGE_TIME_LIMIT).await
     }
@@ -284,7 +292,7 @@ impl NodeHandle {
     }
 
     async fn clear(&self, request: &mut Request, deadline: Instant) -> Result<Clearance, Problem> {
-        let turns = if self.is_paced { turns(&request.op).max(1) } else { 0 };
+        let turns = if self.is_charged { turns(&request.op).max(1) } else { 0 };
         self.pass.clear(request, turns, deadline).await
     }
 

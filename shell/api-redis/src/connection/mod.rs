@@ -378,13 +378,16 @@ impl Connection {
     }
 }
 
-/// Checks a command and finds its script before it joins others, so that its error does not affect them.
+/// Counts and checks a command, and finds its script, before it joins others. Its error thus does not affect them.
 async fn prepare(
     api: &RedisApi,
     keyspace: &str,
     parsed: &mut ParsedCommand,
     is_permitted: bool,
 ) -> Result<(), Failure> {
+    if !parsed.is_local() && !parsed.is_publish() {
+        api.pace().await?;
+    }
     if !is_permitted {
         api.permit(&parsed.needs(keyspace)).await.map_err(|problem| Failure::from(&problem))?;
     }

@@ -50,7 +50,11 @@ enum Verdict {
     Refused,
 }
 
-impl SentCredential<'_> {
+impl<'a> SentCredential<'a> {
+    fn user(self) -> Option<&'a str> {
+        if let SentCredential::Password { user, .. } = self { Some(user) } else { None }
+    }
+
     fn has_token(self) -> bool {
         match self {
             SentCredential::Nothing => false,
@@ -84,10 +88,9 @@ impl AccessState {
             Verdict::Accepted(login) => Some(login),
             Verdict::Ignored => policies.login_by_certificate(connection),
             Verdict::Refused => {
-                let user = if let SentCredential::Password { user, .. } = shown { Some(user) } else { None };
                 // Sessions expire in normal use, and cannot be guessed.
                 let pauses = !matches!(shown, SentCredential::EtcdSession(_));
-                self.note_failure(caller, user, pauses).await;
+                self.note_failure(caller, shown.user(), pauses).await;
                 return Err(refusal());
             }
         };
@@ -130,7 +133,9 @@ impl AccessState {
                 || (connection.api == Api::Etcd && policies.has_etcd_realm());
             if is_needed {
                 self.prove(PROOF_TIME_LIMIT).await?;
-            } else if policies.has_record() && !self.passwords.is_slowed(connection.address.ip()) {
+            } else if policies.has_record()
+                && !self.passwords.is_slowed(connection.address.ip(), shown.user().unwrap_or_default())
+            {
                 let _ = self.prove(PROOF_TIME_LIMIT).await;
             }
             Ok(self.generation() != policies.generation())
@@ -147,15 +152,15 @@ impl AccessState {
         Box::pin(async move {
             let Some(connection) = caller.connection() else { return };
             let policies = self.policies();
-            let user = user.filter(|user| {
+            let known = user.filter(|user| {
                 policies.record().users.contains_key(*user)
                     || policies.etcd.value.store.user(user).is_some()
                     || policies.kafka.value.verifiers.contains_key(*user)
             });
             self.counters.failed_logins[connection.api as usize].fetch_add(1, Ordering::Relaxed);
-            self.audit.note(Event::failed_login(caller, user));
+            self.audit.note(Event::failed_login(caller, known));
             if pauses {
-                self.passwords.pause_after_failure(connection.address.ip()).await;
+                self.passwords.pause_after_failure(connection.address.ip(), user.unwrap_or_default()).await;
             }
         })
     }
@@ -224,29 +229,30 @@ impl AccessState {
         let has_users =
             policies.has_record() || api == Api::Kafka || (api == Api::Etcd && policies.has_etcd_realm());
         if candidates.is_empty() && has_users && !is_nameless && !is_token(password) {
-            // An unknown user takes as long as a wrong password.
-            let (user, password, is_scram) =
+            // An unknown user takes as long as a wrong password, also in a repetition.
+            let key = self.passwords.cache_key(address, &[NOBODY, user.as_bytes()].concat(), password)?;
+            let (name, password, is_scram) =
                 (user.to_owned(), password.to_vec(), !policies.has_record() && api == Api::Kafka);
             let decoy = move || {
                 std::hint::black_box(match is_scram {
-                    true => matches_scram(&Users::new([0; 32]), &user, &password),
+                    true => matches_scram(&Users::new([0; 32]), &name, &password),
                     false => matches_hash(&password, NOBODY),
                 });
                 false
             };
-            self.passwords.check(address, Vec::new(), Box::new(decoy)).await?;
+            self.passwords.check(address, user, key, Box::new(decoy)).await?;
         }
         for (login, hash, key) in candidates {
             let is_scram = matches!(login.credential, Credential::Scram(_));
-            let (policies, user, password) = (policies.clone(), user.to_owned(), password.to_vec());
+            let (policies, name, password) = (policies.clone(), user.to_owned(), password.to_vec());
             let is_stored = login.realm == Realm::Stored;
             let is_right = move || match (is_scram, is_stored) {
                 (false, _) => matches_hash(&password, &hash.0),
-                (true, true) => matches_scram(&Users::of_record(policies.record()), &user, &password),
+                (true, true) => matches_scram(&Users::of_record(policies.record()), &name, &password),
                 (true, false) => kafka_users(&policies.kafka.value.fact)
-                    .is_ok_and(|users| matches_scram(&users, &user, &password)),
+                    .is_ok_and(|users| matches_scram(&users, &name, &password)),
             };
-            if self.passwords.check(address, key, Box::new(is_right)).await? {
+            if self.passwords.check(address, user, key, Box::new(is_right)).await? {
                 return Ok(Some(login));
             }
         }

@@ -1,8 +1,10 @@
 //! Checks of passwords, and the pauses after failed logins.
 //!
-//! Hashing is slow on purpose, so it runs on a few threads, and successes are cached. A client that has logged in never
+//! Hashing is slow on purpose, so it runs on a few threads, and results are cached. A client that has logged in never
 //! waits here. Each address has one turn: its uncached attempts run one after another, and repeated failures keep the
 //! turn for a pause. A failure also idles its thread, so that many addresses together cannot occupy the processors.
+//!
+//! Only one attempt of each user name waits for an address's turn, so a user's backlog delays no other user there.
 
 use std::{
     collections::HashSet,
@@ -40,9 +42,9 @@ const IDLE_FACTOR: u32 = 4;
 const IDLE_MAX: Duration = Duration::from_secs(2);
 /// Longest wait for a turn or a thread. The limit of connections bounds the number of waiting logins.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// Most cached successes. A full cache is emptied.
+/// Most cached successes, and most cached failures. A full cache is emptied.
 const CACHED_MAX: usize = 65_536;
-/// Number of turns. Addresses with the same hash share a turn.
+/// Number of turns. Addresses or accounts with the same hash share a turn.
 const TURNS: u64 = 1_024;
 /// Failures in quick succession that cause no pause.
 const FREE_FAILURES: u32 = 10;
@@ -51,13 +53,36 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(1);
 /// Pause after each further failure.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The threads for hashing, the cache of successes, and the turns of addresses.
+/// The threads for hashing, the caches of results, and the turns.
 pub(super) struct Passwords {
     threads: Arc<Semaphore>,
     key: OnceLock<hmac::Key>,
-    cached: RwLock<HashSet<Vec<u8>>>,
+    /// Limits the new passwords that wait for a thread ahead of logins.
+    new_passwords: Semaphore,
+    right: Cache,
+    /// Makes the retries of an outdated password free.
+    wrong: Cache,
     hasher: RandomState,
     turns: Vec<Turn>,
+    /// The turns of accounts. An account is a user name at an address.
+    account_turns: Vec<Turn>,
+}
+
+#[derive(Default)]
+struct Cache(RwLock<HashSet<Vec<u8>>>);
+
+impl Cache {
+    fn contains(&self, key: &[u8]) -> bool {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).contains(key)
+    }
+
+    fn insert(&self, key: Vec<u8>) {
+        let mut keys = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if keys.len() >= CACHED_MAX {
+            keys.clear();
+        }
+        keys.insert(key);
+    }
 }
 
 #[derive(Default)]
@@ -74,7 +99,7 @@ impl fmt::Debug for Passwords {
 }
 
 impl Turn {
-    /// Adds failures, and returns whether the address has more than it may have without a pause.
+    /// Adds failures, and returns whether there are more than the free ones.
     fn add(&self, failures: u32) -> bool {
         let (mut clean_at, now) =
             (self.clean_at.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
@@ -94,9 +119,12 @@ impl Passwords {
         Passwords {
             threads: Arc::new(Semaphore::new(THREADS)),
             key: OnceLock::new(),
-            cached: RwLock::default(),
+            new_passwords: Semaphore::new(THREADS),
+            right: Cache::default(),
+            wrong: Cache::default(),
             hasher: RandomState::new(),
             turns: (0..TURNS).map(|_| Turn::default()).collect(),
+            account_turns: (0..TURNS).map(|_| Turn::default()).collect(),
         }
     }
 
@@ -110,6 +138,7 @@ impl Passwords {
         }
         let (password, random) = (password.to_vec(), entropy()?);
         let salt: [u8; 16] = std::array::from_fn(|index| random[index]);
+        let _place = timeout(WAIT_MAX, self.new_passwords.acquire()).await.map_err(|_| busy())?;
         let thread = timeout(WAIT_MAX, self.threads.clone().acquire_owned()).await.map_err(|_| busy())?;
         // The thread stays taken until the work is done, even if the client disconnects.
         let hashed = spawn_blocking(move || (bcrypt::hash_with_salt(password, COST, salt), thread));
@@ -117,7 +146,7 @@ impl Passwords {
         Ok(Secret(hashed.format_for_version(Version::TwoA).into_bytes()))
     }
 
-    /// The key of a success in the cache. It includes the address, since the speed of the cache would otherwise let
+    /// The key of a result in the caches. It includes the address, since the speed of the cache would otherwise let
     /// other addresses guess the password without pauses.
     pub(super) fn cache_key(
         &self,
@@ -141,22 +170,28 @@ impl Passwords {
     }
 
     pub(super) fn is_cached(&self, key: &[u8]) -> bool {
-        self.cached.read().unwrap_or_else(PoisonError::into_inner).contains(key)
+        self.right.contains(key)
     }
 
-    /// Runs a slow check in the address's turn, unless its success is cached by then.
+    /// Runs a slow check in the address's turn, unless its result is cached by then.
     pub(super) fn check(
         &self,
         address: IpAddr,
+        user: &str,
         key: Vec<u8>,
         is_right: Box<dyn FnOnce() -> bool + Send>,
     ) -> BoxFuture<'_, Result<bool, Problem>> {
+        let (account, turn) = (self.account_turn(address, user), self.turn(address));
         Box::pin(async move {
-            let turn = self.turn(address);
-            let (taken, is_slowed) = (turn.take().await?, turn.add(0));
-            if self.is_cached(&key) {
-                return Ok(true);
+            if self.wrong.contains(&key) {
+                return Ok(false);
             }
+            let _account = account.take().await?;
+            let was_right = self.right.contains(&key);
+            if was_right || self.wrong.contains(&key) {
+                return Ok(was_right);
+            }
+            let (taken, is_slowed) = (turn.take().await?, turn.add(0));
             let thread = timeout(WAIT_MAX, self.threads.clone().acquire_owned()).await.map_err(|_| busy())?;
             // A task of its own, so that a client cannot shorten the idle time or the pause by disconnecting.
             let checked = tokio::spawn(async move {
@@ -169,27 +204,27 @@ impl Passwords {
                 is_right
             });
             let is_right = checked.await.map_err(|_| busy())?;
-            if is_right {
-                let mut cached = self.cached.write().unwrap_or_else(PoisonError::into_inner);
-                if cached.len() >= CACHED_MAX {
-                    cached.clear();
-                }
-                cached.insert(key);
-            }
+            let cache = if is_right { &self.right } else { &self.wrong };
+            cache.insert(key);
             Ok(is_right)
         })
     }
 
-    /// Whether the address has failed so often that its failures cause pauses.
-    pub(super) fn is_slowed(&self, address: IpAddr) -> bool {
-        self.turn(address).add(0)
+    /// Whether a user name has failed so often at an address that its failures cause pauses.
+    pub(super) fn is_slowed(&self, address: IpAddr, user: &str) -> bool {
+        self.account_turn(address, user).add(0)
     }
 
     /// Counts a failed login, and pauses if the address has had many.
-    pub(super) async fn pause_after_failure(&self, address: IpAddr) {
+    pub(super) async fn pause_after_failure(&self, address: IpAddr, user: &str) {
+        self.account_turn(address, user).add(1);
         if self.turn(address).add(1) {
             sleep(PAUSE).await;
         }
+    }
+
+    fn account_turn(&self, address: IpAddr, user: &str) -> &Turn {
+        &self.account_turns[(self.hasher.hash_one((network_of(address), user)) % TURNS) as usize]
     }
 
     fn turn(&self, address: IpAddr) -> &Turn {
@@ -230,17 +265,25 @@ fn busy() -> Problem {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::future::join_all;
+
     use super::*;
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
     #[tokio::test]
-    async fn only_a_success_is_cached_and_only_for_its_address_and_hash() {
+    async fn a_success_counts_only_for_its_address_and_hash() {
         let passwords = Passwords::new();
         let key =
             |address, hash: &[u8], password: &[u8]| passwords.cache_key(address, hash, password).unwrap();
-        assert_eq!(passwords.check(HERE, key(HERE, b"hash", b"wrong"), Box::new(|| false)).await, Ok(false));
-        assert_eq!(passwords.check(HERE, key(HERE, b"hash", b"right"), Box::new(|| true)).await, Ok(true));
+        assert_eq!(
+            passwords.check(HERE, "ann", key(HERE, b"hash", b"wrong"), Box::new(|| false)).await,
+            Ok(false)
+        );
+        assert_eq!(
+            passwords.check(HERE, "ann", key(HERE, b"hash", b"right"), Box::new(|| true)).await,
+            Ok(true)
+        );
         assert!(passwords.is_cached(&key(HERE, b"hash", b"right")));
         let elsewhere = [192, 0, 2, 2].into();
         for other in [
@@ -257,9 +300,34 @@ mod tests {
     async fn an_address_is_slowed_after_its_free_failures() {
         let passwords = Passwords::new();
         for _ in 0..FREE_FAILURES {
-            passwords.pause_after_failure(HERE).await;
+            passwords.pause_after_failure(HERE, "ann").await;
         }
-        assert!(!passwords.is_slowed(HERE));
-        assert!(passwords.turn(HERE).add(FREE_FAILURES) && passwords.is_slowed(HERE));
+        assert!(!passwords.turn(HERE).add(0) && !passwords.is_slowed(HERE, "ann"));
+        join_all((0..FREE_FAILURES).map(|_| passwords.pause_after_failure(HERE, "ann"))).await;
+        assert!(passwords.turn(HERE).add(0) && passwords.is_slowed(HERE, "ann"));
+        assert!(!passwords.is_slowed(HERE, &neighbour(&passwords)));
+    }
+
+    /// A name that does not share the turn of `ann`.
+    fn neighbour(passwords: &Passwords) -> String {
+        let turn = |user: &str| std::ptr::from_ref(passwords.account_turn(HERE, user));
+        (0..TURNS).map(|number| format!("user{number}")).find(|user| turn(user) != turn("ann")).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_login_passes_the_backlog_of_another_user_and_a_wrong_password_is_hashed_once() {
+        let (passwords, hashed) = (Passwords::new(), Arc::new(Mutex::new(Vec::new())));
+        let bob = neighbour(&passwords);
+        let attempts = [("ann", 1), ("ann", 1), ("ann", 2), ("ann", 3), ("ann", 2), (bob.as_str(), 9)];
+        let checks = attempts.map(|(user, password): (&str, u8)| {
+            let hashed = hashed.clone();
+            let is_right = move || {
+                hashed.lock().unwrap().push(password);
+                password == 9
+            };
+            passwords.check(HERE, user, vec![password], Box::new(is_right))
+        });
+        assert_eq!(join_all(checks).await, [false, false, false, false, false, true].map(Ok));
+        assert_eq!(*hashed.lock().unwrap(), [1, 9, 2, 3]);
     }
 }

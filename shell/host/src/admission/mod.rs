@@ -93,6 +93,12 @@ impl QueueKey {
         QueueKey { flow: flow % FLOWS + FLOWS * priority as u64, priority }
     }
 
+    /// The flow of one of several users behind the same client name.
+    pub fn of_user(self, user: &str) -> QueueKey {
+        let flow = xxh3_64_with_seed(user.as_bytes(), self.flow % FLOWS);
+        QueueKey { flow: flow % FLOWS + FLOWS * self.priority as u64, ..self }
+    }
+
     /// The same request in a separate flow, so that it is served in the next round, however many other requests of
     /// the client wait.
     pub fn apart(self) -> QueueKey {
