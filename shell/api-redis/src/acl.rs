@@ -111,8 +111,9 @@ impl RedisApi {
             None => None,
         };
         let owner = (!node.may(&Need::Root)).then_some(keyspace);
-        node.change_users(|record: &Record| rules.changes(record, user, keyspace, owner, hash.as_ref()))
-            .await?;
+        let password = rules.password().and_then(|password| str::from_utf8(password).ok());
+        let changes = |record: &Record| rules.changes(record, user, keyspace, owner, hash.as_ref());
+        node.change_users_with_password(password, changes).await?;
         Ok(Reply::OK)
     }
 

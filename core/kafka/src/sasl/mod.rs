@@ -9,6 +9,6 @@ mod users;
 mod verifier;
 
 pub use login::{Login, MECHANISMS, PLAIN, plain};
-pub use record::changes_of_user;
+pub use record::{changes_of_user, renewed_verifiers};
 pub use users::{CredentialChange, Password, USER_BYTES_MAX, Users, changes_by_user};
 pub use verifier::Scram;

@@ -92,6 +92,11 @@ pub fn changes_of_user(
     Ok(added.into_iter().chain([Change::EditUser { user: name.to_owned(), edit }]).collect())
 }
 
+/// The value for [`UserEdit::Scram`] with a new password, and with the user's mechanisms and iterations.
+pub fn renewed_verifiers(user: &User, password: &str, salt: [u8; 32]) -> Secret {
+    encode(&verifiers_of(user).iter().map(|old| old.renewed(password, &salt)).collect::<Vec<_>>())
+}
+
 fn encode(verifiers: &[Verifier]) -> Secret {
     Secret(postcard::to_extend(verifiers, Vec::new()).expect("a vector grows"))
 }

@@ -80,6 +80,10 @@ impl Verifier {
         Verifier { scram, iterations: ITERATIONS, salt, stored_key: Vec::new(), server_key: Vec::new() }
     }
 
+    pub(super) fn renewed(&self, password: &str, salt: &[u8]) -> Verifier {
+        Verifier::new(self.scram, salt, self.iterations, &self.scram.salted(password, salt, self.iterations))
+    }
+
     pub(super) fn scram(&self) -> Scram {
         self.scram
     }

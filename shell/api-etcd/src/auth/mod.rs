@@ -67,7 +67,7 @@ impl Auth {
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         // The change may end the caller's own login.
         let header = self.header(call).await;
-        users::change(&self.api, call, &what, change).await?;
+        users::change(&self.api, call, &what, None, change).await?;
         Ok(header)
     }
 
@@ -241,7 +241,9 @@ impl Auth {
         let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = change;
         let hash = self.hashed(&password, &hashed_password).await?;
         let what = format!("change the password of user {name:?}");
-        let header = self.change(&call, what, &|store| store.change_password(&name, hash.clone())).await?;
+        let (header, text) = (self.header(&call).await, Some(password.as_str()).filter(|it| !it.is_empty()));
+        users::change(&self.api, &call, &what, text, &|store| store.change_password(&name, hash.clone()))
+            .await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 

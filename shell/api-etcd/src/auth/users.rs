@@ -47,12 +47,18 @@ pub(super) async fn read(api: &EtcdApi, call: &Call) -> Result<Store, Status> {
 }
 
 /// Changes the users and roles atomically. `change` may run on several versions. `what` describes a change of the
-/// API's own users for the audit log.
-pub(super) async fn change(api: &EtcdApi, call: &Call, what: &str, change: Edit<'_>) -> Result<(), Status> {
+/// API's own users for the audit log. `password` is the text of a password that the change sets.
+pub(super) async fn change(
+    api: &EtcdApi,
+    call: &Call,
+    what: &str,
+    password: Option<&str>,
+    change: Edit<'_>,
+) -> Result<(), Status> {
     let node = api.node(&call.caller)?;
     let changed = if api.gateway().is_enforced() {
         let broken_rule = OnceLock::new();
-        let changed = node.change_users(|record: &Record| {
+        let changed = node.change_users_with_password(password, |record: &Record| {
             changes(record, api.keyspace(), change).map_err(|rule| {
                 let message = broken_rule.get_or_init(|| rule).message.to_string();
                 Problem::not_applied(ErrorCode::InvalidArgument, message, "correct the request")

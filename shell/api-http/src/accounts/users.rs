@@ -95,8 +95,11 @@ async fn update(call: Call, body: Body) -> ChangeResult {
     if update == UserUpdate::default() {
         return Err(invalid("the document changes nothing"));
     }
+    let password = update.password.clone().flatten().map(|SecretText(text)| text);
     let edits = UserEdits::of(&call, update).await?;
-    Ok(confirmed(call.change_with(|record| Ok(edits.changes(&name, record))).await?))
+    let changed =
+        call.node.change_users_with_password(password.as_deref(), |record| Ok(edits.changes(&name, record)));
+    Ok(confirmed(changed.await.map_err(rejected)?))
 }
 
 /// `DELETE /v1/users/{user}`.

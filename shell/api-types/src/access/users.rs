@@ -101,7 +101,7 @@ pub struct UserUpdate {
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
     pub password: Option<Option<SecretText>>,
-    /// Whether the new password also works with Kafka's SCRAM mechanisms, whose hashes are weaker.
+    /// Adds Kafka's SCRAM mechanisms, whose hashes are weaker, to the new password. A user who has them keeps them.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub scram: bool,
     /// Roles that the user gets.

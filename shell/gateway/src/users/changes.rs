@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use access::{Change, Need, Record, Secret};
+use access::{Change, Need, Record, Secret, UserEdit};
 use futures_util::future::BoxFuture;
+use kafka::sasl::renewed_verifiers;
 use node::FactOp;
 use types::{ErrorCode, NodeId, Problem};
 
@@ -56,10 +57,24 @@ impl NodeHandle {
         &self,
         changes: impl Fn(&Record) -> Result<Vec<Change>, Problem> + Sync,
     ) -> Result<Changed, Problem> {
-        self.apply_changes(&changes).await
+        self.apply_changes(None, &changes).await
     }
 
-    fn apply_changes<'a>(&'a self, changes: ChangesOf<'a>) -> BoxFuture<'a, Result<Changed, Problem>> {
+    /// Like [`NodeHandle::change_users`], for changes that may set the hash of this password. A user with SCRAM gets
+    /// verifiers of the password too.
+    pub async fn change_users_with_password(
+        &self,
+        password: Option<&str>,
+        changes: impl Fn(&Record) -> Result<Vec<Change>, Problem> + Sync,
+    ) -> Result<Changed, Problem> {
+        self.apply_changes(password, &changes).await
+    }
+
+    fn apply_changes<'a>(
+        &'a self,
+        password: Option<&'a str>,
+        changes: ChangesOf<'a>,
+    ) -> BoxFuture<'a, Result<Changed, Problem>> {
         Box::pin(async move {
             self.pass().check(CHANGE_ACTION, &[Need::Known]).await?;
             let access = &self.running().access;
@@ -68,6 +83,11 @@ impl NodeHandle {
                 let (changes, mut record) = (changes(policies.record())?, policies.record().clone());
                 let text = changes.iter().map(Change::to_string).collect::<Vec<_>>().join("; ");
                 record.apply(&changes, &actor).inspect_err(|problem| self.note_denial(problem, &text))?;
+                for change in &changes {
+                    if let Some(renewal) = scram_renewal(change, policies.record(), &record, password)? {
+                        record.apply(&[renewal], &actor)?;
+                    }
+                }
                 Ok((record, text))
             };
             let Committed { record, revision, unconfirmed } = self.commit(CHANGE_ACTION, &edit).await?;
@@ -160,4 +180,27 @@ impl NodeHandle {
             }
         }
     }
+}
+
+/// The change that gives SCRAM back to a user whose new password has ended the earlier verifiers.
+fn scram_renewal(
+    change: &Change,
+    before: &Record,
+    after: &Record,
+    password: Option<&str>,
+) -> Result<Option<Change>, Problem> {
+    let Change::EditUser { user, edit: UserEdit::Password(Some(_)) } = change else { return Ok(None) };
+    let both = before.users.get(user).zip(after.users.get(user));
+    let Some((old, _)) = both.filter(|(old, new)| old.scram.is_some() && new.scram.is_none()) else {
+        return Ok(None);
+    };
+    let password = password.ok_or_else(|| {
+        Problem::not_applied(
+            ErrorCode::InvalidArgument,
+            format!("the user {user:?} also logs in with SCRAM, which needs the new password as text"),
+            "send the password itself in UTF-8, and not its hash",
+        )
+    })?;
+    let edit = UserEdit::Scram(Some(renewed_verifiers(old, password, entropy()?)));
+    Ok(Some(Change::EditUser { user: user.clone(), edit }))
 }

@@ -129,6 +129,11 @@ impl Store {
                 missing.remove(&plain);
                 if !wanted.contains(&plain) {
                     changes.push(Change::Revoke { role: role.clone(), grant: grant.clone() });
+                    changes.extend(
+                        beyond_keys(grant)
+                            .into_iter()
+                            .map(|grant| Change::Grant { role: role.clone(), grant }),
+                    );
                 }
             }
             changes.extend(missing.into_iter().map(|grant| Change::Grant { role: role.clone(), grant }));
@@ -182,6 +187,16 @@ fn user_changes(name: &str, before: Option<&User>, after: &User, keyspace: &str,
     }
     let revoked = before.roles.difference(&after.roles);
     changes.extend(revoked.map(|role| edit(UserEdit::RemoveRole(held_role(role, keyspace)))));
+}
+
+/// The parts of a grant on a whole keyspace that etcd's clients do not see.
+fn beyond_keys(grant: &Grant) -> Vec<Grant> {
+    let Resource::Keyspace(keyspace) = &grant.resource else { return Vec::new() };
+    let part = |kind| Grant {
+        action: grant.action,
+        resource: Resource::Named { keyspace: keyspace.clone(), kind, names: Names::Prefix(Vec::new()) },
+    };
+    Kind::ALL.into_iter().filter(|kind| *kind != Kind::Keys).map(part).collect()
 }
 
 fn admin_grant(keyspace: &str) -> Grant {
