@@ -124,6 +124,10 @@ impl Display for Need<'_> {
             Need::Named { action, keyspace, kind, span } => {
                 write!(f, "{action} on ")?;
                 write_names(f, kind.singular(), &span.to_names())?;
+                // A shard, which checks the commands of scripts, does not know its keyspace's name.
+                if keyspace.is_empty() {
+                    return Ok(());
+                }
                 f.write_str(" in ").map(|()| keyspace)
             }
             Need::AnyOf(action, keyspace, kind) => {

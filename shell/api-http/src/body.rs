@@ -75,6 +75,7 @@ fn check_length(state: &RequestState, length: usize, bytes_max: usize) -> Result
         state.check_memory()?;
         // A client that may do nothing must not fill the memory that all bodies share.
         if state.is_enforced() && state.caller.user().is_none() && !state.node()?.may(&Need::Known) {
+            state.note_denial(&state.caller, "use", Need::Known.to_string());
             return Err(access::denial(None, &Need::Known).into());
         }
     }

@@ -27,7 +27,9 @@ pub(super) async fn serve(
     let Some(response) = state.api.console.and_then(|files| files(&method, uri.path(), &headers)) else {
         return Err(no_route(uri).await);
     };
-    let site = state.sites().check_page(&uri, &headers);
-    site.map_err(|problem| HttpProblem::from(problem).with_status(StatusCode::FORBIDDEN))?;
+    if let Err(problem) = state.sites().check_page(&uri, &headers) {
+        state.note_denial(&state.caller, "use", problem.message.clone());
+        return Err(HttpProblem::from(problem).with_status(StatusCode::FORBIDDEN));
+    }
     Ok(response.map(Body::from))
 }

@@ -62,9 +62,11 @@ impl Service<Request> for GuardedRoute {
 /// Replaces the request's caller by the caller after the login.
 async fn admit(api: &HttpApi, head: &mut Parts) -> Result<(), HttpProblem> {
     const ADDED: &str = "the outer layer adds it to every request";
-    let site = api.gateway.sites().check(&head.uri, &head.headers);
-    site.map_err(|problem| HttpProblem::from(problem).with_status(StatusCode::FORBIDDEN))?;
     let client = head.extensions.get::<RequestState>().expect(ADDED).caller.clone();
+    if let Err(problem) = api.gateway.sites().check(&head.uri, &head.headers) {
+        api.gateway.note_denial(&client, "use", problem.message.clone());
+        return Err(HttpProblem::from(problem).with_status(StatusCode::FORBIDDEN));
+    }
     let caller = login::log_in(&api.gateway, client, head).await?;
     head.extensions.get_mut::<RequestState>().expect(ADDED).caller = caller;
     Ok(())

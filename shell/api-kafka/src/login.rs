@@ -54,11 +54,11 @@ pub(super) async fn identify(
                 Api::ApiVersions => frames.send(call.negotiate()).await?,
                 Api::SaslHandshake => return Ok((authenticate(frames, session, &call).await?, None)),
                 _ if may_skip_sasl => break frame,
-                _ => return Err(Close::Denied(NOT_AUTHENTICATED)),
+                _ => return Err(denied(session, NOT_AUTHENTICATED)),
             }
         };
         match gateway.log_in(node.caller(), SentCredential::Nothing).await {
-            Ok(caller) if needs_user && caller.user().is_none() => Err(Close::Denied(NOT_AUTHENTICATED)),
+            Ok(caller) if needs_user && caller.user().is_none() => Err(denied(session, NOT_AUTHENTICATED)),
             Ok(caller) => Ok((caller, Some(frame))),
             Err(problem) => Err(refused(problem, NOT_AUTHENTICATED)),
         }
@@ -68,6 +68,12 @@ pub(super) async fn identify(
     } else {
         timeout(LOGIN_TIMEOUT, exchange).await.map_err(|_| Close::TimedOut)?
     }
+}
+
+/// Audits a failed login that the gateway has not seen.
+fn denied(session: &Session, reason: &'static str) -> Close {
+    session.kafka_api().keyspace().node().note_denial("login", String::new());
+    Close::Denied(reason)
 }
 
 fn refused(problem: Problem, reason: &'static str) -> Close {
@@ -87,7 +93,7 @@ async fn authenticate(frames: &mut Frames, session: &Session, handshake: &Call) 
     let mechanisms = MECHANISMS.map(String::from).into();
     frames.send(handshake.respond(&SaslHandshakeResponse { error_code, mechanisms })).await?;
     if !is_known {
-        return Err(Close::Denied("its SASL mechanism is neither PLAIN nor SCRAM"));
+        return Err(denied(session, "its SASL mechanism is neither PLAIN nor SCRAM"));
     }
     let mut exchange = Exchange { frames, session, is_bare: handshake.version() == 0, call: None };
     let proven = match scram {
@@ -122,7 +128,7 @@ impl Exchange<'_> {
         }
         let call = self.call.insert(self.session.call(frame)?);
         if call.api() != Api::SaslAuthenticate {
-            return Err(Close::Denied(NOT_AUTHENTICATED));
+            return Err(denied(self.session, NOT_AUTHENTICATED));
         }
         Ok(call.decode::<SaslAuthenticateRequest>()?.auth_bytes)
     }
@@ -139,7 +145,7 @@ impl Exchange<'_> {
 
     async fn plain(&mut self) -> Result<Caller, Close> {
         let (kafka_api, message) = (self.session.kafka_api(), self.receive().await?);
-        let (user, password) = sasl::plain(&message).ok_or(Close::Denied(WRONG))?;
+        let (user, password) = sasl::plain(&message).ok_or_else(|| denied(self.session, WRONG))?;
         let shown = SentCredential::Password { user, password: password.as_bytes() };
         let caller = kafka_api.gateway().log_in(kafka_api.keyspace().node().caller(), shown).await;
         let caller = caller.map_err(|problem| refused(problem, WRONG))?;

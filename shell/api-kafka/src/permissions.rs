@@ -4,6 +4,8 @@
 //! The cache of topics and the coordinators are shared by all callers. A request must therefore pass [`Permissions`]
 //! before it uses them for a name, and before it shows a name from them.
 
+use std::collections::BTreeSet;
+
 use access::{Action, Kind, Need};
 use futures_util::{
     FutureExt,
@@ -189,14 +191,22 @@ impl<'a> Permissions<'a> {
         if self.allows(name) { Ok(()) } else { Err(self.code) }
     }
 
-    /// Precedes silent decisions on the names of a request. The first denial is audited, and waits for a current
+    /// Precedes silent decisions on the names of a request. Each denial is audited. The first waits for a current
     /// policy, so that a new grant counts for all names.
     pub(super) fn prepare<'n>(
         self,
         names: impl IntoIterator<Item = &'n str>,
     ) -> OptionFuture<BoxFuture<'a, ()>> {
-        let denied = names.into_iter().find(|name| !self.allows(name)).map(str::to_owned);
-        denied.map(|name| async move { drop(self.check(&name).await) }.boxed()).into()
+        let denied = names.into_iter().filter(|name| !self.allows(name));
+        let mut denied: BTreeSet<String> = denied.map(str::to_owned).collect();
+        let first = denied.pop_first();
+        let audit = |first: String| async move {
+            drop(self.check(&first).await);
+            for name in denied.iter().filter(|name| !self.allows(name)) {
+                self.node.note_denial("use", self.need(name).to_string());
+            }
+        };
+        first.map(|first| audit(first).boxed()).into()
     }
 
     /// The gate's complete check, for work that the server then does on its own handle.

@@ -132,10 +132,17 @@ async fn transactional_producers(call: &Call, requests: &Requests) -> Option<Pro
     Some(producers)
 }
 
-fn check_transaction(producers: &Producers, id: Option<&String>, batch: &[u8]) -> Result<(), Failure> {
+fn check_transaction(
+    call: &Call,
+    producers: &Producers,
+    id: Option<&String>,
+    batch: &[u8],
+) -> Result<(), Failure> {
     let named = id.and_then(|id| producers.get(id)).cloned().transpose()?;
     match Header::parse(batch) {
         Ok(header) if header.is_transactional() && named != Some(header.producer_id) => {
+            let resource = format!("the transaction of producer {}", header.producer_id);
+            call.kafka_api().keyspace().node().note_denial("write", resource);
             Err(Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.because(
                 "the batch was not appended: its producer does not have the request's transactional ID",
             ))
@@ -159,7 +166,7 @@ fn admit(
             batches.extend(topic.partitions.iter().map(|part| {
                 permitted.clone()?;
                 if let Some(producers) = producers {
-                    check_transaction(producers, request.transactional_id.as_ref(), &part.records)?;
+                    check_transaction(call, producers, request.transactional_id.as_ref(), &part.records)?;
                 }
                 if !(-1..=1).contains(&request.acks) {
                     return Err(Code::INVALID_REQUIRED_ACKS.because("acks must be all, 0 or 1"));

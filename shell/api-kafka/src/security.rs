@@ -127,6 +127,7 @@ async fn alter_user(
     let invalid = OnceLock::new();
     let changed = node.change_users(|record| {
         if owner.is_some() && record.users.contains_key(name) && !visible.users.contains_key(name) {
+            node.note_denial("change access", format!("change the user {name:?}"));
             return Err(access::denial(node.caller().user(), &Need::Root));
         }
         changes_of_user(record, name, owner, changes).map_err(|refusal| {

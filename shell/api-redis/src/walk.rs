@@ -196,8 +196,10 @@ impl RedisApi {
         for keyspace in keyspaces {
             self.check_flush(keyspace).await.map_err(|problem| Failure::from(&problem))?;
         }
+        let node = self.node().map_err(|problem| Failure::from(&problem))?;
         for &keyspace in keyspaces {
-            self.delete_all(keyspace, session).await.map_err(|problem| Failure::from(&problem))?;
+            let steps = Box::pin(self.delete_all(keyspace, session));
+            node.delete_all_keys(keyspace, steps).await.map_err(|problem| Failure::from(&problem))?;
         }
         Ok(Reply::OK)
     }

@@ -26,7 +26,9 @@ use crate::{
     access::{AccessState, audit::Audit},
     admission::{self, FreeMemory, Paces},
     caller::Caller,
-    gate::{Administration, Clearance, Gate, Pass, PermittedWatch, WatchHandle, WatchSet, waits},
+    gate::{
+        Administration, Clearance, DELETE_ALL_KEYS, Gate, Pass, PermittedWatch, WatchHandle, WatchSet, waits,
+    },
     ledger::{CountedRead, Ledger, LedgerReport},
     member::Member,
     traffic::{CountedRequest, TrafficCounters},
@@ -207,6 +209,22 @@ impl NodeHandle {
     /// Checks that a keyspace may lose all its keys, or that a stream may lose its records.
     pub async fn check_unprotected(&self, keyspace: &str, stream: Option<&str>) -> Result<(), Problem> {
         self.pass.check_unprotected(keyspace, stream).await
+    }
+
+    /// Runs steps that together delete all keys of a keyspace, after their audit record.
+    pub async fn delete_all_keys(
+        &self,
+        keyspace: &str,
+        steps: BoxFuture<'_, Result<(), Problem>>,
+    ) -> Result<(), Problem> {
+        let resource = format!("keyspace {keyspace}");
+        let call = Administration { action: DELETE_ALL_KEYS, resource, frees_space: true };
+        self.pass.administer(call, Need::all(Action::Write, keyspace, Kind::Keys), steps).await
+    }
+
+    /// Counts and audits a denial that an API has decided itself.
+    pub fn note_denial(&self, action: &str, resource: String) {
+        self.node.access.note_denial(self.caller(), action, resource);
     }
 
     /// Checks an action on all keys of a lease.

@@ -67,6 +67,8 @@ struct ResultBody {
     watch_failed: bool,
     #[prost(message, optional, tag = "4")]
     wait: Option<Wait>,
+    #[prost(string, repeated, tag = "15")]
+    denied: Vec<String>,
 }
 
 #[derive(Message)]
@@ -116,9 +118,9 @@ impl Program {
 impl ProgramResult {
     /// The bytes that a leader sends or logs.
     pub fn encode(&self) -> Vec<u8> {
-        let ProgramResult { replies, published, watch_failed, wait } = self.clone();
+        let ProgramResult { replies, published, watch_failed, wait, denied } = self.clone();
         let published = convert(published, |(channel, message)| PublishedBody { channel, message });
-        ResultBody { replies, published, watch_failed, wait }.encode_to_vec()
+        ResultBody { replies, published, watch_failed, wait, denied }.encode_to_vec()
     }
 
     /// Reads the bytes of [`ProgramResult::encode`].
@@ -126,8 +128,8 @@ impl ProgramResult {
     /// # Errors
     /// If the bytes are not a result.
     pub fn decode(bytes: Bytes) -> Result<ProgramResult, DecodeError> {
-        let ResultBody { replies, published, watch_failed, wait } = Message::decode(bytes)?;
+        let ResultBody { replies, published, watch_failed, wait, denied } = Message::decode(bytes)?;
         let published = convert(published, |one| (one.channel, one.message));
-        Ok(ProgramResult { replies, published, watch_failed, wait })
+        Ok(ProgramResult { replies, published, watch_failed, wait, denied })
     }
 }

@@ -100,7 +100,8 @@ fn run_all(
     }
     let changes = changes.map_or_else(|| view.changes(context.limits), Ok).map_err(Fault::Refused)?;
     let published = std::mem::take(&mut view.published);
-    Ok((ProgramResult { replies, published, watch_failed, wait: view.wait.take() }, changes))
+    let denied = std::mem::take(&mut view.denied);
+    Ok((ProgramResult { replies, published, watch_failed, wait: view.wait.take(), denied }, changes))
 }
 
 fn run_one(

@@ -60,6 +60,8 @@ pub struct ProgramResult {
     pub watch_failed: bool,
     /// The wait of a lone blocking command that found nothing.
     pub wait: Option<Wait>,
+    /// The first permissions that scripts lacked, for the audit log. A script can hide such an error from its reply.
+    pub denied: Vec<String>,
 }
 
 /// The state and time in which a program runs.

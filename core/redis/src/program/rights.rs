@@ -5,6 +5,9 @@ use bytes::Bytes;
 
 use crate::{Command, Failure};
 
+/// Most different denials that one program reports, since its result can be part of a log entry.
+const DENIALS_MAX: usize = 100;
+
 /// The names that the scripts of a program may use. Each list is sorted, and its ranges neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScriptRights {
@@ -17,10 +20,20 @@ pub struct ScriptRights {
 }
 
 impl ScriptRights {
-    /// Checks the permissions that a client would need for the same command.
-    pub(super) fn check(&self, command: &Command, arguments: &[Bytes]) -> Result<(), Failure> {
-        if command.needs("", arguments).iter().all(|need| self.allows(need)) {
-            return Ok(());
+    /// Checks the permissions that a client would need for the same command, and adds a missing one to `denied`.
+    pub(super) fn check(
+        &self,
+        command: &Command,
+        arguments: &[Bytes],
+        denied: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        let needs = command.needs("", arguments);
+        let Some(missing) = needs.iter().find(|need| !self.allows(need)) else { return Ok(()) };
+        if denied.len() < DENIALS_MAX {
+            let text = missing.to_string();
+            if !denied.contains(&text) {
+                denied.push(text);
+            }
         }
         Err(Failure::new(format!(
             "NOPERM not carried out: the script's user lacks a permission for the keys or the channel of '{}'; \

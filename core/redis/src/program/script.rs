@@ -128,7 +128,7 @@ fn call_command(
         return Err(Failure::known("ERR Write commands are not allowed from read-only scripts."));
     }
     if let Some(rights) = &program.rights {
-        rights.check(command, arguments)?;
+        rights.check(command, arguments, &mut view.denied)?;
     }
     for key in command.keys_of(arguments).filter(|key| !key.is_empty()) {
         view.check_key(key).map_err(|problem| Failure::from(&problem))?;

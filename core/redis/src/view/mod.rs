@@ -60,6 +60,8 @@ pub struct View<'a> {
     /// Channels and messages to publish after the commit.
     pub(crate) published: Vec<(Bytes, Bytes)>,
     pub(crate) wait: Option<Wait>,
+    /// The permissions that scripts lacked. A rollback keeps them.
+    pub(crate) denied: Vec<String>,
 }
 
 impl<'a> View<'a> {

@@ -33,6 +33,11 @@ impl Connection {
         extensions.get().cloned().expect("every call gets its connection before it is routed")
     }
 
+    /// The client before any login.
+    pub fn client(&self) -> &Caller {
+        &self.caller
+    }
+
     /// The same connection, for calls whose user is never named by the certificate.
     pub fn without_certificate(&self) -> Connection {
         Connection { caller: self.caller.without_certificate(), permits: self.permits.clone() }

@@ -43,6 +43,7 @@ impl Cluster {
         self.api.check_role(&call, Need::Cluster(Action::Operate)).await?;
         let gateway = self.api.gateway();
         if !gateway.allows_etcd_member_changes() && !gateway.etcd_has_auth() {
+            gateway.note_denial(&call.caller, "change nodes", "cluster".to_owned());
             return Err(Status::permission_denied(
                 "quorate: the members were not changed, because authentication is off; enable it and call as root, \
                  set `etcd_member_changes = true`, or use `quorate node`",

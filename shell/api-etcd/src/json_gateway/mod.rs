@@ -17,7 +17,7 @@ mod tests;
 
 use axum::{
     Extension, Json, Router,
-    extract::{Request, State},
+    extract::Request,
     http::{HeaderMap, StatusCode, header},
     middleware::{self, Next},
     response::{IntoResponse, Response},
@@ -53,7 +53,7 @@ impl App {
             .route("/metrics", get(metrics))
             .fallback(|| async { (StatusCode::NOT_FOUND, "404 page not found\n") })
             .method_not_allowed_fallback(no_method)
-            .layer(middleware::from_fn_with_state(api.clone(), reject_other_sites));
+            .layer(middleware::from_fn(reject_other_sites));
         App { grpc, web, api: api.clone() }
     }
 
@@ -164,14 +164,20 @@ fn routes() -> Router {
 
 /// Rejects requests that web browsers send on behalf of other sites. Browsers cannot send gRPC's content type
 /// without a preflight request, which is rejected.
-async fn reject_other_sites(State(api): State<EtcdApi>, request: Request, next: Next) -> Response {
-    match api.gateway().sites().check(request.uri(), request.headers()) {
-        Ok(()) => next.run(request).await,
-        Err(problem) => failure::response(&Status::permission_denied(format!(
-            "quorate: {}; {}",
-            problem.message, problem.next_step
-        ))),
-    }
+async fn reject_other_sites(
+    Extension(json): Extension<JsonGateway>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let gateway = json.api.gateway();
+    let Err(problem) = gateway.sites().check(request.uri(), request.headers()) else {
+        return next.run(request).await;
+    };
+    gateway.note_denial(json.connection.client(), "use", problem.message.clone());
+    failure::response(&Status::permission_denied(format!(
+        "quorate: {}; {}",
+        problem.message, problem.next_step
+    )))
 }
 
 #[derive(Serialize)]

@@ -105,8 +105,12 @@ impl AccessState {
         login: Option<Login>,
     ) -> Result<Caller, Problem> {
         match &login {
-            None if !policies.setup().admits(connection) => return Err(no_credential()),
+            None if !policies.setup().admits(connection) => {
+                self.audit.note(Event::failed_login(caller, None));
+                return Err(no_credential());
+            }
             Some(login) if policies.rights_of(login, self.now_ms()).is_none() => {
+                self.audit.note(Event::failed_login(caller, Some(&login.user)));
                 return Err(revoked(&login.user));
             }
             _ => {}

@@ -15,7 +15,10 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::AccessState;
+use super::{
+    AccessState,
+    audit::{Event, Outcome},
+};
 use crate::caller::Caller;
 
 /// Counters for each API.
@@ -26,8 +29,9 @@ pub(super) struct AccessCounters {
 }
 
 impl AccessState {
-    /// Counts a request that lacked a permission.
-    pub(crate) fn count_denial(&self, caller: &Caller) {
+    /// Counts and audits a denied request.
+    pub(crate) fn note_denial(&self, caller: &Caller, action: &str, resource: String) {
+        self.audit.note(Event::new(caller, action, resource, Outcome::Denied));
         if let Some(api) = caller.api() {
             self.counters.denials[api as usize].fetch_add(1, Ordering::Relaxed);
         }

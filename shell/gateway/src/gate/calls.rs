@@ -10,8 +10,11 @@ use types::{
     topology::TopologyChange,
 };
 
-use super::Administration;
+use super::{Administration, guards::deletes_all_keys};
 use crate::access::Strictness;
+
+/// The audit log's name for emptying a keyspace.
+pub(crate) const DELETE_ALL_KEYS: &str = "delete all keys";
 
 /// The command of an operation, if it has one.
 pub(super) fn command_of(op: &Op) -> Option<&Command> {
@@ -102,6 +105,11 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
 fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
     Some(match command {
         Command::Compact { .. } | Command::CompactBefore { .. } => ("compact", true),
+        Command::Txn(txn) | Command::StreamTxn { txn, .. } if deletes_all_keys(txn) => {
+            (DELETE_ALL_KEYS, true)
+        }
+        // A rewind to the keyspace's beginning deletes all keys.
+        Command::Rewind(_) => ("rewind", false),
         Command::Restore { restore: Restore::Begin { .. }, .. } => ("begin restore", false),
         Command::Restore { restore: Restore::End, .. } => ("end restore", false),
         Command::Provisional(ProvisionalCommand::Decide { .. }) => ("decide provisional write", false),
@@ -127,7 +135,6 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
         | Command::Reclaim { .. }
         | Command::Program(_)
         | Command::ReclaimPages { .. }
-        | Command::Rewind(_)
         | Command::Lease(_)
         | Command::Restore { .. }
         | Command::Provisional(_)

@@ -3,9 +3,10 @@
 use access::{Action, Kind, Limits, Need, Rights};
 use futures_util::future::BoxFuture;
 use keyspace::{
-    Command, KeyRange, LeaseAnswer, LeaseCommand, LeaseQuery, Outcome as CommandOutcome, Query, QueryAnswer,
+    Command, KeyRange, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome as CommandOutcome, Query,
+    QueryAnswer,
 };
-use node::{Op, Reply, ReplyBody, Request};
+use node::{Op, RedisAnswer, Reply, ReplyBody, Request};
 use stream::Change;
 use tokio::time::Instant;
 use types::{Applied, ClusterVersion, Contract, Feature, LeaseId, Problem, SYSTEM_KEYSPACE, contract::Read};
@@ -29,6 +30,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Clearance {
     pass: Pass,
+    keyspace: String,
     deadline: Instant,
     /// Whether the response counts for the user's limits.
     is_charged: bool,
@@ -110,7 +112,15 @@ impl Pass {
             self.restrict_revocation(request)?;
         }
         self.restrict_scripts(request)?;
-        Ok(Clearance { pass: self.clone(), deadline, is_charged, waiting, list, event })
+        Ok(Clearance {
+            pass: self.clone(),
+            keyspace: request.keyspace.clone(),
+            deadline,
+            is_charged,
+            waiting,
+            list,
+            event,
+        })
     }
 
     /// Adds the caller's grants to the revocation of a lease, since a key can be bound to the lease after the check.
@@ -311,6 +321,7 @@ impl Clearance {
             },
         };
         let mut reply = response.map_err(|problem| self.failed(problem))?;
+        self.note_denials(&reply.body);
         if let ReplyBody::Outcome(
             CommandOutcome::Stream { result: Err(_), .. } | CommandOutcome::Conflict { .. },
         ) = reply.body
@@ -326,6 +337,23 @@ impl Clearance {
             self.pass.spend(|| sizes::of_reply(&reply.body));
         }
         Ok(reply)
+    }
+
+    /// Audits the denials by the shard, which checks the keys that the gate cannot know.
+    fn note_denials(&self, body: &ReplyBody) {
+        let note = |action: &str, missing: &str| {
+            let resource = format!("{missing} in the keyspace {:?}", self.keyspace);
+            self.pass.gate.access.note_denial(&self.pass.caller, action, resource);
+        };
+        match body {
+            ReplyBody::Redis(RedisAnswer::Ran(result)) => {
+                result.denied.iter().for_each(|it| note("script", it))
+            }
+            ReplyBody::Outcome(CommandOutcome::Lease(LeaseOutcome::Forbidden { id, .. })) => {
+                note("write", &format!("write on the keys of the lease {id}"));
+            }
+            _ => {}
+        }
     }
 
     /// Audits the failure of an administrative request, and returns its error.

@@ -111,7 +111,7 @@ pub(super) fn removal(op: &Op) -> Option<Removal<'_>> {
     }
 }
 
-fn deletes_all_keys(txn: &Txn) -> bool {
+pub(super) fn deletes_all_keys(txn: &Txn) -> bool {
     txn.then.iter().chain(&txn.otherwise).any(|op| match op {
         TxnOp::Delete { keys: Keys::Range(range), .. } => is_everything(range),
         TxnOp::Txn(txn) => deletes_all_keys(txn),

@@ -32,7 +32,7 @@ use futures_util::future::BoxFuture;
 use host::{metrics::Metrics, run::NodeLink};
 use types::{ErrorCode, Problem};
 
-pub(crate) use calls::waits;
+pub(crate) use calls::{DELETE_ALL_KEYS, waits};
 pub(crate) use clearance::Clearance;
 pub use limits::ConnectionPermit;
 pub use watches::{PermittedWatch, WatchHandle, WatchSet};
@@ -245,8 +245,7 @@ impl Pass {
     /// Counts and audits a refusal, and returns its error.
     fn refuse(&self, action: &str, resource: String, problem: Problem) -> Problem {
         if problem.code != ErrorCode::Unavailable {
-            self.gate.access.count_denial(&self.caller);
-            self.gate.audit.note(Event::new(&self.caller, action, resource, Outcome::Denied));
+            self.gate.access.note_denial(&self.caller, action, resource);
         }
         problem
     }

@@ -82,7 +82,7 @@ impl NodeHandle {
                 let actor = policies.actor(self.caller(), access.now_ms())?;
                 let (changes, mut record) = (changes(policies.record())?, policies.record().clone());
                 let text = changes.iter().map(Change::to_string).collect::<Vec<_>>().join("; ");
-                record.apply(&changes, &actor).inspect_err(|problem| self.note_denial(problem, &text))?;
+                record.apply(&changes, &actor).inspect_err(|problem| self.note_if_denied(problem, &text))?;
                 for change in &changes {
                     if let Some(renewal) = scram_renewal(change, policies.record(), &record, password)? {
                         record.apply(&[renewal], &actor)?;
@@ -99,16 +99,9 @@ impl NodeHandle {
         })
     }
 
-    fn note_denial(&self, problem: &Problem, resource: &str) {
+    fn note_if_denied(&self, problem: &Problem, resource: &str) {
         if matches!(problem.code, ErrorCode::PermissionDenied | ErrorCode::Unauthenticated) {
-            let running = self.running();
-            running.access.count_denial(self.caller());
-            running.audit.note(Event::new(
-                self.caller(),
-                CHANGE_ACTION,
-                resource.to_owned(),
-                Outcome::Denied,
-            ));
+            self.note_denial(CHANGE_ACTION, resource.to_owned());
         }
     }
 

@@ -54,6 +54,11 @@ impl Gateway {
         self.access().note_failure(caller, Some(user), true).await;
     }
 
+    /// Like [`NodeHandle::note_denial`](crate::NodeHandle::note_denial), also before the node runs.
+    pub fn note_denial(&self, caller: &Caller, action: &str, resource: String) {
+        self.access().note_denial(caller, action, resource);
+    }
+
     /// Completes when the caller's credential is removed or has expired, or when this node's users are older than
     /// `stale_s`. The API then closes the connection.
     pub fn revoked(&self, caller: &Caller) -> impl Future<Output = Problem> + Send + use<> {
