@@ -138,9 +138,9 @@ step_etcd() {
     process etcd_migrate --etcd target/etcd-3.5
 }
 
-step etcd_diff "random operations on etcd and on Quorate" quorate etcd-diff etcd-3.5
+step etcd_diff "random operations on etcd and on Quorate" quorate etcd-diff etcd-current
 step_etcd_diff() {
-    local common=(--etcd target/etcd-3.5/etcd --seeds 1 --operations 300)
+    local common=(--etcd target/etcd-current/etcd --seeds 1 --operations 300)
     process etcd_diff "${common[@]}" --seed 1 --about keys queues members
     process etcd_diff "${common[@]}" --seed 11 --nodes 3 --about keys queues members
     process etcd_diff "${common[@]}" --seed 1 --about users

@@ -7,8 +7,8 @@ elections; members and maintenance. Users are compared twice: before and after `
 
 The test starts one node of etcd, and one or several of Quorate, which are asked in turn. For members, both systems have
 the same number of nodes. Then it runs `etcd-diff` (`cargo build --release -p etcd-diff`, beside the binary) on both.
-The stores are in memory if there is /dev/shm, since responses are compared, not speed. Users need etcd 3.5.16, which
-`.ci/download etcd-3.5 DIRECTORY` downloads.
+The stores are in memory if there is /dev/shm, since responses are compared, not speed. The test needs etcd 3.5.30
+or a later 3.5, which `.ci/download etcd-current DIRECTORY` downloads.
 """
 
 import json

@@ -64,9 +64,7 @@ impl Need<'_> {
             }
             Need::Leases(keyspace) => named(Action::Write, keyspace, Kind::Keys, all()),
             Need::Visible(keyspace) | Need::Copy(keyspace) => whole(Action::Read, keyspace),
-            Need::Compaction(keyspace) | Need::Admin(keyspace) | Need::AdminOrOperator(keyspace) => {
-                whole(Action::Admin, keyspace)
-            }
+            Need::Admin(keyspace) | Need::AdminOrOperator(keyspace) => whole(Action::Admin, keyspace),
             Need::Cluster(action) => cluster(*action),
             Need::Known | Need::Root => return Vec::new(),
         };

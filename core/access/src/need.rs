@@ -40,8 +40,6 @@ pub enum Need<'a> {
     Visible(Cow<'a, str>),
     /// Granting, renewing and inspecting leases without their keys: `write` on any key of the keyspace.
     Leases(Cow<'a, str>),
-    /// Compacting the keyspace's history: `admin`.
-    Compaction(Cow<'a, str>),
     /// Reading everything in the keyspace: `read` on all names of every kind, or `backup`.
     Copy(Cow<'a, str>),
     /// `admin` of the keyspace.
@@ -98,7 +96,6 @@ impl<'a> Need<'a> {
             Need::Channels(action, span) => Need::Channels(action, span.into_owned()),
             Need::Visible(keyspace) => Need::Visible(own(keyspace)),
             Need::Leases(keyspace) => Need::Leases(own(keyspace)),
-            Need::Compaction(keyspace) => Need::Compaction(own(keyspace)),
             Need::Copy(keyspace) => Need::Copy(own(keyspace)),
             Need::Admin(keyspace) => Need::Admin(own(keyspace)),
             Need::AdminOrOperator(keyspace) => Need::AdminOrOperator(own(keyspace)),

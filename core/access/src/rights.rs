@@ -37,8 +37,13 @@ impl Rights {
         Rights { is_root: true, is_user: true, ..Rights::default() }
     }
 
-    /// These rights, and what etcd allows every client even while it checks permissions: leases, compaction, and the
-    /// status of the keyspace and the cluster.
+    /// The rights of a valid credential without any grant.
+    pub fn logged_in() -> Rights {
+        Rights { is_user: true, ..Rights::default() }
+    }
+
+    /// These rights, and what etcd allows without a permission: the metrics and the revision to every client, and
+    /// leases to every user.
     #[must_use]
     pub fn with_etcd_defaults(&self, keyspace: &str) -> Rights {
         Rights { etcd_keyspace: Some(keyspace.into()), ..self.clone() }
@@ -91,8 +96,9 @@ impl Rights {
                     || [Action::Monitor, Action::Operate, Action::Backup].into_iter().any(|it| self.has(it))
                     || is_etcd(keyspace)
             }
-            Need::Leases(keyspace) => self.has_any(Action::Write, keyspace, Kind::Keys) || is_etcd(keyspace),
-            Need::Compaction(keyspace) => self.administers(keyspace) || is_etcd(keyspace),
+            Need::Leases(keyspace) => {
+                self.has_any(Action::Write, keyspace, Kind::Keys) || (self.is_user && is_etcd(keyspace))
+            }
             Need::Copy(keyspace) => {
                 let all = Span::Prefix(Cow::Borrowed(&[]));
                 self.has(Action::Backup)
@@ -104,7 +110,7 @@ impl Rights {
             Need::Cluster(action) => {
                 self.has(*action) || (*action == Action::Monitor && self.etcd_keyspace.is_some())
             }
-            Need::Known => self.is_user || !self.tables.is_empty() || self.etcd_keyspace.is_some(),
+            Need::Known => self.is_user || !self.tables.is_empty(),
             Need::Root => false,
         }
     }

@@ -135,7 +135,7 @@ impl Display for Need<'_> {
             }
             Need::Visible(keyspace) => f.write_str("any permission in ").map(|()| keyspace),
             Need::Leases(keyspace) => f.write_str("write on any key in ").map(|()| keyspace),
-            Need::Compaction(keyspace) | Need::Admin(keyspace) => f.write_str("admin on ").map(|()| keyspace),
+            Need::Admin(keyspace) => f.write_str("admin on ").map(|()| keyspace),
             Need::Copy(keyspace) => f.write_str("read on everything in ").map(|()| keyspace),
             Need::AdminOrOperator(keyspace) => {
                 f.write_str("operate on the cluster or admin on ").map(|()| keyspace)

@@ -20,9 +20,8 @@ pub mod revision;
 pub mod snapshot;
 pub mod watch;
 
-/// The etcd version whose API this is. Careful clients check it before they use newer features. 3.5.21 is the first
-/// version after which clients consider progress requests on a watch stream safe, and no feature of 3.6 is claimed.
-/// It has no suffix, since some clients split it at the dots.
-pub const VERSION: &str = "3.5.21";
+/// The etcd version whose API this is. Clients such as kubeadm reject early versions of 3.5, and no feature of 3.6 is
+/// claimed. It has no suffix, since some clients split it at the dots.
+pub const VERSION: &str = "3.5.33";
 /// The version of the whole cluster, which etcd reports without its patch number.
 pub const CLUSTER_VERSION: &str = "3.5.0";

@@ -29,6 +29,8 @@ pub const NO_WATCH: i64 = -1;
 pub const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 /// Reason for rejecting a watch whose range has no key.
 pub const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
+/// Reason for rejecting a watch from a negative revision.
+const NEGATIVE_START: &str = "etcdserver: mvcc: required revision has been compacted";
 
 /// A decoded watch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +63,7 @@ pub struct EventOptions {
 /// # Errors
 /// The reason for which it is rejected.
 pub fn asked(request: &WatchCreateRequest) -> Result<DecodedRequest, &'static str> {
+    let start = u64::try_from(request.start_revision).map_err(|_| NEGATIVE_START)?;
     let key: &[u8] = if request.key.is_empty() { &[0] } else { &request.key };
     let end = request.range_end.as_ref();
     if !matches!(end, [] | [0]) && key >= end {
@@ -75,18 +78,11 @@ pub fn asked(request: &WatchCreateRequest) -> Result<DecodedRequest, &'static st
     };
     Ok(DecodedRequest {
         keys: keys(key, end),
-        from: from(request.start_revision),
+        // A start before every change means the first change.
+        from: start.checked_sub(1).map(|first| first.max(1)),
         telling,
         progress: request.progress_notify,
     })
-}
-
-/// The first revision that a watch receives. A start before every change means the first change.
-fn from(start_revision: i64) -> Option<u64> {
-    match start_revision {
-        0 => None,
-        start => Some(u64::try_from(start).map_or(1, |start| (start - 1).max(1))),
-    }
 }
 
 /// Chooses the ids of a stream's watches.
@@ -199,8 +195,9 @@ mod tests {
             asked(&WatchCreateRequest { start_revision, ..request(b"a", b"") }).map(|asked| asked.from)
         };
         assert_eq!(of(0), Ok(None));
+        assert_eq!(of(-1), Err(NEGATIVE_START));
         // The first possible change has revision 2 in etcd and 1 in the keyspace.
-        for (start, first) in [(-5, 1), (1, 1), (2, 1), (3, 2), (i64::MAX, i64::MAX as u64 - 1)] {
+        for (start, first) in [(1, 1), (2, 1), (3, 2), (i64::MAX, i64::MAX as u64 - 1)] {
             assert_eq!(of(start), Ok(Some(first)), "{start}");
         }
     }

@@ -81,19 +81,10 @@ impl EtcdApi {
     }
 
     /// Checks the actions on the keys of a lock or an election, and returns the call for its requests.
-    pub(super) async fn admit(
-        &self,
-        mut call: Call,
-        actions: &[Action],
-        keys: Span<'_>,
-    ) -> Result<Call, Status> {
+    pub(super) async fn admit(&self, call: Call, actions: &[Action], keys: Span<'_>) -> Result<Call, Status> {
         let need = |action: &Action| Need::keys(*action, self.keyspace(), keys.clone()).into_owned();
         let needs: Vec<_> = actions.iter().map(need).collect();
         self.check(&call, &needs).await?;
-        // etcd's own users need no permission for the other keys of the lease.
-        if call.caller.is_of_old_scheme() {
-            call.needs = needs;
-        }
         Ok(call)
     }
 

@@ -105,15 +105,7 @@ impl Lease {
         if with_keys {
             let connection = Connection::of(request.extensions());
             call.caller = connection.log_in(&self.api, request.metadata().as_ref()).await?;
-            let gateway = self.api.gateway();
-            // etcd lists no keys for an anonymous caller, even if the lease has none.
-            if call.caller.user().is_none() && gateway.etcd_has_auth() && !gateway.is_enforced() {
-                return Err(refused(error::USER_EMPTY));
-            }
-            let node = self.api.node(&call.caller)?;
-            let checked =
-                node.check_lease(self.api.keyspace(), named(id), Action::Read, call.time_limit).await;
-            checked.map_err(|problem| call.status(&problem))?;
+            check_keys(&self.api, &call, named(id), Action::Read).await?;
         }
         let (live, receipt) = ask(&self.api, &call, LeaseQuery::Show { id: named(id) }).await?;
         let header = Some(self.api.header(&receipt));
@@ -138,6 +130,11 @@ impl Lease {
         loop {
             let listed = node.leases(scope.clone(), lease::list(shard, after)).await;
             let (page, receipt) = listed.map_err(|problem| call.status(&problem))?;
+            if is_etcd_user(&self.api, &call) {
+                for (id, _) in &page.leases {
+                    check_keys(&self.api, &call, *id, Action::Read).await?;
+                }
+            }
             after = page.next;
             leases.extend(page.leases.into_iter().map(|(id, _)| pb::LeaseStatus { id: lease_shown(id) }));
             shard += u32::from(after.is_none());
@@ -154,7 +151,21 @@ fn named(number: i64) -> LeaseId {
     lease(number).unwrap_or(LeaseId(0))
 }
 
+/// Whether etcd's rules apply to the caller, and not those of the cluster's users.
+fn is_etcd_user(api: &EtcdApi, call: &Call) -> bool {
+    call.caller.is_of_old_scheme() && !api.gateway().is_enforced()
+}
+
+/// Checks an action on all keys of a lease.
+async fn check_keys(api: &EtcdApi, call: &Call, id: LeaseId, action: Action) -> Result<(), Status> {
+    let checked = api.node(&call.caller)?.check_lease(api.keyspace(), id, action, call.time_limit).await;
+    checked.map_err(|problem| call.status(&problem))
+}
+
 async fn keep_alive(api: &EtcdApi, call: &Call, number: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    if is_etcd_user(api, call) {
+        Box::pin(check_keys(api, call, named(number), Action::Write)).await?;
+    }
     let (live, receipt) = ask(api, call, LeaseQuery::KeepAlive { id: named(number) }).await?;
     // A lease that does not exist has a TTL of 0, which is not an error.
     let ttl = live.map_or(0, |lease| lease::seconds(lease.ttl_ms));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use access::{Need, Span};
 use etcd::{error, lease as leases, lock};
-use gateway::{LockState, Scope, access::SentCredential, connections::Stopped};
+use gateway::{LockState, Scope, connections::Stopped};
 use keyspace::{Command, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome};
 use node::Op;
 use tokio::{
@@ -194,15 +194,16 @@ impl Acquisition {
                 Command::Lease(LeaseCommand::StopWaiting { name, lease, token: self.token })
             }
         };
-        // A caller who has lost the permission for the lock must not stay in its queue. A removed user of etcd's own
-        // scheme can still renew the lease, and so leaves anonymously.
-        let mut call = self.call.under(Need::Leases(self.api.keyspace().to_owned().into()));
-        if call.caller.is_of_old_scheme() {
-            let nobody = call.caller.without_certificate();
-            call.caller = self.api.gateway().log_in(&nobody, SentCredential::Nothing).await.unwrap_or(nobody);
+        let (keyspace, time_limit) = (self.api.keyspace(), self.call.time_limit);
+        let call = self.call.under(Need::Leases(keyspace.to_owned().into()));
+        let Err(status) = self.api.ask(&call, Op::Command(command), 0).await else { return };
+        // A caller who has lost the credential or the permission must not stay in the queue.
+        if is_denial(&status)
+            && let (Ok(node), Some(token)) = (self.api.node(&call.caller), self.token)
+            && node.stop_waiting(keyspace, self.wanted.name.clone(), lease, token, time_limit).await.is_ok()
+        {
+            return;
         }
-        if let Err(status) = self.api.ask(&call, Op::Command(command), 0).await {
-            tracing::debug!(%status, %lease, "a place in a lock's queue stays until its lease ends");
-        }
+        tracing::debug!(%status, %lease, "a place in a lock's queue stays until its lease ends");
     }
 }

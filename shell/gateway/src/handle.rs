@@ -16,7 +16,7 @@ use host::{
     metrics::Metrics,
     run::{Members, NodeLink, NodeView, Scrub},
 };
-use keyspace::{Command, Query};
+use keyspace::{Command, LeaseCommand, Query};
 use node::{NodeStatus, Op, RedisOp, Reply, Request, WatchRequest, backup::ViewOutcome, degrade::Lookup};
 use storage::ShrinkResult;
 use tokio::time::{Instant, sleep};
@@ -220,6 +220,20 @@ impl NodeHandle {
         let resource = format!("keyspace {keyspace}");
         let call = Administration { action: DELETE_ALL_KEYS, resource, frees_space: true };
         self.pass.administer(call, Need::all(Action::Write, keyspace, Kind::Keys), steps).await
+    }
+
+    /// Takes a waiter out of a lock's queue without a check. The waiter must be that of the caller's own waiting call,
+    /// whose credential or permission has ended.
+    pub async fn stop_waiting(
+        &self,
+        keyspace: &str,
+        name: Vec<u8>,
+        lease: LeaseId,
+        token: u64,
+        time_limit: Duration,
+    ) -> Result<(), Problem> {
+        let command = Command::Lease(LeaseCommand::StopWaiting { name, lease, token: Some(token) });
+        self.send(Box::new(Request::new(keyspace, Op::Command(command))), 0, time_limit).await.map(drop)
     }
 
     /// Counts and audits a denial that an API has decided itself.

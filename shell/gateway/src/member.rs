@@ -26,14 +26,14 @@ pub struct Member {
 impl Member {
     /// A node with these addresses.
     pub fn at(node: NodeId, addresses: NodeAddresses) -> Member {
-        let NodeAddresses { peer, http, etcd, kafka, zone } = addresses;
+        let NodeAddresses { peer, peer_scheme: _, http, etcd, kafka, zone } = addresses;
         Member { node: node.0, peer, http, etcd, kafka, zone }
     }
 
     /// The member's addresses and zone.
     pub fn addresses(&self) -> NodeAddresses {
         let Member { peer, http, etcd, kafka, zone, .. } = self.clone();
-        NodeAddresses { peer, http, etcd, kafka, zone }
+        NodeAddresses { peer, peer_scheme: None, http, etcd, kafka, zone }
     }
 }
 

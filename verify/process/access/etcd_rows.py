@@ -144,6 +144,7 @@ ROWS = [
     Row(METRICS, [MONITOR], send_metrics),
     row("Maintenance/Status", "maintenance/status", "", VISIBLE),
     row("Maintenance/Alarm", "maintenance/alarm", "", VISIBLE),
+    row("Maintenance/Alarm", "maintenance/alarm", "action: DEACTIVATE", ADMIN_OR_OPERATE, case="a change"),
     grpc_row("Maintenance/Hash", b"", COPY),
     row("Maintenance/HashKV", "maintenance/hash", "", COPY),
     row("Maintenance/Defragment", "maintenance/defragment", "", ADMIN_OR_OPERATE),

@@ -91,7 +91,6 @@ fn the_grants_of_a_need_satisfy_it_and_none_reaches_root() {
         Need::Channels(Action::Write, Span::Prefix(b"news.".to_vec().into())),
         Need::Visible(a()),
         Need::Leases(a()),
-        Need::Compaction(a()),
         Need::Copy(a()),
         Need::Admin(a()),
         Need::AdminOrOperator(a()),
@@ -115,8 +114,10 @@ fn grants_on_every_keyspace_leave_out_the_audit_log() {
 
 #[test]
 fn etcds_defaults_allow_no_data_and_no_other_keyspace() {
-    let rights = Rights::default().with_etcd_defaults("a");
-    assert!(rights.allows(&Need::Leases("a".into())) && rights.allows(&Need::Compaction("a".into())));
+    let anonymous = Rights::default().with_etcd_defaults("a");
+    assert!(!anonymous.allows(&Need::Leases("a".into())) && !anonymous.allows(&Need::Known));
+    let rights = Rights::logged_in().with_etcd_defaults("a");
+    assert!(rights.allows(&Need::Leases("a".into())) && rights.allows(&Need::Known));
     assert!(!rights.allows(&Need::Leases("b".into())) && !rights.allows(&Need::Admin("a".into())));
     assert!(!rights.allows(&Need::key(Action::Read, "a", b"k")));
 }

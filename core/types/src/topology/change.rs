@@ -131,6 +131,7 @@ impl NodeAddresses {
     pub fn or(self, fallback: NodeAddresses) -> NodeAddresses {
         NodeAddresses {
             peer: self.peer.or(fallback.peer),
+            peer_scheme: self.peer_scheme.or(fallback.peer_scheme),
             http: self.http.or(fallback.http),
             etcd: self.etcd.or(fallback.etcd),
             kafka: self.kafka.or(fallback.kafka),
@@ -235,8 +236,9 @@ impl Topology {
         if let Some(open) =
             self.invitations.get_mut(&node).filter(|open| open.id != 0 && open.ends_ms > facts.wall_ms)
         {
-            (open.addresses, open.promotion.is_manual) =
-                (invitation.addresses, invitation.promotion.is_manual);
+            let peer_scheme = invitation.addresses.peer_scheme.or(open.addresses.peer_scheme.take());
+            open.addresses = NodeAddresses { peer_scheme, ..invitation.addresses };
+            open.promotion.is_manual = invitation.promotion.is_manual;
             return Ok(());
         }
         let others = self.invitations.keys().filter(|invited| **invited != node).count();

@@ -46,6 +46,9 @@ pub struct NodeAddresses {
     /// Address for peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<String>,
+    /// The scheme with which an etcd client has named `peer`. It is only listed, since peers always use TLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer_scheme: Option<String>,
     /// Address of the HTTP API.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<String>,

@@ -51,15 +51,15 @@ impl Connection {
             | "/grpc.health.v1.Health/Check"
             | "/grpc.health.v1.Health/Watch"
             | crate::watch::PATH => Ok(self.caller.clone()),
-            // etcd needs no user for these calls, and ignores their tokens.
+            "/metrics" if !api.gateway().is_enforced() => Ok(self.caller.without_certificate()),
+            // While authentication is off, these calls ignore the tokens of stored users too.
             "/etcdserverpb.Lease/LeaseKeepAlive"
             | "/etcdserverpb.Lease/LeaseLeases"
             | "/etcdserverpb.Lease/LeaseTimeToLive"
             | "/etcdserverpb.Cluster/MemberList"
             | "/etcdserverpb.Maintenance/Status"
             | "/etcdserverpb.Maintenance/Alarm"
-            | "/metrics"
-                if !api.gateway().is_enforced() =>
+                if !api.gateway().etcd_has_auth() =>
             {
                 Ok(self.caller.without_certificate())
             }
@@ -75,7 +75,7 @@ impl Connection {
             // Bytes that are no text are an invalid token like any other.
             let token = token.to_str().unwrap_or_default();
             SentCredential::EtcdSession(
-                token.strip_prefix("Bearer ").filter(|_| gateway.is_enforced()).unwrap_or(token),
+                token.strip_prefix("Bearer ").filter(|_| gateway.etcd_has_auth()).unwrap_or(token),
             )
         });
         let caller = gateway.log_in(&self.caller, shown).await.map_err(|problem| status(&problem))?;

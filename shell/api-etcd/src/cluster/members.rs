@@ -24,7 +24,7 @@ pub(super) fn listed(gateway: &Gateway, topology: Option<&Topology>) -> Vec<pb::
         pb::Member {
             id: member_id(node),
             name: format!("node-{node}"),
-            peer_ur_ls: peer.into_iter().map(peer_url).collect(),
+            peer_ur_ls: peer.into_iter().map(|peer| peer_url(recorded, peer)).collect(),
             client_ur_ls: client.into_iter().map(|address| format!("{scheme}://{address}")).collect(),
             is_learner,
         }
@@ -42,7 +42,12 @@ pub(super) fn listed(gateway: &Gateway, topology: Option<&Topology>) -> Vec<pb::
     // A member that has not started has neither a name nor client URLs.
     let invited = topology.invitations.iter().map(|(node, invitation)| pb::Member {
         id: member_id(*node),
-        peer_ur_ls: invitation.addresses.peer.as_deref().into_iter().map(peer_url).collect(),
+        peer_ur_ls: invitation
+            .addresses
+            .peer
+            .iter()
+            .map(|peer| peer_url(&invitation.addresses, peer))
+            .collect(),
         is_learner: invitation.promotion.is_manual,
         ..pb::Member::default()
     });
@@ -51,13 +56,13 @@ pub(super) fn listed(gateway: &Gateway, topology: Option<&Topology>) -> Vec<pb::
     members
 }
 
-/// The URL of a peer address. Peers always use TLS.
-pub(super) fn peer_url(address: &str) -> String {
-    format!("https://{address}")
+/// The URL of a peer address. Tools find their member by the URL that they have given.
+fn peer_url(recorded: &NodeAddresses, address: &str) -> String {
+    format!("{}://{address}", recorded.peer_scheme.as_deref().unwrap_or("https"))
 }
 
-/// The `HOST:PORT` of a member's only peer URL, whose scheme is ignored.
-pub(super) fn peer_address(urls: &[String]) -> Result<&str, Refused> {
+/// The scheme and the `HOST:PORT` of a member's only peer URL.
+pub(super) fn peer_address(urls: &[String]) -> Result<(&str, &str), Refused> {
     let url = match urls {
         [] => return Err(error::MEMBER_BAD_URLS),
         [url] => url.trim(),
@@ -73,9 +78,8 @@ pub(super) fn peer_address(urls: &[String]) -> Result<&str, Refused> {
         let has_parts = |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
         address.chars().all(is_in_host) && address.rsplit_once(':').is_some_and(has_parts)
     };
-    url.strip_prefix("https://")
-        .or(url.strip_prefix("http://"))
-        .filter(is_address)
+    url.split_once("://")
+        .filter(|(scheme, address)| ["http", "https"].contains(scheme) && is_address(address))
         .ok_or(error::MEMBER_BAD_URLS)
 }
 
@@ -87,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_peer_url_has_a_scheme_a_host_and_a_port() {
-        assert_eq!(peer_address(&["http://[::1]:2380".to_owned()]), Ok("[::1]:2380"));
+        assert_eq!(peer_address(&["http://[::1]:2380".to_owned()]), Ok(("http", "[::1]:2380")));
         for url in [
             "",
             "a:1",
@@ -104,12 +108,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_accepted_url_is_listed_with_its_address(url in "(https?://)?[a-c.:/@é]{0,6}(:[0-9]{0,6})?") {
+        fn an_accepted_url_is_listed_as_given(url in "(https?://)?[a-c.:/@é]{0,6}(:[0-9]{0,6})?") {
             let urls = [url];
-            if let Ok(address) = peer_address(&urls) {
-                let listed = [peer_url(address)];
+            if let Ok((scheme, address)) = peer_address(&urls) {
+                let recorded = NodeAddresses { peer_scheme: Some(scheme.to_owned()), ..NodeAddresses::default() };
                 prop_assert!(urls[0].ends_with(address) && !address.contains(['/', '@']));
-                prop_assert_eq!(peer_address(&listed), Ok(address));
+                prop_assert_eq!(&peer_url(&recorded, address), &urls[0]);
             }
         }
     }

@@ -83,12 +83,17 @@ impl ChangeCall<'_> {
 
     /// The addresses for these peer URLs, unless another member than `own_id` has them.
     fn addresses(&self, urls: &[String], own_id: Option<u64>) -> Result<NodeAddresses, Status> {
-        let peer = members::peer_address(urls).map_err(refused)?;
-        let url = members::peer_url(peer);
-        if self.members.iter().any(|member| Some(member.id) != own_id && member.peer_ur_ls.contains(&url)) {
+        let (scheme, peer) = members::peer_address(urls).map_err(refused)?;
+        let has_peer =
+            |member: &pb::Member| members::peer_address(&member.peer_ur_ls).is_ok_and(|(_, it)| it == peer);
+        if self.members.iter().any(|member| Some(member.id) != own_id && has_peer(member)) {
             return Err(refused(error::PEER_URL_EXISTS));
         }
-        Ok(NodeAddresses { peer: Some(peer.to_owned()), ..NodeAddresses::default() })
+        Ok(NodeAddresses {
+            peer: Some(peer.to_owned()),
+            peer_scheme: Some(scheme.to_owned()),
+            ..NodeAddresses::default()
+        })
     }
 
     fn time_left(&self) -> Duration {
@@ -128,7 +133,7 @@ impl Cluster {
     ) -> Result<Response<pb::MemberListResponse>, Status> {
         let call = Call::of(&request)?.under(Need::Known);
         if !request.into_inner().linearizable {
-            if self.api.gateway().is_enforced() {
+            if self.api.gateway().etcd_has_auth() {
                 self.api.check(&call, &call.needs).await?;
             }
             let topology = self.api.view().map(|view| view.topology().borrow().clone());

@@ -172,15 +172,11 @@ impl Kv {
         Ok((response.ok_or_else(mismatch)?, ResponseExtras::new(receipt)))
     }
 
-    pub async fn txn(&self, mut call: Call, message: pb::TxnRequest) -> CallResult<pb::TxnResponse> {
+    pub async fn txn(&self, call: Call, message: pb::TxnRequest) -> CallResult<pb::TxnResponse> {
         let txn = match txn::txn(&message) {
             Ok(txn) => txn,
             Err(error) => return Err(self.invalid(&call, &message, error).await),
         };
-        // In a transaction, etcd's own users need no permission for the other keys of a lease.
-        if call.caller.is_of_old_scheme() {
-            call.needs = message.needs(self.api.keyspace());
-        }
         let call = if txn::is_serializable(&message) { call.serializable() } else { call };
         let (done, receipt) = self.change(&call, call.txn(txn), message.encoded_len()).await?;
         let header = Some(self.api.header(&receipt));
@@ -237,13 +233,11 @@ impl Kv {
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
         let call = Call::of(&request)?;
+        self.api.check_role(&call, Need::Admin(self.api.keyspace().into())).await?;
         let compaction = change::compact(request.get_ref().revision, self.api.cluster_version());
         let receipt = match compaction.map_err(refused)? {
             Compaction::To(command) => self.change(&call, call.command(command), 0).await?.1,
-            Compaction::ToTheBeginning(txn) => {
-                let call = call.under(Need::Compaction(self.api.keyspace().to_owned().into()));
-                self.change(&call, Op::from(txn), 0).await?.1
-            }
+            Compaction::ToTheBeginning(txn) => self.change(&call, Op::from(txn), 0).await?.1,
         };
         let header = Some(self.api.header(&receipt));
         Ok(answer(pb::CompactionResponse { header }, receipt))

@@ -11,7 +11,7 @@ use std::{borrow::Cow, time::Duration};
 use access::Need;
 use etcd::{
     VERSION, error,
-    pb::etcdserverpb::{self as pb, downgrade_request::DowngradeAction},
+    pb::etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
     revision,
 };
 use gateway::ReplicaView;
@@ -63,7 +63,11 @@ impl Maintenance {
     /// A call for the status of the keyspace's replica. etcd's clients make such calls with any user.
     fn status_call<T>(&self, request: &Request<T>) -> Call {
         let call = Call::plain(caller_of(request.extensions()));
-        if self.api.gateway().is_enforced() { call.under(Need::Visible(self.keyspace())) } else { call }
+        call.under(if self.api.gateway().is_enforced() {
+            Need::Visible(self.keyspace())
+        } else {
+            Need::Known
+        })
     }
 
     fn header_of(&self, replica: &ReplicaView) -> pb::ResponseHeader {
@@ -97,7 +101,8 @@ impl Maintenance {
                 .map(|alarm| format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name())),
         );
         let file = self.api.gateway().data_dir().join(storage::STATE_FILE);
-        let db_size = std::fs::metadata(file).map_or(0, |metadata| metadata.len());
+        // The newest changes are not in the file until the next checkpoint.
+        let db_size = std::fs::metadata(file).map_or(0, |metadata| metadata.len()).max(replica.bytes);
         let answer = pb::StatusResponse {
             header: Some(self.header_of(&replica)),
             version: VERSION.to_owned(),
@@ -127,8 +132,11 @@ impl Maintenance {
         &self,
         request: Request<pb::AlarmRequest>,
     ) -> Result<Response<pb::AlarmResponse>, Status> {
-        let (known, replica) = self.api.known(&self.status_call(&request)).await?;
-        let request = request.into_inner();
+        let (call, request) = (self.status_call(&request), request.into_inner());
+        if request.action() != AlarmAction::Get {
+            self.api.check_role(&call, Need::AdminOrOperator(self.keyspace())).await?;
+        }
+        let (known, replica) = self.api.known(&call).await?;
         let mut answer = alarms::answer(&request, alarms::raised(&known, &replica));
         answer.header = Some(self.header_of(&replica));
         Ok(noted(answer, alarms::note(&request)))

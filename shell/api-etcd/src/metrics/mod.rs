@@ -131,7 +131,9 @@ impl EtcdMetrics {
 impl StatusMetrics for EtcdMetrics {
     fn update(&self, status: Option<&NodeStatus>, all: &Metrics) {
         let disk_free_bytes = all.disk_free_bytes.get() as u64;
-        let size_bytes = std::fs::metadata(&self.state_file).map_or(0, |file| file.len());
+        let file_bytes = std::fs::metadata(&self.state_file).map_or(0, |file| file.len());
+        // The newest changes are not in the file until the next checkpoint.
+        let size_bytes = file_bytes.max(status.map_or(0, used_bytes));
         let mut growth_bytes = disk_free_bytes.saturating_sub(self.disk_free_bytes_min);
         if let Some(status) = status {
             let shards: Vec<ReplicaView> =

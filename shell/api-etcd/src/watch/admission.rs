@@ -29,6 +29,8 @@ pub(super) struct AdmittedWatch {
     pub id: i64,
     pub telling: EventOptions,
     pub has_progress: bool,
+    /// The revision before the requested start; 0 without a start.
+    pub after: u64,
 }
 
 impl StreamLogin {
@@ -68,7 +70,14 @@ pub(super) async fn admit(
     };
     let watch =
         api.node(&call.caller)?.permit_watch(request).await.map_err(|problem| call.status(&problem))?;
-    Ok(AdmittedWatch { watch, id: create.watch_id, telling: asked.telling, has_progress: asked.progress })
+    let after = asked.from.map_or(0, |first| first - 1);
+    Ok(AdmittedWatch {
+        watch,
+        id: create.watch_id,
+        telling: asked.telling,
+        has_progress: asked.progress,
+        after,
+    })
 }
 
 /// The reason for the cancellation of a denied watch, in the format in which Go prints a status.

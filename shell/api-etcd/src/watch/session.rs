@@ -102,6 +102,8 @@ struct Watch {
     telling: EventOptions,
     buffer_bytes: u64,
     progress: WatchProgress,
+    /// The revision before the start. Clients resume from a reported revision, so no earlier progress is reported.
+    after: u64,
 }
 
 impl Session {
@@ -259,12 +261,14 @@ impl Session {
                 "quorate: the limit of {WATCHES_MAX} watches per stream is reached; open another stream"
             )));
         }
-        let AdmittedWatch { watch, id, telling, has_progress } = admitted;
+        let AdmittedWatch { watch, id, telling, has_progress, after } = admitted;
         let id = self.ids.choose(id, |id| self.tokens.contains_key(&id));
         let id = id.ok_or_else(|| Status::invalid_argument(DUPLICATE_ID))?;
         let token = self.watching.begin_permitted(watch).map_err(|problem| status(&problem))?;
-        self.watches
-            .insert(token, Watch { id, telling, buffer_bytes, progress: WatchProgress::of(has_progress) });
+        self.watches.insert(
+            token,
+            Watch { id, telling, buffer_bytes, progress: WatchProgress::of(has_progress), after },
+        );
         self.tokens.insert(id, token);
         self.beginning = Some(id);
         Ok(())
@@ -310,6 +314,7 @@ impl Session {
                 self.revision = self.revision.max(revision);
                 match watch.progress.answered() {
                     Some(ProgressOrigin::Stream) => self.progress.reached(token, revision),
+                    Some(ProgressOrigin::Clock) if revision < watch.after => {}
                     Some(ProgressOrigin::Clock) => self.send(&self.at(id, revision))?,
                     None => {}
                 }
@@ -411,6 +416,7 @@ impl Session {
         while self.reading.is_none() {
             self.begin_progress();
             match self.progress.answer() {
+                Some(Some(revision)) if self.watches.values().any(|watch| revision < watch.after) => {}
                 Some(Some(revision)) => self.send(&self.at(NO_WATCH, revision))?,
                 Some(None) => self.read_revision(AfterRead::Progress),
                 None => break,

@@ -109,7 +109,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
 async fn add(state: RequestState, Path(node): Path<String>, headers: HeaderMap, body: Body) -> ChangeResult {
     let (call, new) = ChangeCall::read(state, &node, &headers, body, r#"send {"peer": "HOST:PORT"}"#).await?;
     let NewNode { peer, http, etcd, kafka, zone, learner, dry_run } = new;
-    let addresses = NodeAddresses { peer: Some(peer), http, etcd, kafka, zone };
+    let addresses = NodeAddresses { peer: Some(peer), peer_scheme: None, http, etcd, kafka, zone };
     let random = entropy()?;
     let invitation = u64::from_be_bytes(std::array::from_fn(|at| random[at])).max(1);
     let change = TopologyChange::Add { node: call.number, addresses, is_learner: learner, invitation };
@@ -133,7 +133,10 @@ async fn update(
     let form = r#"send the addresses that change, such as {"peer": "HOST:PORT"}"#;
     let (call, update) = ChangeCall::read(state, &node, &headers, body, form).await?;
     let NodeUpdate { peer, http, etcd, kafka, zone, dry_run } = update;
-    let change = TopologyChange::Update(call.number, NodeAddresses { peer, http, etcd, kafka, zone });
+    let change = TopologyChange::Update(
+        call.number,
+        NodeAddresses { peer, peer_scheme: None, http, etcd, kafka, zone },
+    );
     let answer = call.submit(change, dry_run).await?;
     Ok(Json(call.result(&answer, dry_run)?))
 }

@@ -39,6 +39,8 @@ pub(super) struct Compiled<T> {
 pub(super) struct EtcdRealm {
     pub(super) store: Arc<Store>,
     pub(super) policy: Policy,
+    /// The rights of a certificate that names no user.
+    unknown_user: Rights,
 }
 
 #[derive(Default)]
@@ -75,6 +77,7 @@ fn compile_etcd(fact: &Fact, keyspace: &str) -> Arc<Compiled<EtcdRealm>> {
     Compiled::new(fact.revision, etcd_store(fact), |store| EtcdRealm {
         policy: Policy::new(store.to_record(keyspace)).with_etcd_defaults(keyspace),
         store: Arc::new(store),
+        unknown_user: Rights::logged_in().with_etcd_defaults(keyspace),
     })
 }
 
@@ -216,12 +219,12 @@ impl Policies {
             (Realm::File, false) => Some(&self.root),
             (Realm::Kafka(_), false) => self.kafka.value.verifiers.contains_key(user).then_some(&self.root),
             (Realm::Etcd(hash), false) => {
-                let EtcdRealm { store, policy } = self.etcd.readable().ok()?;
+                let EtcdRealm { store, policy, unknown_user } = self.etcd.readable().ok()?;
                 if !store.is_enabled() {
                     return Some(&self.root);
                 }
                 // As in etcd, a certificate may name a user who does not exist.
-                let Some(known) = store.user(user) else { return hash.is_none().then(|| policy.anonymous()) };
+                let Some(known) = store.user(user) else { return hash.is_none().then_some(unknown_user) };
                 let rights = policy.rights(user, &login.credential, now_ms)?;
                 Some(if known.roles.contains(ROOT) { &self.root } else { rights })
             }

@@ -241,7 +241,7 @@ pub(super) fn strictness_of_needs(needs: &[Need<'_>]) -> Strictness {
             !matches!(action, Action::Read | Action::Write | Action::Describe | Action::DescribeConfigs)
         }
         Need::Cluster(action) => matches!(action, Action::Operate | Action::Backup),
-        Need::Compaction(_) | Need::Admin(_) | Need::AdminOrOperator(_) | Need::Root => true,
+        Need::Admin(_) | Need::AdminOrOperator(_) | Need::Root => true,
         Need::Channels(..) | Need::Visible(_) | Need::Leases(_) | Need::Copy(_) | Need::Known => false,
     };
     if needs.iter().any(is_administration) {

@@ -217,6 +217,8 @@ impl Pass {
     /// An unchecked read for a decision of the gate.
     pub(super) async fn look_up(&self, request: Request, deadline: Instant) -> Result<Reply, Problem> {
         let key = self.caller.queue_key(&request.keyspace);
+        // A keep-alive can depend on the lookup, so it must not wait behind the caller's other requests.
+        let key = if matches!(request.op, Op::Query(Query::Lease(_))) { key.apart() } else { key };
         self.gate.link.answer(Box::new(request), key, 0, deadline).await.map_err(not_applied)
     }
 

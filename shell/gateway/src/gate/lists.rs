@@ -85,7 +85,7 @@ impl Pass {
                 .into_iter()
                 .any(|action| rights.allows(&Need::all(action, keyspace, Kind::Keys)))
         };
-        // etcd's own scheme lists all leases to everybody.
+        // etcd's own scheme denies the whole list instead.
         if !self.has_stored_rights() || self.with_rights(sees_all)? {
             return Ok(hidden);
         }

@@ -225,7 +225,7 @@ impl<'a> Walk<'a, '_> {
                 self.change(Span::One(Cow::Borrowed(key)), operations.iter().any(reveals_value));
             }
             Command::Txn(txn) => self.whole_txn(txn),
-            Command::Compact { .. } | Command::CompactBefore { .. } => self.whole(Need::Compaction),
+            Command::Compact { .. } | Command::CompactBefore { .. } => self.whole(Need::Admin),
             Command::Program(_)
             | Command::ReclaimPages { .. }
             | Command::Reclaim { .. }

@@ -233,6 +233,13 @@ async fn every_part_of_a_request_needs_its_permission() {
         ),
         ("auth/user/get", r#"{"name":"bob"}"#),
         ("auth/role/get", r#"{"role":"r"}"#),
+        ("lease/grant", r#"{"ID":"7","TTL":"600"}"#),
+        ("lease/timetolive", r#"{"ID":"7"}"#),
+        ("lease/leases", "{}"),
+        ("lease/revoke", r#"{"ID":"7"}"#),
+        ("maintenance/status", "{}"),
+        ("maintenance/alarm", "{}"),
+        ("cluster/member/list", "{}"),
     ];
     for (path, body) in may {
         let answer = bob.ask(path, body).await;
@@ -273,6 +280,8 @@ async fn every_part_of_a_request_needs_its_permission() {
         ("auth/status", "{}"),
         ("maintenance/defragment", "{}"),
         ("maintenance/hash", "{}"),
+        ("maintenance/alarm", r#"{"action":"DEACTIVATE"}"#),
+        ("kv/compaction", r#"{"revision":"2"}"#),
         ("cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:1"]}"#),
     ] {
         assert_eq!(bob.ask(path, body).await, denied(), "{path} {body}");
@@ -286,8 +295,18 @@ async fn every_part_of_a_request_needs_its_permission() {
     let id = i64::from_str_radix(lease["id"].as_str().unwrap(), 16).unwrap();
     let bound = |key: &str| json!({"key": key, "lease": id.to_string()}).to_string();
     assert!(bob.ask("kv/put", &bound("Zm9v")).await.is_ok());
+    let renewal = async |user: &Door| {
+        let request = client.post(format!("http://{}/v3/lease/keepalive", user.etcd));
+        let request = request.bearer_auth(user.token.as_ref().unwrap()).json(&json!({"ID": id.to_string()}));
+        request.send().await.unwrap().text().await.unwrap()
+    };
+    assert!(renewal(&bob).await.contains(r#""TTL":"600""#));
     assert!(root.ask("kv/put", &bound("YQ==")).await.is_ok());
     assert_eq!(bob.ask("kv/put", &bound("Zm9v")).await, denied());
+    let in_txn = format!(r#"{{"success":[{{"request_put":{}}}]}}"#, bound("Zm9v"));
+    assert_eq!(bob.ask("kv/txn", &in_txn).await, denied());
+    assert_eq!(bob.ask("lease/leases", "{}").await, denied());
+    assert!(renewal(&bob).await.contains("permission denied"));
 
     // A revoked permission ends immediately, and a new password invalidates the token.
     root.ask("auth/role/revoke", r#"{"role":"r","key":"cmFyZQ=="}"#).await.unwrap();

@@ -60,7 +60,7 @@ async fn a_member_is_added_promoted_and_removed() {
     let added = cluster.member_add(add(format!("http://{peer}"))).await.unwrap();
     let token = added.metadata().get("quorate-join-token").unwrap().to_str().unwrap().to_owned();
     let unstarted =
-        Member { id: 4, peer_ur_ls: vec![format!("https://{peer}")], is_learner: true, ..Member::default() };
+        Member { id: 4, peer_ur_ls: vec![format!("http://{peer}")], is_learner: true, ..Member::default() };
     assert_eq!(added.into_inner().member, Some(unstarted));
     let again = cluster.member_add(add(format!("https://{peer}"))).await;
     assert_refused(again, Code::FailedPrecondition, "Peer URLs already exists");

@@ -295,7 +295,7 @@ async fn a_stream_hears_how_far_all_of_its_watches_are() {
     let answer = watches.next().await;
     assert_eq!((answer.watch_id, revision(answer.header)), (-1, 2), "who watches nothing hears the present");
     watches.begin(of("a")).await;
-    watches.begin(WatchCreateRequest { start_revision: 100, ..of("b") }).await;
+    watches.begin(WatchCreateRequest { start_revision: 5, ..of("b") }).await;
     door.put("a", "1").await;
     assert_eq!(door.put("x", "2").await, 4);
     watches.progress();
@@ -306,6 +306,22 @@ async fn a_stream_hears_how_far_all_of_its_watches_are() {
         assert_eq!((answer.watch_id, revision(answer.header)), (-1, 4));
         assert!(answer.events.is_empty() && !answer.created && !answer.canceled);
     }
+    drop(watches);
+    door.stop().await;
+}
+
+#[tokio::test]
+async fn no_progress_is_reported_before_the_start_of_a_watch() {
+    let mut door = Door::open().await;
+    let mut watches = door.stream().await;
+    watches.begin(WatchCreateRequest { start_revision: 4, ..of("a") }).await;
+    watches.progress();
+    // The next watch begins after the node has received the request for progress.
+    watches.begin(of("b")).await;
+    for value in ["1", "2", "3"] {
+        door.put("a", value).await;
+    }
+    assert_eq!(summarize(&watches.next().await.events), [put("a", "3", 4)]);
     drop(watches);
     door.stop().await;
 }

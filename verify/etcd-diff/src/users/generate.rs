@@ -127,7 +127,10 @@ impl UserGenerator {
                 .any(|op| matches!(&op.request, Some(Request::RequestPut(put)) if put.lease != 0)),
             _ => false,
         };
-        let who = if self.is_enforced && uses_lease { Identity::User(ROOT) } else { who };
+        // From 3.5.28 to 3.5.31, etcd shows its status to no other user than root.
+        let needs_root = matches!(operation, Operation::Members(members::Call::Status))
+            && matches!(who, Identity::User(name) if USERS.contains(&name));
+        let who = if needs_root || (self.is_enforced && uses_lease) { Identity::User(ROOT) } else { who };
         Operation::As(who, Box::new(operation))
     }
 
@@ -226,7 +229,7 @@ impl UserGenerator {
             }),
             18 if !self.is_enforced => Operation::Leases,
             _ => {
-                // For a watch without an end, etcd only checks the permission for the first key.
+                // For a watch without an end, etcd before 3.5.33 only checks the permission for the first key.
                 let range_end = if range_end == "\0" { Bytes::from_static(b"z") } else { range_end };
                 Operation::WatchAlone(pb::WatchCreateRequest { key, range_end, ..Default::default() })
             }
