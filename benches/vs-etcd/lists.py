@@ -75,7 +75,8 @@ def key(number: int) -> bytes:
 @contextlib.contextmanager
 def connect(endpoint: str) -> Iterator[Call]:
     """Yields a function that calls a method of the service KV with an encoded message."""
-    with grpc.insecure_channel(endpoint.removeprefix("http://"), [("grpc.enable_http_proxy", 0)]) as channel:
+    options = [("grpc.enable_http_proxy", 0), ("grpc.max_receive_message_length", -1)]
+    with grpc.insecure_channel(endpoint.removeprefix("http://"), options) as channel:
         methods = {name: channel.unary_unary(f"/etcdserverpb.KV/{name}") for name in ("Range", "Txn")}
         yield lambda name, message: methods[name](message, timeout=CALL_SECONDS)
 
@@ -102,6 +103,12 @@ def put(name: bytes) -> bytes:
 def count(call: Call, keys: int) -> None:
     numbers, _ = last_fields(call("Range", field(1, START) + field(2, END) + field(9, 1)))
     assert numbers[4] == keys, f"a count of {numbers[4]} for {keys} keys"
+
+
+def list_at_once(call: Call, keys: int) -> None:
+    """Reads all keys in one response. Decoding it would take longer than the call."""
+    response = call("Range", field(1, START) + field(2, END))
+    assert len(response) > keys * VALUE_BYTES and key(keys - 1) in response[-2 * VALUE_BYTES :], len(response)
 
 
 def list_pages(calls: list[Call], keys: int, pages: int | None = None) -> None:
@@ -158,6 +165,7 @@ def measure(endpoints: list[str], keys: int, rounds: int) -> dict[str, float]:
             "count": milliseconds(lambda: count(one, keys), rounds),
             f"first page of {PAGE_KEYS}": milliseconds(lambda: list_pages([one], keys, 1), rounds),
             "all pages": milliseconds(lambda: list_pages([one], keys), rounds),
+            "one range without a limit": milliseconds(lambda: list_at_once(one, keys), rounds),
         }
         with writing(stack.enter_context(connect(endpoints[0])), keys):
             name = f"all pages, nodes in turn, up to {WRITES_PER_SECOND} puts a second"

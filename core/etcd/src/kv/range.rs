@@ -6,6 +6,7 @@
 use std::cmp::Ordering;
 
 use keyspace::{Item, KeyRange, Keys};
+use prost::{Message, length_delimiter_len};
 
 use super::check;
 use crate::{
@@ -215,6 +216,20 @@ impl ResponseBuilder {
         self.finished(kvs)
     }
 
+    /// Takes keys that were read without their values, and returns the encoded length of their
+    /// [piece](ResponseBuilder::piece) with the values.
+    pub fn measure(&mut self, items: Vec<Item>) -> usize {
+        let field_bytes = |bytes: usize| 1 + length_delimiter_len(bytes) + bytes;
+        let mut total = 0;
+        for item in items {
+            let has_value = item.value_bytes > 0 && !self.range.request.keys_only;
+            let value_bytes = if has_value { field_bytes(item.value_bytes as usize) } else { 0 };
+            self.take([item]);
+            total += self.piece().iter().map(|kv| field_bytes(kv.encoded_len() + value_bytes)).sum::<usize>();
+        }
+        total
+    }
+
     /// The complete response. `count` is the number of keys in the range.
     pub fn finish(mut self, header: Option<ResponseHeader>, count: u64) -> RangeResponse {
         match self.left {
@@ -245,5 +260,39 @@ fn by(target: SortTarget, one: &KeyValue, other: &KeyValue) -> Ordering {
         SortTarget::Create => one.create_revision.cmp(&other.create_revision),
         SortTarget::Mod => one.mod_revision.cmp(&other.mod_revision),
         SortTarget::Value => one.value.cmp(&other.value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use storage::Row;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn keys_without_their_values_give_the_length_of_the_response(
+            rows in prop::collection::vec((1..200_u64, prop_oneof![0..3_usize, 100..140_usize]), 0..20),
+            limit in 0..20_i64,
+            min_mod_revision in prop_oneof![Just(0), 1..200_i64],
+            keys_only: bool,
+        ) {
+            let (key, range_end) = ("a".into(), "b".into());
+            let request = RangeRequest { key, range_end, limit, min_mod_revision, keys_only, ..Default::default() };
+            let items = |has_values: bool| {
+                rows.iter().zip(0..).map(move |(&(mod_revision, bytes), at)| {
+                    let value = vec![7; if has_values { bytes } else { 0 }];
+                    let row = Row { create_revision: 1, mod_revision, version: 1, lease: None, value };
+                    Item { key: vec![b'a', at], row, value_bytes: bytes as u64 }
+                })
+            };
+            let mut filled = ResponseBuilder::new(Range::of(&request).unwrap());
+            let mut measured = filled.clone();
+            filled.take(items(true));
+            let response = RangeResponse { kvs: filled.piece(), ..Default::default() };
+            prop_assert_eq!(measured.measure(items(false).collect()), response.encoded_len());
+            prop_assert_eq!(measured.finish(None, 0), filled.finish(None, 0));
+        }
     }
 }

@@ -8,7 +8,7 @@ use types::{GroupId, rows::RaftRow};
 use super::{corrupt, floor, split_version_key, version_key, versions_from};
 use crate::{
     command::{KeyRange, Query, QueryAnswer},
-    query::{Counter, Page, visible_end},
+    query::{Counter, Page, answer, visible_end},
     shown::{self, ShownRows},
 };
 
@@ -74,6 +74,8 @@ pub fn at(
     }
     match query {
         Query::Get { key } => Ok(QueryAnswer::Get { revision, row: key_at(rows, group, revision, key)? }),
+        // One scan of the newest rows replaces three scans, and a search for each value.
+        Query::Range { .. } if revision == rows.state(group).revision => answer(rows, group, query),
         Query::Range { range, limit, keys_only } => {
             let mut page = Page::new(*limit);
             let items_max = page.items_max();

@@ -1,9 +1,9 @@
 //! Long responses to ranges: each is one message, but is never completely in memory.
 //!
-//! gRPC sends a message's length first, so a long range is read twice at its revision. The first pass computes the
-//! length, and keeps as much of the response as its memory allows. The second pass reads the rest, page after page,
-//! as the client receives it. The history at a revision does not change, so both passes give the same bytes. If the
-//! revision is compacted in between, the call is aborted.
+//! gRPC sends a message's length first, so a long range is read twice at its revision. The first pass keeps as much
+//! of the response as its memory allows, and measures the rest without reading its values. The second pass reads the
+//! rest, one page ahead of the client. The history at a revision does not change, so both passes give the same length.
+//! If the revision is compacted in between, the call is aborted.
 
 use axum::{
     body::Body,
@@ -11,6 +11,7 @@ use axum::{
 };
 use bytes::{Bytes, BytesMut};
 use etcd::{
+    error::STOPPED,
     kv::range::ResponseBuilder,
     pb::{
         etcdserverpb::{RangeResponse, ResponseHeader},
@@ -21,10 +22,14 @@ use futures_util::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::Message;
+use tokio::task::JoinHandle;
 use tonic::Status;
 
 use super::{
-    super::messages::{PREFIX_BYTES, put_prefix},
+    super::{
+        api::refused,
+        messages::{PREFIX_BYTES, put_prefix},
+    },
     MemoryReservation, RangeReader,
 };
 
@@ -34,11 +39,14 @@ pub(super) const KEPT_BYTES: usize = 8 * 1024 * 1024;
 /// Longest message that gRPC's length prefix can express.
 const MESSAGE_BYTES_MAX: usize = u32::MAX as usize;
 
+type NextPage = JoinHandle<Result<RangeReader, Status>>;
+
 /// The remaining part of a response.
 struct Remainder {
     /// Data that is ready to be sent first.
     ready: Option<Bytes>,
-    reading: RangeReader,
+    /// The reader with its next page; `None` after the last page.
+    ahead: Option<NextPage>,
     filling: ResponseBuilder,
     /// Bytes of the message that must still be read.
     bytes: usize,
@@ -56,10 +64,10 @@ pub(super) async fn body(
     let kept = pairs(filling.piece());
     let (again, unfilled) = (reading.clone(), filling.clone());
     let mut rest = 0;
+    reading.skip_values();
     while !reading.is_at_end() {
         reading.turn_page().await?;
-        filling.take(reading.take_page());
-        rest += pairs(filling.piece()).encoded_len();
+        rest += filling.measure(reading.take_page());
     }
     let count = reading.count().await?;
     // The parts besides the keys: the header, `more`, and the count.
@@ -76,7 +84,14 @@ pub(super) async fn body(
     about.encode(&mut ready).expect("it has room");
     kept.encode(&mut ready).expect("it has room");
     let ready = Some(ready.freeze());
-    let left = Remainder { ready, reading: again, filling: unfilled, bytes: rest, ended: false, _room: room };
+    let left = Remainder {
+        ready,
+        ahead: read_ahead(again),
+        filling: unfilled,
+        bytes: rest,
+        ended: false,
+        _room: room,
+    };
     let frames = stream::try_unfold(left, |mut left| async {
         let frame = left.next().await?;
         Ok::<_, Status>(frame.map(|frame| (frame, left)))
@@ -90,9 +105,11 @@ impl Remainder {
         if let Some(ready) = self.ready.take() {
             return Ok(Some(Frame::data(ready)));
         }
-        while !self.reading.is_at_end() {
-            self.reading.turn_page().await?;
-            self.filling.take(self.reading.take_page());
+        while let Some(ahead) = self.ahead.take() {
+            let mut reading = ahead.await.map_err(|_| refused(STOPPED))??;
+            let page = reading.take_page();
+            self.ahead = read_ahead(reading);
+            self.filling.take(page);
             let piece = pairs(self.filling.piece()).encode_to_vec();
             if !piece.is_empty() {
                 self.bytes = self.bytes.checked_sub(piece.len()).ok_or_else(changed)?;
@@ -109,6 +126,11 @@ impl Remainder {
         trailers.insert("grpc-status", HeaderValue::from_static("0"));
         Ok(Some(Frame::trailers(trailers)))
     }
+}
+
+/// Lets the node read the next page while this task encodes and sends the previous one.
+fn read_ahead(mut reading: RangeReader) -> Option<NextPage> {
+    (!reading.is_at_end()).then(|| tokio::spawn(async move { reading.turn_page().await.map(|()| reading) }))
 }
 
 /// A part of the message. Concatenated Protocol Buffers messages form one message.

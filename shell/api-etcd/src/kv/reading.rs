@@ -29,6 +29,8 @@ pub(super) struct RangeReader {
     /// Options of the pages after the first.
     call: Call,
     range: Range,
+    /// Whether further pages are read without their values.
+    keys_only: bool,
     /// The last page.
     page: Vec<Item>,
     /// Start of the next page; `None` after the last.
@@ -68,6 +70,7 @@ impl RangeReader {
         let mut reading = RangeReader {
             api: api.clone(),
             call: following,
+            keys_only: range.without_values(),
             page: Vec::new(),
             next: None,
             read: 0,
@@ -133,6 +136,11 @@ impl RangeReader {
         &self.receipt
     }
 
+    /// Reads only the lengths of the values from now on.
+    pub fn skip_values(&mut self) {
+        self.keys_only = true;
+    }
+
     /// Takes the last page.
     pub fn take_page(&mut self) -> Vec<Item> {
         std::mem::take(&mut self.page)
@@ -160,11 +168,7 @@ impl RangeReader {
 
     fn page_query(&self, start: Vec<u8>) -> Query {
         let range = KeyRange { start, end: self.range.key_range().end };
-        Query::Range {
-            range,
-            limit: page_limit(&self.range, self.read),
-            keys_only: self.range.without_values(),
-        }
+        Query::Range { range, limit: page_limit(&self.range, self.read), keys_only: self.keys_only }
     }
 
     fn count_query(&self, start: Vec<u8>) -> Query {
