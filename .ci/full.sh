@@ -323,6 +323,7 @@ step teams "several teams on one cluster, with real clients, and the credentials
 step_teams() {
     provide_release "$fixed_release"
     with_old_release access/teams
+    process access/rules
 }
 
 step revocation "revocations end watches, subscriptions and consumers, also at a cut-off node" "${team_clients[@]}"

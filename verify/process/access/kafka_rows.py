@@ -9,8 +9,12 @@ from typing import Unpack
 from fixture import KafkaConnection, Login, kafka_bytes, kafka_fields
 from permissions import (
     ADMIN,
+    ALTER_STREAM,
+    CONFIGURE_STREAM,
+    CREATE_STREAM,
+    DELETE_GROUP,
+    DELETE_STREAM,
     GROUP,
-    ALTER_STREAM, CONFIGURE_STREAM, CREATE_STREAM, DELETE_GROUP, DELETE_STREAM,
     READ_GROUP,
     READ_STREAM,
     STREAM,
@@ -162,7 +166,9 @@ ROWS = [
     row("DescribeLogDirs 35 0 4[!", (-1,), USER, filters=True),
     row("DescribeConfigs 32 0 4[!", ([(TOPIC, STREAM, -1)],), DESCRIBE_CONFIGS, case="of a topic"),
     row("AlterConfigs 33 0 4[!", ([(TOPIC, STREAM, [RETENTION])], i8(0)), CONFIGURE_STREAM),
-    row("IncrementalAlterConfigs 44 0 4[!", ([(TOPIC, STREAM, [(RETENTION[0], i8(1), NULL)])], i8(0)), CONFIGURE_STREAM),
+    row(
+        "IncrementalAlterConfigs 44 0 4[!", ([(TOPIC, STREAM, [(RETENTION[0], i8(1), NULL)])], i8(0)), CONFIGURE_STREAM
+    ),
     row("CreatePartitions 37 0 4[s!", ([(STREAM, 2, -1)], 5000, i8(0)), ALTER_STREAM),
     row("DeleteRecords 21 0 4[s[48!", (in_topic(i64(1)), 5000), DELETE_STREAM),
     row("DeleteTopics 20 0 [s!", ([STREAM], 5000), DELETE_STREAM),

@@ -48,7 +48,7 @@ function addGrant(name, { after }) {
     h('input', { value: 'default' }),
     h('input'),
   ];
-  const action = select(['read', 'write', 'manage', 'admin', ...OF_CLUSTER], 'read');
+  const action = select(['read', 'write', 'describe', 'manage', 'admin', ...OF_CLUSTER], 'read');
   const kind = select([['', 'the whole keyspace'], 'keys', 'streams', 'groups', 'transactions', 'channels'], '');
   const match = select(Object.entries({ prefix: 'begin with', name: 'are exactly' }), 'prefix');
   function grant() {
