@@ -13,7 +13,8 @@ use redis::{
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
 use types::{GroupId, LogPosition, Problem, versions};
 
-const GROUP: GroupId = GroupId(1);
+/// Not the meta group, which has no history.
+const GROUP: GroupId = GroupId(64);
 
 /// A store without rows, whose reads all have this result.
 pub struct EmptyStore(pub Result<(), StoreError>);
