@@ -9,7 +9,7 @@ use keyspace::{Command, Expect, Outcome};
 use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket};
 use redis::{Content, ParsedCommand, Program, ProgramResult, Protocol, Reply, refused};
 use tokio::time::Instant;
-use types::{Problem, Receipt, shard_of};
+use types::{ErrorCode, Problem, Receipt, shard_of};
 
 use super::{
     RedisApi,
@@ -19,9 +19,9 @@ use super::{
     turns::Turns,
 };
 
-/// Time limit of scripts, and of programs above [`SHORT_BYTES_MAX`]. On a busy machine, they take several times their
-/// CPU time.
-const LONG_TIME_LIMIT: Duration = Duration::from_secs(60);
+/// Time limit of programs that may take long or exceed [`SHORT_BYTES_MAX`], and of the wait behind them. On a busy
+/// machine, they take several times their CPU time.
+pub(super) const LONG_TIME_LIMIT: Duration = Duration::from_secs(60);
 const SHORT_BYTES_MAX: usize = 64 * 1024;
 
 impl RedisApi {
@@ -39,7 +39,7 @@ impl RedisApi {
             let part =
                 if done.replies.len() < one_by_one_until { &rest[..1] } else { in_one_shard(rest, shards) };
             let session = KeyspaceSession { token: done.session(session.token), ..session };
-            match self.run_part(session, protocol, part).await {
+            match resend_while_queued(|| self.run_part(session, protocol, part)).await {
                 Ok(results) => done.append(results),
                 Err(problem) if part.len() > 1 && concerns_one(&problem) => {
                     one_by_one_until = done.replies.len() + part.len();
@@ -107,7 +107,7 @@ impl RedisApi {
     ) -> Result<(RedisAnswer, Receipt), Problem> {
         let bytes = if program.may_write() || !program.scripts.is_empty() { program.bytes() } else { 0 };
         let time_limit =
-            if program.scripts.is_empty() && bytes <= SHORT_BYTES_MAX { TIME_LIMIT } else { LONG_TIME_LIMIT };
+            if !program.may_take_long() && bytes <= SHORT_BYTES_MAX { TIME_LIMIT } else { LONG_TIME_LIMIT };
         let (op, deadline) = (Op::Redis(RedisOp::Run { program, ticket }), Instant::now() + time_limit);
         let reply = self.ask_with_room(session.keyspace, op, session.token, deadline, bytes).await?;
         let ReplyBody::Redis(answer) = reply.body else { return Err(unexpected()) };
@@ -149,6 +149,22 @@ impl RedisApi {
         CommandResults {
             replies: commands.iter().zip(result.replies).map(reply).collect(),
             receipt: Some(receipt),
+        }
+    }
+}
+
+/// Sends a request again whose deadline has passed before it ran, as it does behind a long program. One long deadline
+/// would instead delay the error after a lost message.
+pub(super) async fn resend_while_queued<T, F>(send: impl Fn() -> F) -> Result<T, Problem>
+where
+    F: Future<Output = Result<T, Problem>>,
+{
+    let began = Instant::now();
+    let is_queued = |problem: &Problem| problem.code == ErrorCode::DeadlineExceeded && problem.retry_safe();
+    loop {
+        match send().await {
+            Err(problem) if is_queued(&problem) && began.elapsed() + TIME_LIMIT < LONG_TIME_LIMIT => {}
+            result => return result,
         }
     }
 }

@@ -12,6 +12,7 @@ use super::{
     api::KeyspaceSession,
     batch::{CommandResults, failed},
     optimistic::{TRIES_MAX, needs_program},
+    programs::resend_while_queued,
     transaction::WatchedKeys,
     turns::{Turns, key_of_turn},
 };
@@ -114,7 +115,7 @@ impl RedisApi {
                 done => return Ok(done?.map(|done| self.publish_queued(commands, done))),
             }
         }
-        match self.run_transaction(session, protocol, commands, watched).await {
+        match resend_while_queued(|| self.run_transaction(session, protocol, commands, watched)).await {
             Err(problem) => {
                 Box::pin(self.run_refused(session, commands, watched, Turns::Wanted, problem)).await
             }

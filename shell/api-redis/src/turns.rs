@@ -27,8 +27,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     RedisApi,
-    api::{KeyspaceSession, TIME_LIMIT, stopped},
+    api::{KeyspaceSession, stopped},
     batch::{CommandResults, failed},
+    programs::LONG_TIME_LIMIT,
 };
 
 /// Maximum number and size of the commands in one turn. They all name one key, so they are within the limits of a
@@ -162,7 +163,7 @@ pub(super) fn key_of_turn(commands: &[ParsedCommand]) -> Option<&Bytes> {
 pub(super) fn missed_turn() -> Problem {
     Problem::not_applied(
         ErrorCode::DeadlineExceeded,
-        format!("earlier commands on the same key did not end within {} s", TIME_LIMIT.as_secs()),
+        "earlier commands on the same key did not end in time",
         "retry; see `quorate status` if the error persists",
     )
 }
@@ -198,7 +199,7 @@ impl RedisApi {
         let turn = tokio::select! {
             biased;
             done = &mut receiver => return done.unwrap_or_else(|_| failed(commands, &stopped())),
-            turn = timeout(TIME_LIMIT, place.turn.lock()) => turn,
+            turn = timeout(LONG_TIME_LIMIT, place.turn.lock()) => turn,
         };
         let Ok(_turn) = turn else {
             let is_left = {

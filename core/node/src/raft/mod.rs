@@ -376,6 +376,7 @@ impl RaftGroups {
             Stage::Proposed(index) if group.raft.commit_index() >= index => problems::deadline_unknown(),
             Stage::Proposed(_) => problems::no_quorum_unknown(name),
             Stage::PendingAck(index) => pending_acks::why_pending(group, index),
+            Stage::Reading if !group.backlog.is_empty() => problems::deadline_not_applied(),
             Stage::Reading => problems::read_unconfirmed(name),
             Stage::ReadIndex if group.raft.leader().is_none() => problems::read_unconfirmed(name),
             Stage::ReadIndex => problems::deadline_not_applied(),

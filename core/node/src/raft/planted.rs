@@ -242,6 +242,9 @@ pub(super) fn remembered_key(
 
 /// The entry as a node with the bug applies it.
 pub(super) fn damage(planted: Option<Planted>, group: &Group, entry: &Entry) -> Entry {
+    if planted.is_none() {
+        return entry.clone();
+    }
     if planted == Some(Planted::EntryLostInCrash) && group.recovered_next == Some(entry.index) {
         return Entry { data: Vec::new().into(), ..entry.clone() };
     }

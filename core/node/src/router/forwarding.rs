@@ -46,8 +46,8 @@ impl Router {
             term: raft.get(group_id).map_or(0, |group| group.raft().term()),
             boot: self.boot,
         };
-        // A script may be silent for seconds, and each repetition would run as long.
-        if waiting.is_repeatable() && !waiting.has_script() {
+        // A long program is silent for seconds, and each repetition would run as long.
+        if waiting.is_repeatable() && !waiting.may_take_long() {
             let patience_ms = FORWARD_SILENCE_MS << (waiting.attempts.saturating_sub(1)).min(5);
             self.forwarded.insert((now.mono_ms + patience_ms, id));
         }

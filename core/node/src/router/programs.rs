@@ -34,8 +34,8 @@ pub(crate) enum LogEvidence {
 }
 
 impl PendingRequest {
-    pub(super) fn has_script(&self) -> bool {
-        matches!(&self.request.op, Op::Redis(RedisOp::Run { program, .. }) if !program.scripts.is_empty())
+    pub(super) fn may_take_long(&self) -> bool {
+        matches!(&self.request.op, Op::Redis(RedisOp::Run { program, .. }) if program.may_take_long())
     }
 
     /// The ticket, if the request is the wait of a blocked client.

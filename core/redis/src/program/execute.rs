@@ -58,6 +58,9 @@ fn run_all(
     program: &Program,
     mut scripts: Option<ScriptContext<'_>>,
 ) -> Result<(ProgramResult, Vec<Change>), Fault> {
+    if context.limits.is_trial && program.has_many_keys() {
+        return Err(Fault::TrialEnded);
+    }
     let watch_failed = watch::has_failed(view, context, program)?;
     let commands = if watch_failed { &[] } else { &program.commands[..] };
     let (mut replies, mut reply_bytes) = (Vec::new(), 0);

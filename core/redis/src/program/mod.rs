@@ -27,6 +27,8 @@ pub use watch::AbsentKeys;
 
 use crate::{Command, Protocol, find, view::too_large};
 
+/// Most keys that commands find within a trial. The estimate of their work leaves out the time of the store.
+const TRIAL_KEYS_MAX: usize = 10_000;
 /// Most bytes that the encoding adds to a byte string or a list.
 const FIELD_BYTES: usize = 5;
 
@@ -163,6 +165,20 @@ impl Program {
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let named = self.known_commands().flat_map(|(command, arguments)| command.keys_of(arguments));
         named.chain(self.watched.iter().map(|(key, _)| key)).filter(|key| !key.is_empty())
+    }
+
+    /// Whether the commands that must run together name so many keys that a trial is in vain.
+    pub fn has_many_keys(&self) -> bool {
+        let together = if self.is_atomic { self.commands.len() } else { 1 };
+        let mut keys =
+            self.known_commands().take(together).flat_map(|(command, arguments)| command.keys_of(arguments));
+        self.commands.iter().take(together).map(Vec::len).sum::<usize>() > TRIAL_KEYS_MAX
+            && keys.nth(TRIAL_KEYS_MAX).is_some()
+    }
+
+    /// Whether the sender must expect the program to run for seconds.
+    pub fn may_take_long(&self) -> bool {
+        !self.scripts.is_empty() || self.has_many_keys()
     }
 
     /// The approximate size of the encoded program.

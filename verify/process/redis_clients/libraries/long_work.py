@@ -54,7 +54,7 @@ def many_keys(_folder: Path, ports: list[int], count: int) -> None:
 
     def is_visible(expected: int) -> bool:
         found = {reader.one("EXISTS", keys[0], keys[count // 2], keys[-1]) for reader in readers}
-        assert found <= {0, 3}, f"a part of the change is visible: {found}"
+        assert found <= {0, 3}, f"the readers find neither all keys nor none: {found}"
         return found == {expected}
 
     writer.send(["MSET", *(word for key in keys for word in (key, "value"))])

@@ -104,10 +104,11 @@ impl Replicas<'_> {
             lacks_lease.set(lacks_lease.get() || left_ms.is_none());
             left_ms
         };
-        // The estimate of the work leaves out the store's time for the keys that commands name.
-        let has_many_keys = || program.keys().nth(self.config.limits.loop_changes_max).is_some();
-        let is_brief = group.raft.role() == Role::Leader || group.raft.leader().is_some() && has_many_keys();
-        let limits = ProgramLimits::with_work_us(if is_brief { TRIAL_US_MAX } else { READ_US_MAX });
+        if group.raft.leader().is_some() && program.has_many_keys() {
+            return Ok(LocalRead::default());
+        }
+        let leads = group.raft.role() == Role::Leader;
+        let limits = ProgramLimits::with_work_us(if leads { TRIAL_US_MAX } else { READ_US_MAX });
         let time = self.raft.time.as_deref();
         let run_at = |clock_ms| {
             let shard = ShardContext::new(self.directory, now, group, clock_ms);
