@@ -150,13 +150,13 @@ pub(super) fn warnings(state: &Gateway, status: Option<&NodeStatus>) -> Vec<Stri
     warnings
 }
 
-/// The stalls of changes of the nodes. Only the meta group's leader reports them, so that each is shown once.
+/// The stalls of changes of the nodes. A node without a leader may be the one that is cut off, and reports none.
 fn stalled_changes(status: &NodeStatus) -> impl Iterator<Item = String> {
-    let leads = status.groups.first().is_some_and(|meta| meta.leader == Some(status.node));
+    let has_leader = status.groups.first().is_some_and(|meta| meta.leader.is_some());
     status
         .change_waits
         .iter()
-        .filter(move |wait| leads && wait.reason.is_stalled())
+        .filter(move |wait| has_leader && wait.reason.is_stalled())
         .map(|wait| wait.message.clone())
 }
 
