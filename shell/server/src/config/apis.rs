@@ -82,8 +82,7 @@ impl ServerConfig {
             );
         }
         let databases = redis.into_iter().flat_map(|redis| &redis.databases).flatten();
-        let chosen = databases.filter(|(number, name)| *number != "0" || *name != KEYSPACE_DEFAULT);
-        settings.extend(chosen.map(|(number, name)| format!("redis.databases.{number} = {name:?}")));
+        settings.extend(databases.map(|(number, name)| format!("redis.databases.{number} = {name:?}")));
         settings
     }
 
