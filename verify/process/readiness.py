@@ -48,7 +48,8 @@ def one_direction(options: argparse.Namespace, folder: str, _dice: Random) -> st
 def backlog(options: argparse.Namespace, folder: str, dice: Random) -> str:
     relays, keys = Relays(), 100
     with Servers(options.binary, folder, relays=relays).start().wait_ready() as servers:
-        created = servers.ask(0, "PUT", "/v1/keyspaces/carts", json.dumps({"replication": "leaderless"}))
+        contract = {"replication": "leaderless", "read": "eventual", "on_partition": "accept", "ack": "leader"}
+        created = servers.ask(0, "PUT", "/v1/keyspaces/carts", json.dumps({**contract, "values": "register"}))
         assert created[0] == 201, created
         servers.signal(2, signal.SIGTERM)
         servers.processes[2].wait(30)

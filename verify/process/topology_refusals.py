@@ -139,7 +139,9 @@ def weaker_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cluster.kill(2)
         shutil.rmtree(cluster.data_dir(2))
         configure_without(2, "http_tokens_file")
-        cluster.start(2).cli("node", "replace", "2", "--new-disk", "--wait", *login, at=[0])
+        cluster.start(2)
+        wait_until("the disk is refused", lambda: "refused" in cluster.run("node", "list", *login, at=[0]).stdout)
+        cluster.cli("node", "replace", "2", "--new-disk", "--wait", *login, at=[0])
         wait_until("the status names the missing protection", lambda: status_says("set `http_tokens_file`"), WAIT_S)
         for path in ("/readyz", key_path("salary"), key_path("salary") + "?read=eventual"):
             assert (answer := cluster.ask(2, "GET", path))[0] == 503, (path, answer)
