@@ -28,7 +28,7 @@ def audit(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with AccessCluster(options.binary, folder) as cluster:
 
         def has_record(resource: str, **fields: object) -> bool:
-            records = cluster.admin("GET", "/v1/audit")["records"]
+            records = [each["event"] for each in cluster.admin("GET", "/v1/audit")["records"]]
             return any(resource in each["resource"] and fields.items() <= each.items() for each in records)
 
         def wait_denied(resource: str, **fields: object) -> None:
