@@ -83,8 +83,8 @@ def origins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    """The Redis API's configuration names the keyspace, so that `--replace` only empties it."""
-    with BackupCluster(options.binary, folder, "cluster", databases=["default", "wide"]) as cluster:
+    """The user may not delete the keyspace, so `--replace` only empties it."""
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
         cli, link = cluster.cli, relay_to(cluster.http_address(0))
         cli.run("keyspace create wide --shards 4")
         wide = cluster.client().keyspace("wide")
@@ -99,6 +99,8 @@ def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> s
             wide.put(key, "second")
         saved = cluster.keys("wide")
         cli.run("backup wide.qbk --keyspace wide")
+        owner = cluster.add_user("owner", [{"action": "admin", "keyspace": "wide"}])
+        cli = cli.using(QUORATE_TOKEN_FILE=cluster.token_file(owner))
         link.delay_s = 0.2
         for again in "", "--replace":
             later = put_all("later")
