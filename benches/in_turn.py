@@ -2,10 +2,15 @@
 """Compares two builds of Quorate on all three APIs, and prints the ratios of their throughput and CPU time.
 
 in_turn.py BEFORE AFTER [--workloads http-put,etcd-range,...] [--clients 256] [--rounds 3] [--seconds 3] [--enforced]
+[--instructions]
 
 Each build has a cluster of three nodes, and only one cluster is under load at a time. The order changes from round to
 round. A ratio is the median of the rounds' ratios, so slow changes of the machine cancel out. The load comes from
-`wrk`, from `quorate bench` of BEFORE, and from `redis-benchmark`. Ends only processes that it started, by pid.
+`wrk`, `h2load`, `quorate bench` of BEFORE, and `redis-benchmark`. Ends only processes that it started, by pid.
+
+With `--instructions`, the nodes run under valgrind's callgrind, and the cost is their number of instructions outside
+the kernel. This count shows small changes, also on a busy machine. Each cluster then has one node, because nodes this
+slow would hold elections.
 
 With `--enforced`, AFTER enforces access control, and its load comes from a user with grants on prefixes. Name one
 binary twice to measure the cost of enforcement. `quorate bench` cannot log in to the etcd API, so its prefix is granted
@@ -18,6 +23,7 @@ import functools
 import json
 import os
 import re
+import shlex
 import statistics
 import subprocess
 import sys
@@ -25,9 +31,11 @@ import tempfile
 import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "verify", "process"))
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "vs-etcd"))
 
 from rounds import alternate
 
+import pre_encoded
 from cluster import cpu_seconds, wait_until
 from etcd_servers import Quorate
 
@@ -74,7 +82,11 @@ class Enforcing(Quorate):
         wait_until("a cluster version with users", lambda: call("GET", "/v1/upgrade")["cluster_version"] >= 7)
         call("PATCH", "/v1/roles/load", {"grant": grants("http/", "key:", "counter:")})
         # The search for the leader reads the status without a login.
-        call("PATCH", "/v1/roles/anonymous", {"grant": [*grants("quorate-bench/"), {"action": "monitor"}]})
+        call(
+            "PATCH",
+            "/v1/roles/anonymous",
+            {"grant": [*grants("quorate-bench/", "pre-encoded/"), {"action": "monitor"}]},
+        )
         tokens = {}
         for user, role in (("admin", "root"), ("load", "load")):
             call("POST", "/v1/users", {"name": user, "roles": [role]})
@@ -92,11 +104,35 @@ def output(*command):
     return subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
-def measured(cluster, load):
-    """Runs `load`, which returns its number of operations. Returns operations per second, and CPU µs of each."""
-    cpu, begun = cpu_seconds(cluster.pids.values()), time.monotonic()
+def under_callgrind(binary: str, script: str) -> str:
+    """Writes a script that runs the binary and its nodes under callgrind, and returns its path."""
+    command = [
+        "valgrind",
+        "-q",
+        "--tool=callgrind",
+        "--trace-children=yes",
+        f"--callgrind-out-file={script}.%p",
+        binary,
+    ]
+    with open(script, "w", encoding="utf-8") as file:
+        file.write(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+    os.chmod(script, 0o700)
+    return script
+
+
+def cost(options: argparse.Namespace, cluster: Quorate) -> float:
+    """The nodes' instructions or CPU µs so far."""
+    if not options.instructions:
+        return cpu_seconds(cluster.pids.values()) * 1e6
+    threads = re.findall(r"Th ?\d+ +([\d,]+)", output("callgrind_control", "-e", *cluster.pids.values()))
+    return sum(int(count.replace(",", "")) for count in threads)
+
+
+def measured(options, cluster, load):
+    """Runs `load`, which returns its number of operations. Returns operations per second, and the cost of each."""
+    before, begun = cost(options, cluster), time.monotonic()
     operations = load()
-    return operations / (time.monotonic() - begun), (cpu_seconds(cluster.pids.values()) - cpu) / operations * 1e6
+    return operations / (time.monotonic() - begun), (cost(options, cluster) - before) / operations
 
 
 @functools.cache
@@ -143,7 +179,7 @@ def http(method, options, cluster):
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
         script.write(WRK_SCRIPT)
         script.flush()
-        return measured(cluster, load)
+        return measured(options, cluster, load)
 
 
 def etcd(workload, options, cluster):
@@ -170,6 +206,19 @@ def etcd(workload, options, cluster):
     )
     [result] = json.loads(report)["results"]
     return result["per_second"], result["servers"]["cpu_seconds_per_million"]
+
+
+def h2load(workload: str, options: argparse.Namespace, cluster: Quorate) -> tuple[float, float]:
+    def load() -> int:
+        connections = pre_encoded.CONNECTIONS_PER_NODE
+        streams = max(1, options.clients // cluster.nodes // connections)
+        limits = [f"-c{connections}", f"-m{streams}", f"-D{options.seconds}"]
+        reports = pre_encoded.h2load(workload, cluster.endpoints(), *limits)
+        assert all(data >= responses for responses, data in reports), "the nodes answer with errors"
+        return sum(responses for responses, _ in reports)
+
+    pre_encoded.h2load("put", cluster.endpoints(), "-n1")
+    return measured(options, cluster, load)
 
 
 def redis(command, pipeline, options, cluster):
@@ -199,10 +248,11 @@ def redis(command, pipeline, options, cluster):
         return done
 
     port = cluster.base + REDIS_PORT_OFFSET + cluster.leader_node()
-    return measured(cluster, load)
+    return measured(options, cluster, load)
 
 
 WORKLOADS = {
+    **{f"h2load-{name}": functools.partial(h2load, name) for name in ("put", "range")},
     **{f"http-{method.lower()}": functools.partial(http, method) for method in ("GET", "PUT")},
     **{
         f"etcd-{name}": functools.partial(etcd, name)
@@ -232,23 +282,27 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("before", type=os.path.abspath)
     parser.add_argument("after", type=os.path.abspath)
-    parser.add_argument("--workloads", default=",".join(WORKLOADS), help="some of: " + ", ".join(WORKLOADS))
+    parser.add_argument("--workloads", help="some of: " + ", ".join(WORKLOADS))
     parser.add_argument("--clients", type=int, default=256, help="of the HTTP API and the etcd API")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=3, help="of each measurement")
     parser.add_argument("--enforced", action="store_true", help="AFTER enforces access control")
+    parser.add_argument("--instructions", action="store_true", help="count instructions; not for the workloads etcd-*")
     options = parser.parse_args()
-    workloads = options.workloads.split(",")
-    if unknown := set(workloads) - set(WORKLOADS):
+    # `quorate bench` also writes and deletes its keys, which a count would include.
+    known = [name for name in WORKLOADS if not (options.instructions and name.startswith("etcd-"))]
+    workloads = options.workloads.split(",") if options.workloads else known
+    if unknown := set(workloads) - set(known):
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}; --help lists them")
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-in-turn-"))
-        after = Enforcing if options.enforced else Quorate
-        clusters = [
-            stack.enter_context(kind(binary, os.path.join(folder, name)).start())
-            for kind, name, binary in ((Quorate, "before", options.before), (after, "after", options.after))
-        ]
-        print("| workload | operations/s before | after | ratio | CPU µs of all servers before | after | ratio |")
+        after, clusters = Enforcing if options.enforced else Quorate, []
+        for kind, name, binary in ((Quorate, "before", options.before), (after, "after", options.after)):
+            data = os.path.join(folder, name)
+            program, nodes = (under_callgrind(binary, f"{data}.sh"), 1) if options.instructions else (binary, 3)
+            clusters.append(stack.enter_context(kind(program, data, nodes).start()))
+        unit = "instructions" if options.instructions else "CPU µs of all servers"
+        print(f"| workload | operations/s before | after | ratio | {unit} before | after | ratio |")
         print("|---|" + "---:|" * 6)
         for workload in workloads:
             print(compare(options, workload, clusters), flush=True)

@@ -70,6 +70,7 @@ def main() -> None:
     parser.add_argument("--clients", type=int, default=256, help="of the HTTP API and the etcd API")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=3, help="of each measurement")
+    parser.set_defaults(instructions=False)
     options = parser.parse_args()
     if unknown := set(options.workloads.split(",")) - set(in_turn.WORKLOADS):
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}; --help lists them")

@@ -74,9 +74,11 @@ def loads(cluster: Quorate, seconds: int) -> Iterator[tuple[str, Callable[[], ob
     yield "keys for a restart", partial(in_turn.fill, cluster)
     yield "restart", partial(restart, cluster)
     for name, load in in_turn.WORKLOADS.items():
+        if name.startswith("h2load-"):
+            continue
         # Redis loads have a fixed number of clients.
         for clients in CLIENTS[:1] if name.startswith("redis") else CLIENTS:
-            options = types.SimpleNamespace(before=cluster.binary, clients=clients, seconds=seconds)
+            options = types.SimpleNamespace(before=cluster.binary, clients=clients, seconds=seconds, instructions=False)
             yield name, partial(load, options, cluster)
     yield "compaction", partial(compact, cluster)
     for name in CONTRACTS:

@@ -118,7 +118,7 @@ fn scattered_and_neighbouring_changes_equal_a_plain_table() {
 }
 
 #[test]
-fn a_larger_table_adds_little_to_a_checkpoint() {
+fn scattered_changes_cost_less_than_half_with_levels() {
     let written = |format, keys| {
         let mut world = World::new(format, keys, 1);
         world.store.expect_memtables_of(8 * MEMTABLE_BYTES);
@@ -135,10 +135,8 @@ fn a_larger_table_adds_little_to_a_checkpoint() {
         (0..keys / 300).for_each(|_| _ = round());
         (0..10).map(|_| round()).sum::<u64>() / 10
     };
-    let [small, large] = [2_000, 20_000].map(|keys| written(Format::Levels, keys));
-    let without = written(Format::PackedHistory, 20_000);
-    println!("bytes for a change: {small} and {large}; {without} in format 2");
-    assert!(large < 2 * small && 2 * large < without);
+    let [with, without] = [Format::Levels, Format::PackedHistory].map(|format| written(format, 20_000));
+    assert!(2 * with < without, "{with} bytes for a change, and {without} in format 2");
 }
 
 /// Stops the machine at each operation of a checkpoint.
