@@ -260,7 +260,7 @@ catalogue! {
     SegmentsUnsynced,
     /// A checkpoint writes a key to the table, and leaves the key's older row in a level.
     LevelHidesNewerRow,
-    /// A deletion leaves the oldest level without removing its row from the table.
+    /// A scattered deletion does not enter the levels, so the deleted row is read again.
     LevelDropsDeletion,
     /// A repeated batch is refused as out of order, so its producer sends it again in a new epoch.
     DuplicateIsAGap,

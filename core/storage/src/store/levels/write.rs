@@ -126,6 +126,9 @@ impl<'txn> LevelWriter<'txn> {
         types::planted!(self.outdated.retain(|_| !types::Planted::LevelHidesNewerRow.is_planted()));
         self.tables.remove(&std::mem::take(&mut self.outdated))?;
         let mut moving = std::mem::take(&mut self.added);
+        types::planted!(
+            moving.retain(|row| row.head != DELETION || !types::Planted::LevelDropsDeletion.is_planted())
+        );
         for number in (0..count).rev() {
             self.tables.insert(number, &moving)?;
             let level = self.tables.levels.level_mut(number);
@@ -143,9 +146,6 @@ impl<'txn> LevelWriter<'txn> {
                 self.tables.levels.0[number].passed_up_to.clone_from(&last.key);
             }
         }
-        types::planted!(
-            moving.retain(|row| row.head != DELETION || !types::Planted::LevelDropsDeletion.is_planted())
-        );
         let changes = moving.iter().map(|LevelRow { key, head, inline }| {
             (key, (*head != DELETION).then(|| encode_row(key, head, inline)), ())
         });
