@@ -102,7 +102,7 @@ async fn a_recreated_stream_rejects_an_old_batch(shop: &Keyspace) {
         group.poll("refunds", "ann").await.unwrap().batch.unwrap()
     };
     let old = poll_new_stream().await;
-    stream.delete().await.unwrap();
+    stream.delete(None).await.unwrap();
     let new = poll_new_stream().await;
     let refund = || [txn::increment("refunded", 30)];
     assert_eq!(group.transact(&old, refund()).await.unwrap_err().code(), Code::Fenced);
