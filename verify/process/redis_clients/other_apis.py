@@ -34,7 +34,7 @@ def values(nodes: Nodes) -> str:
     client, key, fields = nodes.redis(None), b64(b"hash"), {}
     create = json.dumps({"create_request": {"key": key, "prev_kv": True}}).encode()
     versions: dict[str, bytes] = {}
-    with urllib.request.urlopen("http://{}:{}/v3/watch".format(*nodes.etcd_address(1)), create, 60) as watch:
+    with urllib.request.urlopen(f"http://127.0.0.1:{nodes.etcd_address(1)[1]}/v3/watch", create, 60) as watch:
         assert json.loads(watch.readline())["result"]["created"]
         whole = b""
         for number in range(30):
@@ -52,7 +52,9 @@ def values(nodes: Nodes) -> str:
     quorate(nodes, "backup", backup)
     equal(client.one("DEL", "hash"), 1)
     for revision, value in versions.items():
-        equal(nodes.http(None, "GET", f"{key_path('hash')}?revision={revision}").body, value)
+        equal(etcd(nodes, "kv/range", key=key, revision=revision)["kvs"][0]["value"], b64(value))
+        # The etcd API counts revisions from 1.
+        equal(nodes.http(None, "GET", f"{key_path('hash')}?revision={int(revision) - 1}").body, value)
     quorate(nodes, "restore", backup, "--replace")
     equal(nodes.http(None, "GET", key_path("hash")).body, whole)
     equal(client.one("HGETALL", "hash"), parts)
