@@ -184,10 +184,10 @@ def refuses_to_start(servers: Servers, node: int, old: str, newest: int) -> None
     except subprocess.TimeoutExpired:
         raise AssertionError("the old release keeps running in a cluster that was finalized") from None
     # The old release names the cluster's version, unless it first reads newer data: the state file, a leaderless
-    # keyspace's log record, or an entry of a shard's clock or of idempotency keys.
+    # keyspace's log record, or an entry of a shard's clock, of idempotency keys or of a Redis program.
     refusal = (
         rf"cluster was upgraded.* cluster version {newest}|state.redb has format \d|kind of record is not one"
-        r"|kind 4[35] is not a command|command has unknown fields"
+        r"|kind 4[35] is not a command|command has unknown fields|a form that this build does not know"
     )
     assert code != 0 and re.search(refusal, servers.last_words(node)), (code, servers.last_words(node))
 

@@ -2,7 +2,7 @@
 //! are compared with it. It applies each entry once, to its own rows, and keeps the results; it has no compaction.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry as Place},
+    collections::{BTreeMap, BTreeSet},
     ops::Bound,
 };
 
@@ -23,6 +23,8 @@ pub struct RevisionHistory {
 #[derive(Debug, Default)]
 pub struct Line {
     rows: Rows,
+    /// The newest rows of clients' keys, with their whole values.
+    newest: BTreeMap<Vec<u8>, Row>,
     /// Entries after a gap.
     held: BTreeMap<u64, Entry>,
     /// Changes of each revision, in key order. Revisions without changes are absent.
@@ -90,9 +92,7 @@ impl Line {
         self.revisions.push(revision);
         let changed = std::mem::take(&mut self.rows.changed);
         if revision > before {
-            let after = |key: &Vec<u8>| self.rows.rows.get(key).cloned();
-            let changes: Vec<Change> =
-                changed.into_iter().map(|(key, before)| (key.clone(), before, after(&key))).collect();
+            let changes = changed.into_iter().map(|key| self.change_of(group, key)).collect();
             self.changes.insert(revision, changes);
         }
         match decode_entry(&entry.data).map(|entry| entry.command) {
@@ -106,6 +106,19 @@ impl Line {
             }
             _ => None,
         }
+    }
+
+    /// Returns the change of a key by the entry that was just applied.
+    fn change_of(&mut self, group: GroupId, key: Vec<u8>) -> Change {
+        let whole = |row: &Row| {
+            keyspace::with_whole_value(&self.rows, group, &key, row.clone()).expect("a head fits its journal")
+        };
+        let after = self.rows.rows.get(&key).map(whole);
+        let before = match &after {
+            Some(row) => self.newest.insert(key.clone(), row.clone()),
+            None => self.newest.remove(&key),
+        };
+        (key, before, after)
     }
 
     /// Returns the newest rows.
@@ -169,16 +182,13 @@ impl Line {
 struct Rows {
     rows: BTreeMap<Vec<u8>, Row>,
     state: GroupState,
-    /// The row of each changed key before the entry.
-    changed: BTreeMap<Vec<u8>, Option<Row>>,
+    changed: BTreeSet<Vec<u8>>,
 }
 
 impl Rows {
     fn note(&mut self, key: &[u8]) {
-        if !is_reserved_key(key)
-            && let Place::Vacant(place) = self.changed.entry(key.to_vec())
-        {
-            place.insert(self.rows.get(key).cloned());
+        if !is_reserved_key(key) {
+            self.changed.insert(key.to_vec());
         }
     }
 }

@@ -44,7 +44,9 @@ async fn write_versions(client: &Client, key: &str, versions: &mut Vec<(u64, Byt
             format!("HSET {key} {name} {value}")
         };
         client.run(program(&command)).await?;
-        client.think().await;
+        if !client.think().await {
+            break;
+        }
         let value = Content::Hash(fields.clone()).into_value();
         versions.push((read(client, Query::Get { key: key.into() }, &value).await?, value));
     }
