@@ -24,12 +24,12 @@ def links_and_pipes(options: argparse.Namespace, folder: str, _dice: Random) -> 
         cli.run("put day monday")
         for command in "export --etcd-snapshot", "backup":
             cli.run(f"{command} link")
-            reading = pool.submit(subprocess.check_output, ["cat", pipe], timeout=WAIT_S)
+            reading = pool.submit(lambda: subprocess.check_output(["cat", pipe], timeout=WAIT_S))
             cli.run(f"{command} pipe")
             assert link.is_symlink() and pipe.is_fifo(), f"{command} has replaced its destination"
             assert target.read_bytes() and reading.result(), f"{command} has written elsewhere"
         cli.run("backup --check disk/copy")
-        pool.submit(subprocess.check_output, ["tee", pipe], input=reading.result(), timeout=WAIT_S)
+        pool.submit(lambda: subprocess.check_output(["tee", pipe], input=reading.result(), timeout=WAIT_S))
         cli.run("restore pipe --keyspace default --as copy")
         equal(cluster.keys("copy"), {"day": b"monday"})
         with target.open("wb") as output, cli.started("backup /dev/fd/1", output) as process:

@@ -35,7 +35,7 @@ class S3Server:
         self._refusing = socket.socket()
         self._refusing.bind(("127.0.0.1", 0))
         self._link = relay_to(self._refusing.getsockname())
-        self.port: int = self._link.port
+        self.port = self._link.port
 
     def __enter__(self) -> Self:
         self.start()
