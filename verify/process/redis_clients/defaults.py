@@ -61,7 +61,7 @@ def databases(nodes: AccessCluster) -> str:
     wait_until("the keys in a plain INFO", lambda: b"db2:keys=1,expires=0,avg_ttl=0" in client.one("INFO"))
 
     grants = [grant("read", "redis-3", "keys"), grant("read", "redis-4", "keys"), grant("write", "redis-4", "keys")]
-    ann = nodes.redis(nodes.add_user("ann", grants))
+    ann = nodes.redis(nodes.add_user("ann", [dict(pairs) for pairs in grants]))
     equal(ann.all(["SELECT", 3], ["GET", "a"]), ["OK", None])
     for reply in ann.all(["SET", "a", 1], ["WATCH", "a"], ["XREAD", "BLOCK", 1, "STREAMS", "a", 0]):
         fails(reply, "NOPERM")
@@ -117,15 +117,15 @@ def outage(nodes: AccessCluster) -> str:
     return "errors have the code LOADING, unless a repetition could count twice, and PING fails meanwhile"
 
 
-def on_nodes(check: Callable[[AccessCluster], str]) -> harness.Part:
+def on_nodes(check: Callable[[AccessCluster], str], enforced: bool) -> harness.Part:
     def part(options: Namespace, folder: str, _dice: Random) -> str:
         tables = timing(election_min_ms=1000, no_quorum_after_ms=5000)
-        with AccessCluster(options.binary, folder, len(NODES), databases=(), tables=tables) as nodes:
+        with AccessCluster(options.binary, folder, len(NODES), enforced, (), tables) as nodes:
             return check(nodes)
 
     return part
 
 
 if __name__ == "__main__":
-    parts = {check.__name__: on_nodes(check) for check in (databases, subscribers, outage)}
+    parts = {check.__name__: on_nodes(check, enforced=check is not outage) for check in (databases, subscribers, outage)}
     harness.main_of_parts("redis_defaults", __doc__, parts)

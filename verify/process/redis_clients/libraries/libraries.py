@@ -129,10 +129,14 @@ def outage(options: argparse.Namespace, folder: str, _dice: random.Random) -> st
         port, tests, workers = cluster.base + REDIS_PORT_OFFSET, [], {}
         for database, library in enumerate((celery, rq), 1):
             (test, worker), urls = library(Path(folder).parent), [f"redis://127.0.0.1:{port}/{database}"] * 3
+            assert worker
+            if library is rq:
+                # RQ's scheduler ends at any lost connection, and its worker restarts it at the next maintenance.
+                worker += ["--maintenance-interval=5", "--worker-ttl=20"]
             tests.append(started(test, urls, 0, Path(folder, f"{library.__name__}.log")))
             for node in (1, 2):
                 log = Path(folder, f"{library.__name__}-{node}.log")
-                workers[log] = clients.enter_context(started(worker or [], urls, node, log))
+                workers[log] = clients.enter_context(started(worker, urls, node, log))
         probe = clients.enter_context(contextlib.closing(Connection(port)))
         wait_until("idle workers", lambda: b"blocked_clients:4" in probe.one("INFO", "clients"), RUN_SECONDS, 0.2)
         with contextlib.ExitStack() as pause:

@@ -28,7 +28,7 @@ for (const [number, { server }] of all.entries()) {
   assert.deepEqual((await server.timeout(WAIT_MS).emitWithAck('number')).sort(), [0, 1, 2]);
   assert.deepEqual([number, ...(await server.serverSideEmitWithAck('number'))].sort(), [0, 1, 2]);
 }
-await all[2].subscriber.unsubscribe();
+await all[2].subscriber.unsubscribe('socket.io-request#/#');
 assert.equal((await all[0].server.fetchSockets()).length, 2);
 console.log('Socket.IO: sockets of all servers, acknowledged broadcasts, questions between servers');
 process.exit(0);
