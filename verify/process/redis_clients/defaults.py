@@ -127,5 +127,7 @@ def on_nodes(check: Callable[[AccessCluster], str], enforced: bool) -> harness.P
 
 
 if __name__ == "__main__":
-    parts = {check.__name__: on_nodes(check, enforced=check is not outage) for check in (databases, subscribers, outage)}
+    parts = {
+        check.__name__: on_nodes(check, enforced=check is not outage) for check in (databases, subscribers, outage)
+    }
     harness.main_of_parts("redis_defaults", __doc__, parts)
