@@ -17,11 +17,12 @@ fn a_command_can_name_the_most_keys() {
 #[test]
 fn a_command_beyond_a_limit_has_no_effect() {
     let (mut shard, value) = (Shard::new(), "v".repeat(VALUE_BYTES_MAX));
+    shard.limits.entry_bytes = 5 << 20;
     assert_eq!(shard.send(format!("set a {value}")), "+OK");
     for command in [
         format!("mset b 1 c {value}v"),
         format!("mset b 1 {} 1", "k".repeat(5_000)),
-        repeated("mset", 6, |n| format!("{n} {value}")),
+        repeated("mset", 4, |n| format!("{n} {value}")),
         repeated("mget", 100, |_| "a".into()),
         repeated("blpop", 1_026, |n| n.to_string()),
         "del a ".into(),

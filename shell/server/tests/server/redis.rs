@@ -33,6 +33,8 @@ impl Door {
         }
         redis.databases = Some([("0".into(), "default".into()), ("1".into(), "loose".into())].into());
         config.redis = Some(redis);
+        // Smaller segments limit the entries of programs.
+        config.limits.segment_bytes = Some(16 << 20);
         let node = start(config).await.unwrap();
         let address = node.ready.redis.expect("the door is open");
         Door { node, address, _directory: directory }

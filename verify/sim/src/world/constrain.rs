@@ -146,6 +146,10 @@ impl Constraints {
             }
         }
         within(dice, faults.every_ms, MS, &mut plan.fault_every_us);
+        // Only frequent transfers return the leadership to a node whose program has not timed out.
+        if plan.redis && plan.faults.contains(&Fault::LeaderTransfer) && plan.fault_every_us < 200 * MS {
+            plan.long_program_us_max = 400 * MS;
+        }
         plan.together = faults.together.unwrap_or(plan.together);
 
         pick(dice, &network.latency_us, 1, &mut plan.network.latency_us);
