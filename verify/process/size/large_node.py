@@ -139,7 +139,11 @@ def check(cluster: GrowingCluster, options: argparse.Namespace, dice: Random, fi
 
 
 def open_pages(cluster: GrowingCluster, options: argparse.Namespace) -> None:
-    views = [("overview", {}, "default"), ("keyspaces", {}, f"{options.keys:,}"), ("keys", {}, "u/")]
+    views: list[tuple[str, dict[str, str], str]] = [
+        ("overview", {}, "default"),
+        ("keyspaces", {}, f"{options.keys:,}"),
+        ("keys", {}, "u/"),
+    ]
     with open_console(options, cluster.endpoints([0])) as tab:
         for page, selection, text in [*views, ("keys", {"prefix": "u/"}, "000")]:
             tab.go(page, **selection)

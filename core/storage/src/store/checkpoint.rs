@@ -181,7 +181,7 @@ impl CheckpointJob {
         &self,
         tables: &mut Tables<'_>,
         mut changes: Vec<RowChange<'a>>,
-        replaced: &mut dyn FnMut(&'a [u8], Head, &[u8]),
+        replaced: &mut impl FnMut(&'a [u8], Head, &[u8]),
     ) -> Result<(), StoreError> {
         if let Some(levels) = &mut tables.levels {
             levels.take_scattered(&tables.rows, self.checkpoint_rows, &mut changes, replaced)?;

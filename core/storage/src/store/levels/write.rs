@@ -75,7 +75,7 @@ impl<'txn> LevelWriter<'txn> {
         rows: &Rows<'_>,
         checkpoint_rows: u64,
         changes: &mut Vec<RowChange<'a>>,
-        replaced: &mut dyn FnMut(&'a [u8], Head, &[u8]),
+        replaced: &mut impl FnMut(&'a [u8], Head, &[u8]),
     ) -> Result<(), StoreError> {
         let is_large = !capacities(rows, checkpoint_rows)?.is_empty();
         let length = (checkpoint_rows / 8).clamp(2, STRETCH_CHANGES_MAX) as usize;
@@ -111,7 +111,8 @@ impl<'txn> LevelWriter<'txn> {
     }
 
     /// Writes the scattered changes, and lets each level pass on the rows above its capacity. Rows from `deleted_from`
-    /// on move in any case. All levels together move about `moves_max` rows at most.
+    /// on move instead, unless a level has twice its capacity.
+    /// All levels together move about `moves_max` rows at most.
     pub fn write(
         &mut self,
         rows: &mut Rows<'_>,
@@ -132,9 +133,10 @@ impl<'txn> LevelWriter<'txn> {
         for number in (0..count).rev() {
             self.tables.insert(number, &moving)?;
             let level = self.tables.levels.level_mut(number);
-            let excess = level.rows().saturating_sub(capacities.get(number).copied().unwrap_or(0));
+            let capacity = capacities.get(number).copied().unwrap_or(0);
+            let excess = level.rows().saturating_sub(capacity);
             let end = level.blocks.len();
-            if let Some(from) = deleted_from {
+            if let Some(from) = deleted_from.filter(|_| excess <= capacity) {
                 let start = level.position(from);
                 moving = self.tables.take(number, start..end, moves_max)?;
                 continue;
