@@ -32,8 +32,8 @@ pub struct LongJobDone {
 
 #[derive(Debug)]
 pub(crate) enum JobResult {
-    /// The run of the group's program with this number.
-    Program(u64, Box<ProgramRun>),
+    /// `None` if the program was abandoned before the job began.
+    Program(Option<Box<ProgramRun>>),
     Entry(Box<ForkedEntry>),
 }
 

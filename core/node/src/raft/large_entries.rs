@@ -79,6 +79,7 @@ impl Group {
             if context.store.adopt(group, done.fork) {
                 types::mark!("large_entry_adopted");
                 self.leases.postpone(self.backlog.since_ms, now_ms);
+                self.programs.await_renewals();
                 return Ok(Poll::Ready(done.effect));
             }
             // The group has no further changes that a checkpoint could take, so the next fork will fit.

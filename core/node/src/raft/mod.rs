@@ -334,7 +334,7 @@ impl RaftGroups {
     pub fn on_long_job_done(&mut self, done: LongJobDone) -> Result<(), Fatal> {
         let Some(group) = self.groups.get_mut(done.group) else { return Ok(()) };
         match done.result? {
-            JobResult::Program(number, run) => group.programs.on_job_done(number, *run),
+            JobResult::Program(run) => group.programs.on_job_done(run),
             JobResult::Entry(entry) => group.backlog.on_job_done(entry),
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Programs and entries that jobs handle: what waits for them, what continues, and what makes their results void.
 
-use keyspace::{Command, KeyRange, Keys, Txn, TxnOp};
-use node::{CatalogOp, Op};
+use keyspace::{Command, KeyRange, Keys, QueryAnswer, Txn, TxnOp};
+use node::{CatalogOp, Op, ReplyBody};
 use types::{Applied, Contract, Limits, NodeId};
 
 use super::{
@@ -9,7 +9,7 @@ use super::{
     leases::{alive_ms, grant, keep_alive},
 };
 use crate::cluster::{
-    Cluster,
+    Cluster, get,
     programs::{replies, run, script, three},
     put,
 };
@@ -57,6 +57,28 @@ fn only_the_writes_of_its_shard_wait_for_a_long_program() {
 }
 
 #[test]
+fn a_renewal_of_a_deadline_that_waited_for_a_long_program_keeps_its_key() {
+    let (mut cluster, leader, [one, two]) = three(Limits::default());
+    cluster.redis(leader, "SET k 1 PX 2000");
+    let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = cluster.call(leader, get("k")).unwrap().body else {
+        panic!("a get returns a row")
+    };
+    cluster.busy.insert(leader);
+    cluster.ask(leader, script(100, "INCR n"), 60_000);
+    cluster.run_ms(500);
+    let [renewal, increment] =
+        [keep_alive(row.unwrap().lease.unwrap()), run("INCR k")].map(|op| cluster.ask(leader, op, 60_000));
+    // An entry of the clock is in flight when the program ends, so the renewal cannot be proposed at once.
+    cluster.slow.extend([leader, one, two]);
+    cluster.run_ms(2_000);
+    end_jobs(&mut cluster);
+    cluster.slow.clear();
+    cluster.run_ms(100);
+    assert!(alive_ms(cluster.answer(leader, renewal).unwrap()).is_some());
+    assert_eq!(replies(cluster.answer(leader, increment).unwrap()), ":2");
+}
+
+#[test]
 fn a_result_from_an_earlier_term_is_dropped() {
     let (mut cluster, first, [second, _]) = three(Limits::default());
     let transfer = |cluster: &mut Cluster, from, to| {
@@ -69,7 +91,7 @@ fn a_result_from_an_earlier_term_is_dropped() {
     transfer(&mut cluster, first, second);
     transfer(&mut cluster, second, first);
     let later = cluster.ask(first, script(100, "INCR n"), 60_000);
-    cluster.machines.get_mut(&first).unwrap().long_jobs.swap(0, 1);
+    assert_eq!(cluster.machines[&first].long_jobs.len(), 1, "a group has one job at a time");
     end_jobs(&mut cluster);
     assert_eq!([earlier, later].map(|token| replies(cluster.answer(first, token).unwrap())), [":1", ":2"]);
     assert_eq!(cluster.redis(first, "GET n"), "$1 2");

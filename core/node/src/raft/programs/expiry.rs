@@ -61,10 +61,6 @@ impl Group {
     /// Proposes the next deletions, if a check is due. After a rejected proposal, the next tick tries again.
     pub(super) fn clean_up(&mut self, context: &EngineContext<'_>, clock_ms: u64) -> Result<(), Fatal> {
         self.show_records(context)?;
-        // A renewal that has waited for a long program precedes the expiry of its key.
-        if self.leases.renews_deadlines() {
-            self.record_clock(context)?;
-        }
         let group_id = self.id();
         let (cleanup, applied) = (&mut self.programs.cleanup, self.raft.applied_index());
         if group_id == GroupId::META

@@ -4,6 +4,8 @@
 //! Guarantee G-PROGRAM holds because the leader proposes no change of keys until the job has ended, and drops the result
 //! if its term ends first. Entries that change no key continue, among them the renewals of leases.
 
+use std::sync::Arc;
+
 use redis::Context;
 use storage::ReadRows;
 
@@ -32,11 +34,11 @@ const BASE_WORK_US: u64 = 1_000_000;
 #[derive(Debug)]
 pub(super) struct LongProgram {
     started: StartedProgram,
-    /// Number of the program among this node's programs of the group, in all terms.
-    number: u64,
+    /// The job begins its work only while this exists.
+    _wanted: Arc<()>,
     /// The term and the revision in which the program runs.
     basis: (u64, u64),
-    run: Option<ProgramRun>,
+    run: Option<Box<ProgramRun>>,
 }
 
 impl LongProgram {
@@ -51,9 +53,15 @@ impl Programs {
         self.long.is_some()
     }
 
-    pub(in crate::raft) fn on_job_done(&mut self, number: u64, run: ProgramRun) {
-        if let Some(long) = self.long.as_mut().filter(|long| long.number == number) {
-            long.run = Some(run);
+    /// Lets the renewals of deadlines that have waited for a job precede all that could find their keys due.
+    pub(in crate::raft) fn await_renewals(&mut self) {
+        self.awaits_renewals = true;
+    }
+
+    pub(in crate::raft) fn on_job_done(&mut self, run: Option<Box<ProgramRun>>) {
+        (self.has_job, self.awaits_job) = (false, false);
+        if let Some(long) = &mut self.long {
+            long.run = run;
         } else {
             types::mark!("long_program_dropped");
         }
@@ -69,7 +77,7 @@ impl Group {
 }
 
 impl RaftGroups {
-    /// Starts the job of the program whose trial has just ended.
+    /// Starts the job of the program whose trial has just ended, or queues it behind an abandoned job.
     pub(super) fn start_long_program(
         &mut self,
         context: &mut EngineContext<'_>,
@@ -77,26 +85,36 @@ impl RaftGroups {
         shard: ShardContext,
         started: StartedProgram,
     ) -> Result<(), Fatal> {
+        if group.programs.has_job {
+            group.programs.queue.push_front(started.id);
+            group.programs.awaits_job = true;
+            return Ok(());
+        }
         let Some(basis) = group.basis(context)? else {
             self.retry(context, started.id);
             return Ok(());
         };
-        let (number, cpu_ms) = (group.programs.counts.programs, context.config.limits.script_cpu_ms);
+        let (wanted, cpu_ms) = (Arc::new(()), context.config.limits.script_cpu_ms);
+        let token = Arc::downgrade(&wanted);
+        group.programs.has_job = true;
         group.programs.counts.long_programs += 1;
         group.programs.long =
-            Some(Box::new(LongProgram { started: started.clone(), number, basis, run: None }));
+            Some(Box::new(LongProgram { started: started.clone(), _wanted: wanted, basis, run: None }));
         let (fork, mut pending) =
             (context.store.fork(group.id()), std::mem::take(&mut group.programs.pending));
         let (leases, time) = (group.leases.all_remaining_ms(context.now.mono_ms), self.time.clone());
         let (scripts, cluster_version) = (context.config.scripts.clone(), context.cluster_version);
         let limits = limits_of(context, BASE_WORK_US + WORK_US_PER_CPU_MS * cpu_ms);
         let work = Box::new(move || {
+            if token.upgrade().is_none() {
+                return Ok(JobResult::Program(None));
+            }
             let (rows, lease_left_ms) = (pending.over(fork.store()), |lease| leases.get(&lease).copied());
             let context =
                 Context { limits, time: time.as_deref(), ..shard.with(&rows, started.id, &lease_left_ms) };
             let mut engine = scripts.as_ref().map(|factory| factory.create(cpu_ms));
             let run = run_counted(started.program(), context, engine.as_mut(), cluster_version)?;
-            Ok(JobResult::Program(number, Box::new(run)))
+            Ok(JobResult::Program(Some(Box::new(run))))
         });
         let job = LongJob { kind: LongJobKind::Program, group: group.id(), work };
         context.effects.push(Effect::Output(Output::LongJob(job)));
@@ -117,6 +135,7 @@ impl RaftGroups {
             return Ok(());
         };
         group.programs.resumes_ms = context.now.mono_ms + context.config.timing.tick_ms;
+        group.programs.await_renewals();
         let LongProgram { started, basis, run, .. } = *long;
         let Some(run) = run.filter(|_| !is_late) else { return Ok(()) };
         let present = group.basis(context)?;
@@ -127,7 +146,7 @@ impl RaftGroups {
         }
         types::mark!("long_program_ended");
         let mut batch = Batch::default();
-        if let Err(problem) = self.add_run(context, group, &started, run, &mut batch)? {
+        if let Err(problem) = self.add_run(context, group, &started, *run, &mut batch)? {
             self.refuse(context, started.id, problem);
         }
         self.propose_batch(context, group, batch);

@@ -61,6 +61,12 @@ pub(crate) struct Programs {
     /// Index of the last entry that was too large for the pending rows. Work at the log's end waits until it is applied.
     large_index: u64,
     long: Option<Box<LongProgram>>,
+    /// Whether a program's job has not reported yet, even one of an earlier term. A group has one job at a time.
+    has_job: bool,
+    /// Whether the first program of the queue waits for that report.
+    awaits_job: bool,
+    /// See [`Programs::await_renewals`].
+    awaits_renewals: bool,
     /// Time before which no program starts, so that the writes which waited for a long program come first.
     resumes_ms: u64,
     transient: TransientKeys,
@@ -86,7 +92,7 @@ impl Programs {
     /// Forgets the state of a leadership that has ended. Returns its requests, none of which has had an effect.
     pub(super) fn take_unstarted(&mut self) -> impl Iterator<Item = u64> + use<> {
         let ended = std::mem::take(self);
-        self.counts = ended.counts;
+        (self.counts, self.has_job) = (ended.counts, ended.has_job);
         types::planted!(
             self.earlier_pending = ended.has_run.then_some(ended.pending).or(ended.earlier_pending)
         );
@@ -189,7 +195,12 @@ impl RaftGroups {
             return Ok(());
         }
         group.programs.pending.release(group.raft.applied_index());
-        if !group.raft.is_transferring() && !group.programs.holds_writes() {
+        if group.leases.renews_deadlines() {
+            group.record_clock(context)?;
+        }
+        group.programs.awaits_renewals &= group.leases.renews_deadlines();
+        if !group.raft.is_transferring() && !group.programs.holds_writes() && !group.programs.awaits_renewals
+        {
             group.clean_up(context, clock_ms)?;
             self.run_programs(context, group, clock_ms, postponed_ms)?;
         }

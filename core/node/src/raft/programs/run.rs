@@ -90,6 +90,7 @@ impl RaftGroups {
         mut postponed_ms: Option<u64>,
     ) -> Result<(), Fatal> {
         if group.programs.queue.is_empty()
+            || group.programs.awaits_job
             || context.now.mono_ms < group.programs.resumes_ms
             || !group.reach_log_end(context)?
         {
