@@ -57,6 +57,7 @@ fn run(shard: &mut Pending, commands: Vec<Vec<Bytes>>) {
         clock_ms: index,
         seed: index,
         pages_all: true,
+        has_quota: false,
         lease_left_ms: &|_| None,
         limits: ProgramLimits::with_work_us(250_000),
         time: None,

@@ -85,6 +85,8 @@ pub struct Context<'a> {
     pub seed: u64,
     /// Whether the contract has `collections = paged`.
     pub pages_all: bool,
+    /// Whether the contract has a quota.
+    pub has_quota: bool,
     /// The remaining time of a lease. It is called only if a command's result depends on it.
     pub lease_left_ms: &'a dyn Fn(LeaseId) -> Option<u64>,
     /// The limits of this run.

@@ -56,10 +56,11 @@ impl Edits {
 }
 
 impl View<'_> {
-    /// Whether collections get journals with their pages.
+    /// Whether collections get journals with their pages. Pages count more than a whole value, so under a quota the
+    /// conversion could make even a removal fail.
     pub(super) fn has_journals(&mut self) -> Result<bool, Failure> {
-        let Context { rows, group, pages_all, .. } = self.shard()?;
-        Ok(!pages_all && self.stored(totals(rows, group))?.shown.is_some())
+        let Context { rows, group, pages_all, has_quota, .. } = self.shard()?;
+        Ok(!pages_all && !has_quota && self.stored(totals(rows, group))?.shown.is_some())
     }
 
     /// Begins the journal of a new collection. Its length counts only stored bytes.

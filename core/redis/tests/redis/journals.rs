@@ -208,3 +208,19 @@ fn the_bytes_of_a_head_give_no_access_to_its_journal() {
     shard.send("rename h copy");
     assert_eq!(shard.query(&past), before);
 }
+
+#[test]
+fn an_upgrade_adds_no_bytes_under_a_quota() {
+    let [mut earlier_release, mut upgraded] = [Shard::new(), Shard::new()].map(|mut shard| {
+        shard.has_quota = true;
+        fill(&mut shard, 100);
+        shard
+    });
+    upgraded.show_records();
+    let changes = format!("zrem z {}; zpopmin z; zincrby z 1 {}; copy z other", member(5), member(6));
+    for program in [transaction(&changes), script(&changes)] {
+        let run =
+            |shard: &mut Shard| (shard.replies(&program), shard.read(|it| it.rows.state(it.group).bytes));
+        assert_eq!(run(&mut upgraded), run(&mut earlier_release));
+    }
+}

@@ -92,6 +92,7 @@ pub struct Shard {
     pub wall_ms: u64,
     pub clock_ms: u64,
     pub pages_all: bool,
+    pub has_quota: bool,
     /// The changes of the last program.
     pub changes: Vec<Change>,
     /// The size of the last entry.
@@ -109,6 +110,7 @@ impl Shard {
             wall_ms: 1_000_000,
             clock_ms: 0,
             pages_all: false,
+            has_quota: false,
             changes,
             entry_bytes: 0,
         }
@@ -116,7 +118,7 @@ impl Shard {
 
     /// Calls a function with the current state. Each lease has 700 ms left.
     pub fn read<T>(&mut self, read: impl FnOnce(Context<'_>) -> T) -> T {
-        let Shard { shards, wall_ms, clock_ms, pages_all, .. } = *self;
+        let Shard { shards, wall_ms, clock_ms, pages_all, has_quota, .. } = *self;
         let store = EmptyStore(Ok(()));
         let (rows, lease_left_ms) = (&self.rows.over(&store), &|_| Some(700));
         read(Context {
@@ -128,6 +130,7 @@ impl Shard {
             clock_ms,
             seed: 7,
             pages_all,
+            has_quota,
             lease_left_ms,
             limits: self.limits,
             time: None,

@@ -40,6 +40,7 @@ pub(super) struct ShardContext {
     wall_ms: u64,
     clock_ms: u64,
     pages_all: bool,
+    has_quota: bool,
 }
 
 impl ShardContext {
@@ -52,6 +53,7 @@ impl ShardContext {
             wall_ms: now.wall_ms,
             clock_ms,
             pages_all: keyspace.is_some_and(|keyspace| keyspace.contract.collections == Collections::Paged),
+            has_quota: keyspace.is_some_and(|keyspace| keyspace.contract.quota_bytes.is_some()),
         }
     }
 
@@ -62,7 +64,7 @@ impl ShardContext {
         id: u64,
         lease_left_ms: &'a dyn Fn(LeaseId) -> Option<u64>,
     ) -> Context<'a> {
-        let ShardContext { group, shard, shards, wall_ms, clock_ms, pages_all } = self;
+        let ShardContext { group, shard, shards, wall_ms, clock_ms, pages_all, has_quota } = self;
         // The odd factor spreads consecutive numbers over all bits.
         let seed = (wall_ms << 20 ^ id).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
         let limits = ProgramLimits::with_work_us(READ_US_MAX);
@@ -75,6 +77,7 @@ impl ShardContext {
             clock_ms,
             seed,
             pages_all,
+            has_quota,
             lease_left_ms,
             limits,
             time: None,
