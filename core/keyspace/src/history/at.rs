@@ -8,6 +8,7 @@ use types::{GroupId, rows::RaftRow};
 use super::{corrupt, floor, split_version_key, version_key, versions_from};
 use crate::{
     command::{KeyRange, Query, QueryAnswer},
+    program::Journal,
     query::{Counter, Page, answer, visible_end},
     shown::{self, ShownRows},
 };
@@ -198,22 +199,33 @@ pub(crate) struct FoundRow {
     pub written: u64,
 }
 
-/// Whether two versions have the same whole value, or are both missing.
+/// Whether two versions have the same whole value, or are both missing. Adds the length of each journal that it
+/// reads to `assembled_bytes`.
 pub(crate) fn have_same_value(
     rows: &dyn ReadRows,
     group: GroupId,
     versions: [Option<&FoundRow>; 2],
+    assembled_bytes: &mut u64,
 ) -> Result<bool, StoreError> {
     let [Some(one), Some(other)] = versions else { return Ok(versions.iter().all(Option::is_none)) };
     let length =
         |found: &FoundRow| shown::with_length(rows, group, found.meta, (&found.record, found.written));
-    let hash = |found: &FoundRow| match shown::journal(rows, group, (&found.record, found.written))? {
+    if length(one)?.value_bytes != length(other)?.value_bytes {
+        return Ok(false);
+    }
+    let journal = |found: &FoundRow| shown::journal(rows, group, (&found.record, found.written));
+    let journals = [journal(one)?, journal(other)?];
+    if journals[0].is_some() && journals[0] == journals[1] {
+        return Ok(true);
+    }
+    *assembled_bytes += journals.iter().flatten().map(|journal| journal.length).sum::<u64>();
+    let hash = |found: &FoundRow, journal: Option<Journal>| match journal {
         Some(journal) => {
             journal.value(rows, group).map(|value| RowMeta::of(&found.meta.with_value(value)).value_hash)
         }
         None => Ok(found.meta.value_hash),
     };
-    Ok(length(one)?.value_bytes == length(other)?.value_bytes && hash(one)? == hash(other)?)
+    Ok(hash(one, journals[0])? == hash(other, journals[1])?)
 }
 
 /// Finds a key at a readable revision. Its metadata has the length of the whole value.

@@ -17,6 +17,8 @@ use crate::history::{self, FoundRow};
 
 /// Most bytes of a difference besides its key.
 const ITEM_BYTES_MAX: usize = 2 * SUMMARY_VALUE_BYTES_MAX as usize + 32;
+/// Bytes of compared journals after which a page takes no further key.
+const ASSEMBLED_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// Answers a query, or says which of its revisions cannot be read. `now_ms` is the shard's clock.
 ///
@@ -79,14 +81,18 @@ fn page(
         let row = is_short.then(|| history::load(rows, group, meta, (&record, written))).transpose()?;
         Ok(Some(ValueSummary { value_bytes: meta.value_bytes, value: row.map(|row| row.value) }))
     };
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let (mut items, mut bytes, mut assembled_bytes) = (Vec::new(), 0, 0);
     for (key, versions) in keys {
         if next.as_ref().is_some_and(|next| key >= *next) {
             break;
         }
+        if assembled_bytes >= ASSEMBLED_BYTES_MAX {
+            next = Some(key);
+            break;
+        }
         let found = versions.each_ref().map(Option::as_ref);
         let Some(Reversal { is_lease_ended, is_reserved, is_paged, is_expiry_lost, .. }) =
-            Reversal::between(rows, group, &key, found, rule)?
+            Reversal::between(rows, group, &key, found, rule, &mut assembled_bytes)?
         else {
             continue;
         };

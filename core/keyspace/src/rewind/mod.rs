@@ -231,13 +231,14 @@ struct Reversal {
 
 impl Reversal {
     /// Compares two versions of a key. `None` if they have the same value, and the same lease unless the earlier lease
-    /// has ended.
+    /// has ended. Adds the length of each journal that it reads to `assembled_bytes`.
     fn between(
         rows: &dyn ReadRows,
         group: GroupId,
         key: &[u8],
         versions: [Option<&FoundRow>; 2],
         rule: DeadlineRule,
+        assembled_bytes: &mut u64,
     ) -> Result<Option<Reversal>, StoreError> {
         let [earlier, later] = versions.map(|found| found.map(|found| found.meta));
         if earlier == later {
@@ -249,7 +250,8 @@ impl Reversal {
         let (earlier_trace, later_trace) = (trace(versions[0])?, trace(versions[1])?);
         let is_paged = earlier_trace.has_pages() || later_trace.has_pages();
         // Equal heads do not mean equal members.
-        let is_same_value = !is_paged && crate::history::have_same_value(rows, group, versions)?;
+        let is_same_value =
+            !is_paged && crate::history::have_same_value(rows, group, versions, assembled_bytes)?;
         let bound = earlier.and_then(|meta| meta.lease);
         let is_same_expiry = bound == later.and_then(|meta| meta.lease) && earlier_trace == later_trace;
         if is_same_value && is_same_expiry {

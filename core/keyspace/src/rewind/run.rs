@@ -10,7 +10,8 @@ use crate::history::{self, FoundRow};
 use crate::program::{self, Deadline};
 use crate::txn::{self, Keys, PutValue, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult};
 
-/// Bytes of written and replaced values after which an entry takes no further key. It is part of the entry's effect.
+/// Bytes of written and replaced values, and of compared journals, after which an entry takes no further key. It is
+/// part of the entry's effect.
 const VALUE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// Applies a rewind. `state` gets a new revision if any key changed.
@@ -65,26 +66,27 @@ fn plan<'a>(
         let (earlier, current) = (history::find(rows, group, rewind.to, key)?, rows.meta(group, key)?);
         let versions = [earlier.as_ref().map(|found| found.meta), current];
         let newest = current.map(|meta| FoundRow { meta, record: key.clone(), written: meta.mod_revision });
-        let succeeded = match Reversal::between(rows, group, key, [earlier.as_ref(), newest.as_ref()], rule)?
-        {
-            None => true,
-            Some(Reversal { is_reserved: true, .. } | Reversal { is_paged: true, .. }) => false,
-            Some(Reversal { is_lease_ended: true, .. }) if !rewind.drops_leases => false,
-            Some(_) if has_changed(rows, group, key, current, rewind.from)? => false,
-            Some(Reversal { lease, deadline_ms, .. }) => {
-                deadlines.extend(deadline_ms.map(|clock_ms| (key.as_slice(), clock_ms)));
-                bytes += versions.iter().flatten().map(|meta| meta.value_bytes).sum::<u64>();
-                writes.push(match earlier {
-                    Some(FoundRow { meta, record, written }) => {
-                        let value =
-                            PutValue::Given(history::load(rows, group, meta, (&record, written))?.value);
-                        TxnOp::Put { key: key.clone(), value, lease, prev: false }
-                    }
-                    None => TxnOp::delete(Keys::One(key.clone())),
-                });
-                true
-            }
-        };
+        let succeeded =
+            match Reversal::between(rows, group, key, [earlier.as_ref(), newest.as_ref()], rule, &mut bytes)?
+            {
+                None => true,
+                Some(Reversal { is_reserved: true, .. } | Reversal { is_paged: true, .. }) => false,
+                Some(Reversal { is_lease_ended: true, .. }) if !rewind.drops_leases => false,
+                Some(_) if has_changed(rows, group, key, current, rewind.from)? => false,
+                Some(Reversal { lease, deadline_ms, .. }) => {
+                    deadlines.extend(deadline_ms.map(|clock_ms| (key.as_slice(), clock_ms)));
+                    bytes += versions.iter().flatten().map(|meta| meta.value_bytes).sum::<u64>();
+                    writes.push(match earlier {
+                        Some(FoundRow { meta, record, written }) => {
+                            let value =
+                                PutValue::Given(history::load(rows, group, meta, (&record, written))?.value);
+                            TxnOp::Put { key: key.clone(), value, lease, prev: false }
+                        }
+                        None => TxnOp::delete(Keys::One(key.clone())),
+                    });
+                    true
+                }
+            };
         results.push(TxnResult::Txn { succeeded, results: Vec::new() });
     }
     Ok(Plan { writes, deadlines, results })

@@ -1,10 +1,10 @@
 //! Collections with pages and a journal. For the other APIs, they equal the collections of a shard without journals.
 
 use keyspace::{
-    Command, Compare, Expect, KeyRange, Keys, Outcome, PutLease, PutValue, Query, Relation, Target, Txn,
-    TxnOp,
+    Command, Compare, Expect, KeyRange, Keys, Outcome, PutLease, PutValue, Query, QueryAnswer, Relation,
+    Target, Txn, TxnOp, TxnOutcome,
     history::{self, PageRequest},
-    rewind::Rewind,
+    rewind::{Rewind, RewindAnswer, RewindQuery},
 };
 use proptest::prelude::*;
 use redis::is_head;
@@ -222,5 +222,28 @@ fn an_upgrade_adds_no_bytes_under_a_quota() {
         let run =
             |shard: &mut Shard| (shard.replies(&program), shard.read(|it| it.rows.state(it.group).bytes));
         assert_eq!(run(&mut upgraded), run(&mut earlier_release));
+    }
+}
+
+#[test]
+fn a_rewind_compares_few_journals_at_once() {
+    // The first change leaves the journal as it is. The second change makes another journal for the same value.
+    for (change, taken) in [(["expire K 9", "persist K"], 3), (["hset K n 2", "hset K n 1"], 2)] {
+        let (mut shard, keys) = (Shard::showing_records(), ["a", "b", "c"]);
+        for key in keys {
+            shard.send(format!("hset {key} n 1 long {}", "x".repeat(600_000)));
+        }
+        let to = shard.revision();
+        for command in keys.iter().flat_map(|key| change.map(|command| command.replace('K', key))) {
+            shard.send(command);
+        }
+        let (from, keys, range) = (shard.revision(), keys.map(Vec::<u8>::from).to_vec(), KeyRange::default());
+        let query = RewindQuery::Differences { shard: 0, to, from: None, range, restores_deadlines: true };
+        let answer = shard.query(&Query::Rewind(query));
+        let QueryAnswer::Rewind(RewindAnswer::Differences(page)) = answer else { panic!("{answer:?}") };
+        assert_eq!((page.items.len(), page.next.as_ref()), (0, keys.get(taken)));
+        let outcome = shard.apply(&Command::Rewind(Rewind { to, from, keys, ..Rewind::default() }));
+        let Outcome::Txn(TxnOutcome::Done { results, .. }) = outcome else { panic!("{outcome:?}") };
+        assert_eq!((results.len(), shard.revision()), (taken, from));
     }
 }
