@@ -140,6 +140,8 @@ pub mod kind {
     pub const OUTCOME_FENCED: u8 = 160;
     /// [`crate::LeaseOutcome::Forbidden`].
     pub const OUTCOME_LEASE_FORBIDDEN: u8 = 161;
+    /// [`crate::LeaseOutcome::Ambiguous`].
+    pub const OUTCOME_LEASE_AMBIGUOUS: u8 = 162;
     /// [`crate::Outcome::Operated`].
     pub const OUTCOME_OPERATED: u8 = 164;
     /// [`crate::Outcome::OperateRefused`].

@@ -69,6 +69,13 @@ pub fn of_lease(outcome: &LeaseOutcome) -> Option<Refused> {
         LeaseOutcome::NotFound { .. } => Some(LEASE_NOT_FOUND),
         LeaseOutcome::Exists { .. } => Some(LEASE_EXISTS),
         LeaseOutcome::Forbidden { .. } => Some(PERMISSION_DENIED),
+        LeaseOutcome::Ambiguous { id, .. } => Some(Refused::new(
+            Code::InvalidArgument,
+            format!(
+                "quorate: lease {} of a Redis expiry may stand for unrelated keys; delete the key itself, or give it a granted lease",
+                id.0
+            ),
+        )),
         LeaseOutcome::Full { id: Some(id), .. } => Some(Refused::new(
             Code::ResourceExhausted,
             format!(

@@ -141,6 +141,9 @@ pub(crate) fn encode_outcome(outcome: &LeaseOutcome) -> Vec<u8> {
         LeaseOutcome::Forbidden { id, .. } => {
             encode(kind::OUTCOME_LEASE_FORBIDDEN, &OutcomeBody { id: id.0, ..body })
         }
+        LeaseOutcome::Ambiguous { id, .. } => {
+            encode(kind::OUTCOME_LEASE_AMBIGUOUS, &OutcomeBody { id: id.0, ..body })
+        }
         LeaseOutcome::Full { id, .. } => {
             encode(kind::OUTCOME_LEASE_FULL, &OutcomeBody { id: id.map_or(0, |id| id.0), ..body })
         }
@@ -150,7 +153,10 @@ pub(crate) fn encode_outcome(outcome: &LeaseOutcome) -> Vec<u8> {
 /// The outcome of this kind; `None` if the kind belongs to another module.
 pub(crate) fn decode_outcome(kind: u8, body: &[u8]) -> Option<Result<LeaseOutcome, DecodeError>> {
     const KINDS: std::ops::RangeInclusive<u8> = kind::OUTCOME_LEASE_GRANTED..=kind::OUTCOME_LEASE_FULL;
-    if !KINDS.contains(&kind) && kind != kind::OUTCOME_LEASE_FORBIDDEN {
+    if !KINDS.contains(&kind)
+        && kind != kind::OUTCOME_LEASE_FORBIDDEN
+        && kind != kind::OUTCOME_LEASE_AMBIGUOUS
+    {
         return None;
     }
     Some(lenient(OUTCOME, body).map(|body: OutcomeBody| {
@@ -164,6 +170,7 @@ pub(crate) fn decode_outcome(kind: u8, body: &[u8]) -> Option<Result<LeaseOutcom
             kind::OUTCOME_LEASE_NOT_FOUND => LeaseOutcome::NotFound { revision, id },
             kind::OUTCOME_LEASE_EXISTS => LeaseOutcome::Exists { revision, id },
             kind::OUTCOME_LEASE_FORBIDDEN => LeaseOutcome::Forbidden { revision, id },
+            kind::OUTCOME_LEASE_AMBIGUOUS => LeaseOutcome::Ambiguous { revision, id },
             _ => LeaseOutcome::Full { revision, id: given },
         }
     }))

@@ -170,6 +170,13 @@ pub enum LeaseOutcome {
         /// The lease.
         id: LeaseId,
     },
+    /// The ID of a deadline may stand for unrelated keys; nothing changed.
+    Ambiguous {
+        /// The keyspace's revision.
+        revision: u64,
+        /// The lease.
+        id: LeaseId,
+    },
     /// A limit is reached; nothing changed.
     Full {
         /// The keyspace's revision.
@@ -189,6 +196,7 @@ impl LeaseOutcome {
             | LeaseOutcome::NotFound { revision, .. }
             | LeaseOutcome::Exists { revision, .. }
             | LeaseOutcome::Forbidden { revision, .. }
+            | LeaseOutcome::Ambiguous { revision, .. }
             | LeaseOutcome::Full { revision, .. } => *revision,
         }
     }

@@ -1,7 +1,8 @@
 //! Errors of leases and locks, and of requests beyond their limits.
 
+use storage::{ReadRows, StoreError};
 use types::{
-    ErrorCode, LeaseId, Problem, has_tag,
+    ErrorCode, GroupId, LeaseId, Problem, has_tag,
     lease::LEASE_ID_MAX,
     limits::{
         KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, LEASES_MAX,
@@ -13,6 +14,7 @@ use types::{
 use super::{Fence, LeaseCommand, LeaseOutcome, LeaseQuery};
 use crate::command::Outcome;
 use crate::placement::Placement;
+use crate::program::{DeadlineLease, LeaseSearch, SEARCH_ROWS_MAX};
 use crate::validate::invalid;
 
 /// Longest time to live of a lease that exists for its keys, in milliseconds: the maximum in Redis.
@@ -32,6 +34,7 @@ pub fn refusal(outcome: &Outcome) -> Option<Problem> {
         Outcome::Lease(LeaseOutcome::NotFound { id, .. }) => {
             return Some(lease_not_found(*id));
         }
+        Outcome::Lease(LeaseOutcome::Ambiguous { id, .. }) => return Some(ambiguous(*id)),
         Outcome::Lease(LeaseOutcome::Exists { id, .. }) => (
             ErrorCode::Conflict,
             format!("lease {id} already exists"),
@@ -62,6 +65,14 @@ pub fn lease_not_found(id: LeaseId) -> Problem {
         format!("lease {id} does not exist: it has ended, or was never granted"),
         "grant a new lease; keys that were bound to the old one are deleted",
     )
+}
+
+fn ambiguous(id: LeaseId) -> Problem {
+    let message = format!(
+        "lease {id} of a Redis expiry is ambiguous: unrelated keys have this ID, or more than {SEARCH_ROWS_MAX} keys \
+         expire in its millisecond"
+    );
+    invalid(message, "delete the key itself, or give it another expiry or a granted lease")
 }
 
 impl LeaseCommand {
@@ -142,6 +153,19 @@ impl LeaseCommand {
 }
 
 impl LeaseQuery {
+    /// The refusal of a query for the lease of a deadline, if its ID may stand for unrelated keys.
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub fn refuse_ambiguous(
+        &self,
+        rows: &dyn ReadRows,
+        group: GroupId,
+    ) -> Result<Option<Problem>, StoreError> {
+        let (LeaseQuery::KeepAlive { id } | LeaseQuery::Show { id }) = *self else { return Ok(None) };
+        Ok(matches!(DeadlineLease::find(rows, group, id)?, LeaseSearch::Ambiguous).then(|| ambiguous(id)))
+    }
+
     pub(crate) fn validate(&self) -> Result<(), Problem> {
         match self {
             LeaseQuery::KeepAlive { .. } | LeaseQuery::Show { .. } => Ok(()),

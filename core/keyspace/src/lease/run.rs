@@ -7,7 +7,7 @@ use super::records::{Records, changed, keys, leases, record, refuse};
 use super::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockWait, lock_key, queue};
 use crate::apply::{Bounds, add, subtract};
 use crate::command::{KeyRange, Outcome};
-use crate::program::DeadlineLease;
+use crate::program::{DeadlineLease, LeaseSearch};
 
 /// Applies a command of the log.
 pub(crate) fn run(
@@ -39,8 +39,9 @@ pub(crate) fn run(
         }
         LeaseCommand::Revoke { id } | LeaseCommand::RevokeWithin { id, .. } => {
             match DeadlineLease::find(rows, group, id)? {
-                Some(lease) => end_deadline(rows, group, state, id, &lease.keys)?,
-                None => end(rows, group, state, id, |_| true)?,
+                LeaseSearch::Found(lease) => end_deadline(rows, group, state, id, &lease.keys)?,
+                LeaseSearch::Missing => end(rows, group, state, id, |_| true)?,
+                LeaseSearch::Ambiguous => LeaseOutcome::Ambiguous { revision: state.revision, id },
             }
         }
         LeaseCommand::Expire { id, granted, term } => {
@@ -78,7 +79,9 @@ pub(crate) fn next_revision(
 
 /// The keys of a granted lease, or of the lease of a deadline.
 fn bound_keys(rows: &dyn ReadRows, group: GroupId, id: LeaseId) -> Result<Vec<Vec<u8>>, StoreError> {
-    DeadlineLease::find(rows, group, id)?.map_or_else(|| keys(rows, group, id), |lease| Ok(lease.keys))
+    DeadlineLease::find(rows, group, id)?
+        .found()
+        .map_or_else(|| keys(rows, group, id), |lease| Ok(lease.keys))
 }
 
 /// Deletes the keys of the lease of a deadline. Their records go with them.
@@ -116,7 +119,9 @@ fn grant(
     begun: LeaseRecord,
 ) -> Result<LeaseOutcome, StoreError> {
     let revision = state.revision;
-    if record(rows, group, id)?.is_some() || DeadlineLease::find(rows, group, id)?.is_some() {
+    if record(rows, group, id)?.is_some()
+        || !matches!(DeadlineLease::find(rows, group, id)?, LeaseSearch::Missing)
+    {
         return Ok(LeaseOutcome::Exists { revision, id });
     }
     let LeaseRecord { ttl_ms, granted, .. } = begun;
@@ -233,7 +238,7 @@ pub(crate) fn answer(
     let revision = rows.state(group).revision;
     match query {
         LeaseQuery::KeepAlive { id } | LeaseQuery::Show { id } => {
-            let of_deadline = DeadlineLease::find(rows, group, *id)?.map(|lease| lease.record());
+            let of_deadline = DeadlineLease::find(rows, group, *id)?.found().map(|lease| lease.record());
             let lease = record(rows, group, *id)?.or(of_deadline);
             let show = matches!(query, LeaseQuery::Show { .. });
             let keys = if show { bound_keys(rows, group, *id)? } else { Vec::new() };

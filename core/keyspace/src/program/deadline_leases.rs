@@ -3,6 +3,8 @@
 //! Such a lease has no record. Its ID is derived from the key and the deadline, and contains the deadline's low bits,
 //! so the expiry index leads back to the key. The ID is stored only once a keep-alive has moved the deadline, or for a
 //! further key of the lease. A granted lease with the same ID takes precedence.
+//!
+//! Hashes can collide. An ID is *ambiguous* if unrelated keys have it, or if the search for such keys reaches its limit.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +26,9 @@ const IDS_FROM: u64 = 7 << (TIME_BITS + HASH_BITS);
 const TIME_BITS: u32 = 32;
 const HASH_BITS: u32 = 28;
 const PERIOD_MS: u64 = 1 << TIME_BITS;
+/// Most rows of the expiry index that the search for an ID examines. It exceeds the keys of a full lease, and is part
+/// of an entry's effect.
+pub(crate) const SEARCH_ROWS_MAX: usize = 20_000;
 
 /// Whether an ID is in the range of the leases of deadlines.
 pub fn may_be_deadline(id: LeaseId) -> bool {
@@ -101,31 +106,53 @@ pub(crate) struct DeadlineLease {
     ttl_ms: u64,
 }
 
+/// The result of the search for an ID.
+pub(crate) enum LeaseSearch {
+    Found(DeadlineLease),
+    /// The lease has ended, or is a granted lease.
+    Missing,
+    Ambiguous,
+}
+
+impl LeaseSearch {
+    pub fn found(self) -> Option<DeadlineLease> {
+        if let LeaseSearch::Found(lease) = self { Some(lease) } else { None }
+    }
+}
+
 impl DeadlineLease {
-    /// The lease with an ID, unless it has ended or is a granted lease.
-    pub fn find(
-        rows: &dyn ReadRows,
-        group: GroupId,
-        id: LeaseId,
-    ) -> Result<Option<DeadlineLease>, StoreError> {
+    /// Searches for the lease with an ID.
+    pub fn find(rows: &dyn ReadRows, group: GroupId, id: LeaseId) -> Result<LeaseSearch, StoreError> {
         if !may_be_deadline(id) || lease::record(rows, group, id)?.is_some() {
-            return Ok(None);
+            return Ok(LeaseSearch::Missing);
         }
-        let Some(shard) = totals(rows, group)?.shown else { return Ok(None) };
-        let (mut keys, start) = (derived_keys(rows, group, shard, id)?, bound_key(id, &[]));
+        let Some(shard) = totals(rows, group)?.shown else { return Ok(LeaseSearch::Missing) };
+        let Some(mut keys) = derived_keys(rows, group, shard, id)?.filter(|keys| keys.len() <= 1) else {
+            return Ok(LeaseSearch::Ambiguous);
+        };
+        let (is_derived, start) = (!keys.is_empty(), bound_key(id, &[]));
         rows.scan_meta(group, &start, Some(&bound_key(id, &RESERVED_KEY_PREFIX)), &mut |key, _| {
             keys.push(key[start.len()..].to_vec());
             true
         })?;
+        // Keys that joined the first key have its wall-clock time. A keep-alive leaves no key with a derived ID.
+        let wall_ms =
+            |key: &[u8]| record(rows, group, key).map(|record| record.deadline.map(|due| due.wall_ms));
+        if is_derived
+            && let [derived, bound, ..] = keys.as_slice()
+            && wall_ms(derived)? != wall_ms(bound)?
+        {
+            return Ok(LeaseSearch::Ambiguous);
+        }
         keys.sort_unstable();
-        let Some(last) = keys.last() else { return Ok(None) };
+        let Some(last) = keys.last() else { return Ok(LeaseSearch::Missing) };
         let deadline =
             record(rows, group, last)?.deadline.ok_or_else(|| corrupt(group, "the lease of a deadline"))?;
         let ttl_ms = match IndexValue::read(rows, group, last, deadline.clock_ms)?.ttl_ms {
             Some(ttl_ms) => ttl_ms,
             None => ttl_ms(deadline.clock_ms, clock::stamp(rows, group)?.map_or(0, |stamp| stamp.now_ms)),
         };
-        Ok(Some(DeadlineLease { keys, deadline, ttl_ms }))
+        Ok(LeaseSearch::Found(DeadlineLease { keys, deadline, ttl_ms }))
     }
 
     /// The lease's data for a query.
@@ -136,12 +163,14 @@ impl DeadlineLease {
 }
 
 /// The keys from which an ID is derived. The search visits the ID's millisecond in each period that has deadlines.
+/// `None` if it reaches its limit.
 fn derived_keys(
     rows: &dyn ReadRows,
     group: GroupId,
     shard: ShardNumber,
     id: LeaseId,
-) -> Result<Vec<Vec<u8>>, StoreError> {
+) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+    let mut examined = 0;
     let (mut keys, mut next_ms) = (Vec::new(), Some((id.0 >> HASH_BITS) % PERIOD_MS));
     while let Some(clock_ms) = next_ms {
         let (start, end) = (expiry_key(clock_ms, &[]), expiry_key(clock_ms, &RESERVED_KEY_PREFIX));
@@ -150,15 +179,21 @@ fn derived_keys(
             if shard.lease_id(key, clock_ms) == id && IndexValue::decode(&row.value).id.is_none() {
                 keys.push(key.to_vec());
             }
-            true
+            examined += 1;
+            examined <= SEARCH_ROWS_MAX
         })?;
+        if examined > SEARCH_ROWS_MAX {
+            return Ok(None);
+        }
+        // The step to the next period reads a row too.
+        examined += 1;
         let Some(clock_ms) = clock_ms.checked_add(PERIOD_MS) else { break };
         next_ms = first_deadline(rows, group, Some(&DueKey { clock_ms, key: bytes::Bytes::new() }))?
             .and_then(|later_ms| {
                 clock_ms.checked_add((later_ms - clock_ms).checked_next_multiple_of(PERIOD_MS)?)
             });
     }
-    Ok(keys)
+    Ok(Some(keys))
 }
 
 /// Applies a keep-alive that a leader logged at `now_ms`, if its lease is that of a deadline.
@@ -170,7 +205,8 @@ pub(crate) fn renew_deadline(
     now_ms: u64,
 ) -> Result<(), StoreError> {
     let id = LeaseId(end.id);
-    let found = DeadlineLease::find(rows, group, id)?.filter(|lease| lease.deadline.clock_ms < end.ends_ms);
+    let found =
+        DeadlineLease::find(rows, group, id)?.found().filter(|lease| lease.deadline.clock_ms < end.ends_ms);
     let Some(DeadlineLease { keys, deadline: old, .. }) = found else { return Ok(()) };
     let deadline =
         Deadline { clock_ms: end.ends_ms, wall_ms: old.wall_ms.saturating_add(end.ends_ms - old.clock_ms) };
@@ -213,6 +249,8 @@ pub(crate) struct DeadlinePuts {
     leases: BTreeMap<LeaseId, (DeadlineLease, u64)>,
     /// The new deadline for a key and its lease; `None` if the key has that lease already.
     puts: BTreeMap<(Vec<u8>, LeaseId), Option<Binding>>,
+    /// An ambiguous ID that a put names.
+    ambiguous: Option<LeaseId>,
 }
 
 impl DeadlinePuts {
@@ -233,8 +271,16 @@ impl DeadlinePuts {
             self.puts.insert((key.to_vec(), id), None);
             return Ok(true);
         }
+        if self.ambiguous.is_some() {
+            return Ok(true);
+        }
         if !self.leases.contains_key(&id) {
-            self.leases.extend(DeadlineLease::find(rows, group, id)?.map(|lease| (id, (lease, 0))));
+            let search = DeadlineLease::find(rows, group, id)?;
+            if matches!(search, LeaseSearch::Ambiguous) {
+                self.ambiguous = Some(id);
+                return Ok(true);
+            }
+            self.leases.extend(search.found().map(|lease| (id, (lease, 0))));
         }
         let Some((lease, added)) = self.leases.get_mut(&id) else { return Ok(false) };
         // The leader's scan for due keys may be just before the lease's last key, and must not miss the new key.
@@ -246,8 +292,11 @@ impl DeadlinePuts {
         Ok(true)
     }
 
-    /// The refusal of the puts, if a lease would get too many keys.
+    /// The refusal of the puts, if a lease is ambiguous or would get too many keys.
     pub fn refuse(&self, revision: u64) -> Option<LeaseOutcome> {
+        if let Some(id) = self.ambiguous {
+            return Some(LeaseOutcome::Ambiguous { revision, id });
+        }
         let full =
             self.leases.iter().find(|(_, (lease, added))| lease.keys.len() as u64 + added > LEASE_KEYS_MAX);
         full.map(|(id, _)| LeaseOutcome::Full { revision, id: Some(*id) })

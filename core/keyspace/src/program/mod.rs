@@ -15,7 +15,9 @@ mod writer;
 
 pub use codec::{is_program_entry, origin_in};
 pub use deadline_leases::may_be_deadline;
-pub(crate) use deadline_leases::{DeadlineLease, DeadlinePuts, lease_of_deadline, renew_deadline};
+pub(crate) use deadline_leases::{
+    DeadlineLease, DeadlinePuts, LeaseSearch, SEARCH_ROWS_MAX, lease_of_deadline, renew_deadline,
+};
 pub(crate) use journal::reclaim_journals;
 pub use journal::{Journal, JournalAppend, has_journal};
 pub use rows::{

@@ -1,13 +1,17 @@
 //! Deadlines as the leases that the other APIs see.
 
+use std::collections::BTreeMap;
+
 use keyspace::{
     Command, Compare, Expect, KeyRange, Keys, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome,
     PutLease, PutValue, Query, QueryAnswer, Relation, Target, Txn, TxnOp,
+    codec::{decode_outcome, encode_outcome},
     history::{self, Events, PageRequest},
+    program::{Change, ProgramEntry, ShardNumber},
 };
 use types::LeaseId;
 
-use crate::shard::Shard;
+use crate::shard::{Shard, repeated};
 
 fn lease(shard: &mut Shard, key: &str) -> Option<LeaseId> {
     shard.shown(key).unwrap().lease
@@ -115,4 +119,45 @@ fn the_history_has_the_lease() {
     };
     let versions = [&revisions[0].events[0].put, &revisions[1].events[0].prev];
     assert_eq!(versions.map(|version| version.as_ref().unwrap().lease), [id, id]);
+}
+
+/// Checks that the lease of a key serves only to put that key back.
+fn assert_ambiguous(shard: &mut Shard, key: &str) {
+    let (id, revision) = (lease(shard, key).unwrap(), shard.revision());
+    let refused = Outcome::Lease(LeaseOutcome::Ambiguous { revision, id });
+    assert_eq!(decode_outcome(&encode_outcome(&refused)).unwrap(), refused);
+    assert_eq!(shard.apply(&Command::Lease(LeaseCommand::Revoke { id })), refused);
+    assert_eq!(put(shard, "further", Some(id)), refused);
+    for query in [LeaseQuery::KeepAlive { id }, LeaseQuery::Show { id }] {
+        assert!(shard.read(|it| query.refuse_ambiguous(it.rows, it.group)).unwrap().is_some());
+    }
+    assert_eq!(shard.revision(), revision);
+    put(shard, key, Some(id));
+    assert_eq!(shard.send(format!("get {key}; ttl {key}")), "put :9");
+}
+
+#[test]
+fn an_id_of_unrelated_keys_is_refused() {
+    // So many shards leave about 4,096 IDs for each millisecond.
+    let changes = vec![Change::ShowRecords(ShardNumber { shard: 0, shards: 65_535 })];
+    let (mut shard, mut owners) = (Shard::new(), BTreeMap::new());
+    shard.apply(&Command::Program(ProgramEntry { index: 1, changes, origin: None }));
+    let collided = (0..5_000).find_map(|number| {
+        let key = format!("k{number}");
+        shard.send(format!("set {key} 1 ex 9"));
+        owners.insert(lease(&mut shard, &key).unwrap(), key)
+    });
+    assert_ambiguous(&mut shard, &collided.unwrap());
+}
+
+#[test]
+fn the_search_for_a_lease_has_a_limit() {
+    let mut shard = Shard::showing_records();
+    for batch in 0..200 {
+        shard.send(repeated("", 100, |n| format!("set k{batch}-{n} 1 ex 9;")) + "exists last");
+    }
+    let id = lease(&mut shard, "k0-0").unwrap();
+    assert_eq!(keys(&mut shard, id), "k0-0");
+    shard.send("set last 1 ex 9");
+    assert_ambiguous(&mut shard, "k0-0");
 }

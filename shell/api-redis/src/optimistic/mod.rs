@@ -192,7 +192,9 @@ impl RedisApi {
         }
         for (KeyRead { key, .. }, row) in keys.iter().zip(std::mem::take(&mut read.rows)) {
             read.revisions.push((key.clone(), row.as_ref().map_or(0, |row| row.mod_revision)));
-            let left_ms = match row.as_ref().and_then(|row| row.lease).filter(|_| asks_times) {
+            // The lease of a deadline can be ambiguous, and its time is known already.
+            let asks_lease = asks_times && !deadlines.contains_key(key);
+            let left_ms = match row.as_ref().and_then(|row| row.lease).filter(|_| asks_lease) {
                 Some(lease) => match self.time_left(keyspace, key, lease, now_ms, session, deadline).await? {
                     // The key was deleted with its lease, or has another lease now.
                     None => return Ok(None),

@@ -78,6 +78,9 @@ pub fn show_outcome(outcome: &LeaseOutcome) -> String {
             format!("entered revision={revision} token={token} held={held}")
         }
         LeaseOutcome::NotFound { revision, id } => format!("no such lease: revision={revision} lease={id}"),
+        LeaseOutcome::Ambiguous { revision, id } => {
+            format!("lease ambiguous: revision={revision} lease={id}")
+        }
         LeaseOutcome::Exists { revision, id } => format!("lease exists: revision={revision} lease={id}"),
         LeaseOutcome::Forbidden { revision, id } => format!("forbidden: revision={revision} lease={id}"),
         LeaseOutcome::Full { revision, id } => {

@@ -134,13 +134,16 @@ impl Replicas<'_> {
     }
 }
 
-/// The refusal of a query whose sender would misread a key with a deadline or pages.
+/// The refusal of a query whose sender would misread a key with a deadline or pages, or whose lease is ambiguous.
 pub(in crate::raft) fn refuse_records(
     rows: &dyn ReadRows,
     group: GroupId,
     request: &Request,
 ) -> Result<Option<Problem>, StoreError> {
     let is_refused = match &request.op {
+        Op::Query(Query::Lease(query)) if !request.options.refuses_records => {
+            return query.refuse_ambiguous(rows, group);
+        }
         _ if !request.options.refuses_records => false,
         Op::Query(Query::Get { key }) => has_record(rows, group, key)?,
         Op::Query(Query::Txn(txn)) => reads_record(rows, group, &txn.then)?,
