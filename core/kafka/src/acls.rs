@@ -1,6 +1,6 @@
 //! Kafka's ACLs as a view of personal roles. An ACL is a grant on one name or a prefix in the API's keyspace.
 //!
-//! Each operation has its own action. A grant of `manage` appears as one ACL for each of its parts, and is split when
+//! Each operation has its own action. A grant of `manage` appears as one ACL for each of its parts, and ends when
 //! one of these ACLs is deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,21 +68,18 @@ fn has_acl(kind: Kind, action: Action) -> bool {
 }
 
 /// The operations of a pattern's ACLs that a filter's operation selects. Without [`Feature::AclActions`], `ALL` is
-/// stored as `manage` and further actions, so `ALL` selects all ACLs of such a pattern.
+/// stored as broad actions, so `ALL` selects all ACLs of a pattern that has `manage` or lacks `all`.
 fn selected(wanted: i8, kind: Kind, actions: &BTreeSet<Action>) -> BTreeSet<i8> {
-    let selects_all = wanted == ANY || (wanted == ALL && actions.contains(&Action::Manage));
+    let may_be_broad = actions.contains(&Action::Manage) || !actions.contains(&Action::All);
+    let selects_all = wanted == ANY || (wanted == ALL && may_be_broad);
     let all = actions.iter().flat_map(|action| operations(kind, *action));
     all.map(|(operation, _)| operation).filter(|operation| selects_all || *operation == wanted).collect()
 }
 
-/// The broad actions that allow an action, and nothing beyond the wanted actions. The list is empty if none does.
-fn broad_actions(kind: Kind, action: Action, wanted: &BTreeSet<Action>) -> Vec<Action> {
-    let is_wanted = |part| wanted.iter().any(|wanted| wanted.includes(part, kind));
-    let fits = |broad: &Action| {
-        has_acl(kind, *broad)
-            && (action == Action::All || broad.includes(action, kind))
-            && operations(kind, *broad).all(|(_, part)| is_wanted(part))
-    };
+/// The broad actions that store an action. Describing has none, since each of them includes it.
+fn broad_actions(kind: Kind, action: Action) -> Vec<Action> {
+    let fits =
+        |broad: &Action| operations(kind, *broad).any(|(_, part)| [Action::All, part].contains(&action));
     BROAD_ACTIONS.into_iter().filter(fits).collect()
 }
 
@@ -268,9 +265,10 @@ impl<'a> Acls<'a> {
     fn grants(&self, binding: &Binding, action: Action) -> Result<Vec<Change>, Failure> {
         let actions = match self.cluster_version.has(Feature::AclActions) {
             true => vec![action],
-            false => broad_actions(binding.kind, action, &self.actions[binding]),
+            false => broad_actions(binding.kind, action),
         };
-        if actions.is_empty() {
+        let is_storable = |other: &Action| !broad_actions(binding.kind, *other).is_empty();
+        if actions.is_empty() && !self.actions[binding].iter().any(is_storable) {
             return Err(invalid(
                 "this cluster version cannot allow the operation without others; run quorate upgrade finalize",
             ));
@@ -280,8 +278,8 @@ impl<'a> Acls<'a> {
         Ok(actions.into_iter().map(grant).collect())
     }
 
-    /// Removes the ACLs that a filter matches, adds the changes, and returns the removed ACLs. A cluster version that
-    /// cannot store the other parts of `manage` removes them too.
+    /// Removes the ACLs that a filter matches, adds the changes, and returns the removed ACLs. The parts of
+    /// `manage` end together, since one ACL may have granted them all.
     pub fn delete(&mut self, filter: &AclFilter, changes: &mut Vec<Change>) -> Vec<Acl> {
         let mut deleted = Vec::new();
         for (binding, actions) in self.actions.iter_mut().filter(|(binding, _)| binding.matches(filter)) {
@@ -291,13 +289,7 @@ impl<'a> Acls<'a> {
             let revoked: Vec<Action> = actions.extract_if(.., has_ended).collect();
             for action in revoked {
                 changes.push(Change::Revoke { role: binding.role(), grant: grant(action) });
-                for (operation, part) in operations(kind, action) {
-                    if !self.cluster_version.has(Feature::AclActions) {
-                        ended.insert(operation);
-                    } else if !ended.contains(&operation) && actions.insert(part) {
-                        changes.push(Change::Grant { role: binding.role(), grant: grant(part) });
-                    }
-                }
+                ended.extend(operations(kind, action).map(|(operation, _)| operation));
             }
             deleted.extend(ended.into_iter().map(|operation| binding.acl(operation)));
         }
@@ -376,16 +368,22 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_version_never_widens_an_acl_and_its_grants_are_split_later() {
+    fn the_acls_of_an_earlier_version_end_as_they_were_granted() {
         let (mut record, earlier) = (with_ann(), Feature::AclActions.since() - 1);
         assert_eq!(create(&mut record, earlier, &[DESCRIBE]), [false]);
-        assert_eq!(create(&mut record, earlier, &[DESCRIBE, WRITE, CREATE]), [true, true, false]);
-        assert_eq!(shown(&record), [WRITE]);
+        assert_eq!(create(&mut record, earlier, &[DESCRIBE, WRITE, CREATE]), [true; 3]);
+        assert_eq!(shown(&record), [WRITE, CREATE, DELETE, ALTER, ALTER_CONFIGS]);
         assert_eq!(create(&mut record, earlier, &[ALL]), [true]);
         assert_eq!(delete(&mut record.clone(), NEWEST, ALL), shown(&record));
         assert_eq!(delete(&mut record.clone(), earlier, ALTER), [CREATE, DELETE, ALTER, ALTER_CONFIGS]);
-        assert_eq!(delete(&mut record, NEWEST, DELETE), [DELETE]);
-        assert_eq!(shown(&record), [READ, WRITE, CREATE, ALTER, ALTER_CONFIGS]);
+        assert_eq!(delete(&mut record, NEWEST, CREATE), [CREATE, DELETE, ALTER, ALTER_CONFIGS]);
+        assert_eq!(delete(&mut record, NEWEST, ALL), [READ, WRITE]);
+
+        let of_transaction = |operation| Acl { resource_type: 5, ..acl(operation) };
+        let changes = Acls::of(&record, "default", earlier).create(&[of_transaction(ALL)]).remove(0);
+        apply(&mut record, &changes.unwrap());
+        assert_eq!(delete(&mut record, NEWEST, ALL), [WRITE]);
+        assert!(shown(&record).is_empty());
     }
 
     #[test]

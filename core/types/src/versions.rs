@@ -120,7 +120,7 @@ features! {
         else "a rewind skips a key whose expiry has changed, and exits with code 1";
     9 LargePrograms: "Redis API: scripts and transactions that change more than 100,000 keys", else "rejected";
     9 AclActions: "an action for each operation of Kafka's ACLs",
-        else "an ACL is rejected unless `read`, `write` and `manage` express it";
+        else "an ACL is stored as `read`, `write` or `manage`, which may allow more";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

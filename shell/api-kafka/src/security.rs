@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::OnceLock};
 
-use access::{Change, Need, Record};
+use access::{Action, Change, Need, Record};
 use gateway::kafka_users;
 use kafka::{
     Code, Failure, Role,
@@ -161,7 +161,16 @@ pub(super) async fn create_acls(call: &Call) -> Result<Response, Close> {
         Err(failure) => vec![Err(failure); acls.len()],
     };
     let changes: Vec<Change> = planned.iter().flatten().flatten().cloned().collect();
+    let is_broad = changes
+        .iter()
+        .any(|change| matches!(change, Change::Grant { grant, .. } if grant.action == Action::Manage));
     let applied = apply(call, changes).await;
+    if is_broad && applied.is_ok() {
+        tracing::warn!(
+            "an ACL was stored as `manage`, which allows creating, altering and deleting; to allow less, run \
+             `quorate upgrade finalize`, then remove the ACL and add it again"
+        );
+    }
     let results = planned.into_iter().map(|planned| {
         let (error_code, error_message) = Role::Controller.report(&planned.and_then(|_| applied.clone()));
         CreatedAcl { error_code, error_message }
