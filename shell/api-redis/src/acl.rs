@@ -88,7 +88,10 @@ impl RedisApi {
         }
         let mut needs = command.needs(keyspace, arguments);
         if command.name == "flushall" {
-            let keyspaces = self.existing_keyspaces().await.map_err(|problem| Failure::from(&problem))?;
+            let keyspaces = self
+                .existing_keyspaces(|need| rights.allows(need))
+                .await
+                .map_err(|problem| Failure::from(&problem))?;
             needs.extend(keyspaces.into_iter().flat_map(all_keys));
         }
         Ok(match needs.iter().find(|need| !rights.allows(need)) {

@@ -72,11 +72,19 @@ impl RedisApi {
         }
     }
 
-    /// The keyspaces of `FLUSHALL`. A keyspace that does not exist has nothing to delete.
-    pub(super) async fn existing_keyspaces(&self) -> Result<Vec<&str>, Problem> {
+    /// The keyspaces of `FLUSHALL`. A keyspace that does not exist has nothing to delete. One that a write
+    /// created counts only if the user, whose permissions `may` tells, can see it.
+    pub(super) async fn existing_keyspaces(
+        &self,
+        may: impl Fn(&Need<'_>) -> bool,
+    ) -> Result<Vec<&str>, Problem> {
         let (view, mut existing) = (self.gateway().view()?, Vec::new());
         for keyspace in self.databases().values() {
-            let presence = match self.may(&Need::Visible(keyspace.as_str().into())) {
+            let visible = Need::Visible(keyspace.as_str().into());
+            if self.creates_databases() && keyspace != KEYSPACE_DEFAULT && !may(&visible) {
+                continue;
+            }
+            let presence = match self.may(&visible) {
                 true => self.presence(keyspace, false).await?,
                 false => self.known_presence(keyspace),
             };

@@ -217,7 +217,8 @@ impl Session {
                 answer
             }
             ServerCommand::FlushAll => {
-                let keyspaces = Box::pin(self.api.existing_keyspaces()).await;
+                let api = &self.api;
+                let keyspaces = Box::pin(api.existing_keyspaces(|need| api.may(need))).await;
                 self.api.flush(&keyspaces.map_err(|problem| Failure::from(&problem))?, session.token).await
             }
             ServerCommand::FlushDb => self.api.flush(&[session.keyspace], session.token).await,

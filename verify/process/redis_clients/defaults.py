@@ -67,6 +67,9 @@ def databases(nodes: AccessCluster) -> str:
         fails(reply, "NOPERM")
     equal(ann.all(["SELECT", 4], ["MULTI"], ["INCR", "a"], ["EXEC"])[-1], [1])
     equal(created(nodes), ["redis-1", "redis-15", "redis-2", "redis-4"])
+    bob = nodes.redis(nodes.add_user("bob", [dict(grant(action, "default", "keys")) for action in ("read", "write")]))
+    equal(bob.all(["SET", "a", 1], ["FLUSHALL"], ["GET", "a"]), ["OK", "OK", None])
+    equal(ann.one("GET", "a"), b"1")
     return "only permitted writers create a database, and no command reaches another keyspace"
 
 
