@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use access::Api;
+use access::{ANONYMOUS, Api, Record};
 use host::run::Members;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -26,15 +26,18 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 pub struct ClusterSetup {
     /// The [settings](ApiSetup::settings) that any node has.
     pub settings: BTreeSet<String>,
-    /// Names of the APIs that require a credential at each node that serves them; empty if users are enforced.
+    /// Names of the APIs that require a credential at each node that serves them. It is empty if users are enforced
+    /// and `anonymous` has no grants.
     pub protected: BTreeSet<String>,
 }
 
 impl ClusterSetup {
-    fn of(setups: &[&ApiSetup], is_enforced: bool) -> ClusterSetup {
+    fn of(setups: &[&ApiSetup], record: &Record) -> ClusterSetup {
+        let needs_user =
+            record.is_enforced && record.roles.get(ANONYMOUS).is_none_or(|role| role.grants.is_empty());
         let (closed, open): (Vec<_>, Vec<_>) =
             setups.iter().flat_map(|setup| served(setup)).partition(|(_, is_protected)| *is_protected);
-        let protected = closed.iter().filter(|(api, _)| !is_enforced && !open.contains(&(*api, false)));
+        let protected = closed.iter().filter(|(api, _)| !needs_user && !open.contains(&(*api, false)));
         ClusterSetup {
             settings: setups.iter().flat_map(|setup| setup.settings.clone()).collect(),
             protected: protected.map(|(api, _)| title(*api).to_owned()).collect(),
@@ -104,10 +107,10 @@ impl AccessState {
 
     /// The APIs of the nodes that serve clients.
     pub(crate) fn cluster_setup(&self) -> ClusterSetup {
-        let (policies, is_newcomer, is_enforced) = (self.policies(), self.is_newcomer(), self.is_enforced());
+        let (policies, is_newcomer) = (self.policies(), self.is_newcomer());
         let known = self.peer_setups.known();
         let setups = known.values().map(|(_, setup)| setup).chain((!is_newcomer).then(|| policies.setup()));
-        ClusterSetup::of(&setups.collect::<Vec<_>>(), is_enforced)
+        ClusterSetup::of(&setups.collect::<Vec<_>>(), policies.record())
     }
 
     /// The reason why this node admits no client until its configuration is corrected.
@@ -179,6 +182,8 @@ impl AccessState {
 
 #[cfg(test)]
 mod tests {
+    use access::{Action, Grant, Resource};
+
     use super::*;
     use crate::access::RedisSetup;
 
@@ -189,10 +194,15 @@ mod tests {
             ..ApiSetup::default()
         };
         let (open, closed, off) = (redis(false), redis(true), ApiSetup::default());
-        let cluster = ClusterSetup::of(&[&closed, &off], false);
+        let mut record = Record::default();
+        let cluster = ClusterSetup::of(&[&closed, &off], &record);
         assert!(cluster.opened_by(&open).unwrap().contains("redis.password_file"));
         assert_eq!([cluster.opened_by(&closed), cluster.opened_by(&off)], [None, None]);
-        assert_eq!(ClusterSetup::of(&[&closed, &open], false).opened_by(&open), None);
-        assert_eq!(ClusterSetup::of(&[&closed], true).opened_by(&open), None);
+        assert_eq!(ClusterSetup::of(&[&closed, &open], &record).opened_by(&open), None);
+        record.is_enforced = true;
+        assert_eq!(ClusterSetup::of(&[&closed], &record).opened_by(&open), None);
+        let grant = Grant { action: Action::Read, resource: Resource::Keyspace(None) };
+        record.roles.entry(ANONYMOUS.to_owned()).or_default().grants.insert(grant);
+        assert!(ClusterSetup::of(&[&closed], &record).opened_by(&open).is_some());
     }
 }

@@ -46,6 +46,9 @@ pub struct ApiSetup {
 pub struct RedisSetup {
     /// The keyspaces of its databases.
     pub keyspaces: Vec<String>,
+    /// Whether writes create these keyspaces, since the configuration lists none.
+    #[serde(default)]
+    pub creates_databases: bool,
     /// Whether it has a password file.
     pub has_password: bool,
     /// Whether it rejects clients without a user even if it has no password file.

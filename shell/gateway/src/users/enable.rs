@@ -12,7 +12,7 @@ use types::{ErrorCode, NodeId, Problem};
 
 use super::changes::{Committed, PROOF_TIME_LIMIT};
 use crate::{
-    KEYSPACE_DEFAULT,
+    KEYSPACE_DEFAULT, Scope,
     access::{
         ApiSetup, EnableOptions, Enabled, KAFKA_FACT, Policies, UnknownClient, etcd_fact, etcd_store,
         kafka_users, title,
@@ -85,7 +85,7 @@ impl NodeHandle {
         let access = &self.running().access;
         let serving = setups.iter().filter(|setup| setup.has_etcd).chain(setups.first());
         let keyspaces: BTreeSet<&String> = serving.map(|setup| &setup.etcd_keyspace).collect();
-        let mut records = vec![users_of_files(setups)];
+        let mut records = vec![users_of_files(setups, &self.foreign_keyspaces(setups).await?)];
         for keyspace in keyspaces {
             records
                 .push(etcd_store(&access.ask(&etcd_fact(keyspace), FactOp::Get).await?)?.to_record(keyspace));
@@ -94,6 +94,28 @@ impl NodeHandle {
         let keyspace = kafka.map_or(KEYSPACE_DEFAULT, |kafka| kafka.keyspace.as_str());
         records.push(kafka_users(&access.ask(KAFKA_FACT, FactOp::Get).await?)?.to_record(keyspace));
         Ok(records)
+    }
+
+    /// The users' own keyspaces that have the name of a Redis database which a write would create.
+    async fn foreign_keyspaces(&self, setups: &[&ApiSetup]) -> Result<BTreeSet<String>, Problem> {
+        let mut names: BTreeSet<String> = setups
+            .iter()
+            .filter_map(|setup| setup.redis.as_ref())
+            .filter(|redis| redis.has_password && redis.creates_databases)
+            .flat_map(|redis| redis.keyspaces.clone())
+            .collect();
+        names.remove(KEYSPACE_DEFAULT);
+        let mut foreign = BTreeSet::new();
+        for name in names {
+            match self.keyspace(Scope::new(name.as_str(), PROOF_TIME_LIMIT)).await {
+                Ok((info, _)) if !info.contract.redis_database => {
+                    foreign.insert(name.clone());
+                }
+                Err(problem) if problem.code != ErrorCode::KeyspaceNotFound => return Err(problem),
+                _ => {}
+            }
+        }
+        Ok(foreign)
     }
 
     /// The enforced record with the imports, and its description for the audit log.
@@ -125,7 +147,7 @@ impl NodeHandle {
 }
 
 /// The users whom the tokens files and the Redis passwords of these nodes log in.
-fn users_of_files(setups: &[&ApiSetup]) -> Record {
+fn users_of_files(setups: &[&ApiSetup], foreign: &BTreeSet<String>) -> Record {
     let mut record = Record::default();
     if setups.iter().any(|setup| setup.has_http_tokens) {
         record
@@ -135,7 +157,9 @@ fn users_of_files(setups: &[&ApiSetup]) -> Record {
     let all = || Names::Prefix(Vec::new());
     let mut grants = BTreeSet::new();
     for redis in setups.iter().filter_map(|setup| setup.redis.as_ref()).filter(|redis| redis.has_password) {
-        let keys = redis.keyspaces.iter().map(|keyspace| Resource::Named {
+        let served =
+            redis.keyspaces.iter().filter(|name| !redis.creates_databases || !foreign.contains(*name));
+        let keys = served.map(|keyspace| Resource::Named {
             keyspace: Some(keyspace.clone()),
             kind: Kind::Keys,
             names: all(),
@@ -182,6 +206,20 @@ mod tests {
     use crate::access::RedisSetup;
 
     #[test]
+    fn the_redis_user_gets_a_foreign_keyspace_only_if_the_configuration_lists_it() {
+        for creates_databases in [false, true] {
+            let keyspaces = vec!["redis-1".to_owned(), "redis-2".to_owned()];
+            let redis =
+                RedisSetup { keyspaces, creates_databases, has_password: true, ..RedisSetup::default() };
+            let setup = ApiSetup { redis: Some(redis), ..ApiSetup::default() };
+            let policy = Policy::new(users_of_files(&[&setup], &["redis-2".to_owned()].into()));
+            let rights = policy.rights(REDIS_FILE_USER, &Credential::File, 0).unwrap();
+            assert!(rights.allows(&Need::key(Action::Read, "redis-1", b"k")));
+            assert_eq!(rights.allows(&Need::key(Action::Read, "redis-2", b"k")), !creates_databases);
+        }
+    }
+
+    #[test]
     fn the_files_of_all_nodes_keep_their_rights() {
         let redis = |keyspace: &str, has_password| ApiSetup {
             redis: Some(RedisSetup {
@@ -191,9 +229,10 @@ mod tests {
             }),
             ..ApiSetup::default()
         };
-        assert_eq!(users_of_files(&[&redis("open", false)]), Record::default());
+        assert_eq!(users_of_files(&[&redis("open", false)], &BTreeSet::new()), Record::default());
         let http = ApiSetup { has_http_tokens: true, ..ApiSetup::default() };
-        let policy = Policy::new(users_of_files(&[&redis("a", true), &redis("open", false), &http]));
+        let policy =
+            Policy::new(users_of_files(&[&redis("a", true), &redis("open", false), &http], &BTreeSet::new()));
         assert!(policy.rights(HTTP_FILE_USER, &Credential::File, 0).unwrap().is_root());
         let rights = policy.rights(REDIS_FILE_USER, &Credential::File, 0).unwrap();
         assert!(rights.allows(&Need::all(Action::Write, "a", Kind::Keys)));

@@ -19,6 +19,7 @@ impl ServerConfig {
             etcd_requires_certificates: is_required(&self.etcd_tls),
             redis: self.redis.as_ref().map(|redis| RedisSetup {
                 keyspaces: redis.keyspaces().unwrap_or_default().into_values().collect(),
+                creates_databases: redis.databases.is_none(),
                 has_password: redis.password_file.is_some(),
                 requires_login: redis.login_required,
                 requires_certificates: is_required(&redis.tls),
