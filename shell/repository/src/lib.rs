@@ -37,7 +37,7 @@ pub use names::BackupId;
 pub use prune::{PruneOptions, PruneReport};
 pub use reader::{Reader, StoredBackup};
 pub use retention::SoleCopy;
-pub use selection::{Filter, Selection, Selector};
+pub use selection::{Filter, Origins, Selection, Selector};
 pub use writer::{Committed, Mark, Writer};
 
 /// Size at which a piece is complete.

@@ -33,8 +33,36 @@ pub struct Selection {
     pub backup: StoredBackup,
     /// The reasons why the user may have expected another backup.
     pub notes: Vec<String>,
-    /// Whether the choice was among the backups of several clusters.
-    pub is_ambiguous: bool,
+    /// The clusters among whose backups the choice was made.
+    pub origins: Origins,
+    /// A newer backup that has all keyspaces of the chosen backup.
+    pub rival: Option<BackupId>,
+}
+
+/// The clusters that some backups are from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origins {
+    /// Nothing suggests a second cluster.
+    One,
+    /// Some backups name one cluster, and the others name none.
+    Uncertain,
+    /// The backups name several clusters.
+    Several,
+}
+
+impl Summary {
+    /// Whether a whole restore prefers this backup to a newer, partial one.
+    fn outranks(&self, partial: &Summary) -> bool {
+        self.scope.as_ref().map_or(self.keyspaces > partial.keyspaces, |scope| !scope.is_partial)
+    }
+
+    /// Whether this backup has all keyspaces of another. Without their names, their numbers are compared.
+    fn covers(&self, other: &Summary) -> bool {
+        match (&self.scope, &other.scope) {
+            (Some(own), Some(other)) => other.keyspaces.keys().all(|name| own.keyspaces.contains_key(name)),
+            _ => self.keyspaces >= other.keyspaces,
+        }
+    }
 }
 
 impl Filter<'_> {
@@ -63,7 +91,8 @@ impl Repository {
                 return Ok(Selection {
                     backup: self.stored(id).await?,
                     notes: Vec::new(),
-                    is_ambiguous: false,
+                    origins: Origins::One,
+                    rival: None,
                 });
             }
             Selector::Newest => u64::MAX,
@@ -74,7 +103,10 @@ impl Repository {
         let in_time: Vec<_> =
             timed.filter_map(|(backup, time_ms)| (time_ms <= until_ms).then_some(backup)).collect();
         let fitting = || in_time.iter().copied().filter(|backup| filter.admits(&backup.summary));
-        let chosen = fitting().min_by_key(|backup| filter.keyspace.is_none() && backup.summary.is_partial());
+        let newest = fitting().next();
+        let partial = newest.filter(|backup| filter.keyspace.is_none() && backup.summary.is_partial());
+        let chosen =
+            partial.and_then(|partial| fitting().find(|it| it.summary.outranks(&partial.summary))).or(newest);
         let is_newer = |id: &BackupId| {
             chosen.is_none_or(|chosen| *id > chosen.id && chosen.overtaken().all(|earlier| earlier != id))
         };
@@ -90,6 +122,15 @@ impl Repository {
             (_, Some(other)) => self.has_only(other, selector, filter),
         })?;
         let clusters: BTreeSet<_> = fitting().filter_map(|backup| backup.summary.cluster.as_ref()).collect();
+        let origins = match clusters.len() {
+            2.. => Origins::Several,
+            1 if fitting().any(|backup| backup.summary.cluster.is_none()) => Origins::Uncertain,
+            _ => Origins::One,
+        };
+        let rival = fitting()
+            .take_while(|it| it.id != chosen.id)
+            .find(|it| it.summary.covers(&chosen.summary))
+            .map(|it| it.id.clone());
         let mut newer = in_time.iter().take_while(|backup| backup.id != chosen.id);
         let skips_newer = newer.any(|backup| Filter { keyspace: None, ..filter }.admits(&backup.summary));
         let has_wrong_clock = chosen.is_from_future(wall_ms)
@@ -99,6 +140,7 @@ impl Repository {
             });
         let doubts = [
             (clusters.len() > 1, "the repository has backups of several clusters, which --cluster selects"),
+            (origins == Origins::Uncertain, "some backups name no cluster, and may be from another one"),
             (skips_newer, "a newer backup lacks some of the data"),
             (has_wrong_clock, "some backups were taken with a wrong clock"),
         ];
@@ -106,11 +148,7 @@ impl Repository {
             .iter()
             .filter(|(holds, _)| *holds)
             .map(|(_, doubt)| format!("backup {} was chosen; {doubt}", chosen.id));
-        Ok(Selection {
-            notes: notes.collect(),
-            is_ambiguous: clusters.len() > 1,
-            backup: self.stored(&chosen.id).await?,
-        })
+        Ok(Selection { notes: notes.collect(), origins, rival, backup: self.stored(&chosen.id).await? })
     }
 
     async fn stored(&self, id: &BackupId) -> Result<StoredBackup, Error> {

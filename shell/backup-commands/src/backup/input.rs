@@ -8,12 +8,14 @@ use std::{
 
 use backup::{Damage, LocatedSection, Sections};
 use cli_support::{
-    client::Call,
+    client::{BulkKeyspace, Call},
     failure::{Failure, note},
+    streams::stream_names,
 };
 use quorate::Client;
 use repository::{
-    ENCRYPTED_PREFIX_BYTES, Filter, Identities, Reader, Selection, Selector, StoredBackup, is_encrypted,
+    BackupId, ENCRYPTED_PREFIX_BYTES, Filter, Identities, Origins, Reader, Selection, Selector, StoredBackup,
+    is_encrypted,
 };
 
 use crate::args::BackupLocation;
@@ -29,8 +31,9 @@ pub struct Input {
     pub bytes: u64,
     /// The notes about the choice of the backup that are not printed yet.
     pub notes: Vec<String>,
-    /// Whether the backup was chosen among those of several clusters.
-    is_ambiguous: bool,
+    origins: Origins,
+    /// See [`Selection::rival`].
+    rival: Option<BackupId>,
     storage: Storage,
     identities: Identities,
 }
@@ -74,7 +77,8 @@ impl Input {
                 name,
                 bytes,
                 notes: Vec::new(),
-                is_ambiguous: false,
+                origins: Origins::One,
+                rival: None,
                 storage: Storage::File(file),
                 identities,
             });
@@ -87,7 +91,7 @@ impl Input {
         let repository = location.access.open(from, false)?;
         let cluster = location.cluster.map(|id| id.to_string());
         let filter = Filter { keyspace, cluster: cluster.as_deref() };
-        let Selection { backup: stored, mut notes, is_ambiguous } =
+        let Selection { backup: stored, mut notes, origins, rival } =
             repository.select(&selector, filter, crate::wall_ms()).await?;
         if !json {
             notes.drain(..).for_each(|text| note(&text, None));
@@ -98,20 +102,30 @@ impl Input {
             name,
             bytes: info.bytes,
             notes,
-            is_ambiguous,
+            origins,
+            rival,
             storage: Storage::Repository(Box::new(stored)),
             identities,
         })
     }
 
-    /// Checks that a backup which is to replace a cluster's data is not another cluster's by chance.
+    /// Checks that a backup which is to replace a cluster's data is not stale or another cluster's by chance.
     ///
     /// # Errors
-    /// If the backup was chosen among those of several clusters, and is not known to be from this cluster.
-    pub async fn check_cluster(&self, client: &Client) -> Result<(), Failure> {
-        let (Storage::Repository(stored), true) = (&self.storage, self.is_ambiguous) else { return Ok(()) };
+    /// If a newer backup has the same keyspaces, or if the backup may be from another cluster.
+    pub async fn check_choice(&self, client: &Client) -> Result<(), Failure> {
+        if let Some(rival) = &self.rival {
+            let message =
+                format!("nothing was changed: the newer backup {rival} has the keyspaces of {}", self.name);
+            return Err(Failure::usage(message).next("choose with --id; the newer backup may lack the users"));
+        }
+        let (Storage::Repository(stored), true) = (&self.storage, self.origins != Origins::One) else {
+            return Ok(());
+        };
         let cluster = stored.info().summary.cluster;
-        if client.status().send().await.is_ok_and(|status| Some(&status.cluster) == cluster.as_ref()) {
+        if client.status().send().await.is_ok_and(|status| Some(&status.cluster) == cluster.as_ref())
+            || (self.origins == Origins::Uncertain && is_empty(client).await.unwrap_or(false))
+        {
             return Ok(());
         }
         Err(Failure::usage(format!("nothing was changed: {} may be from another cluster", self.name))
@@ -143,6 +157,18 @@ impl Input {
         Failure::error(format!("{} cannot be restored: {damage}", self.name))
             .next("nothing was changed; use another backup, or copy this one again")
     }
+}
+
+/// Whether the keyspaces that the caller sees have neither keys nor streams.
+async fn is_empty(client: &Client) -> Result<bool, Failure> {
+    for keyspace in super::keyspaces(client, false).await?.0 {
+        let name = keyspace.name.as_str();
+        let keys = BulkKeyspace::new(client.keyspace(name)).page(&[], None, false).await?.items;
+        if !keys.is_empty() || !stream_names(client, name).await?.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 impl SectionReader<'_> {

@@ -79,7 +79,7 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     let only = args.connection.named_keyspace();
     let id = verified.contents.start.as_ref().map(|start| start.id.clone()).unwrap_or_default();
     if args.replace {
-        input.check_cluster(&client).await?;
+        input.check_choice(&client).await?;
     }
     let restrictions = Restrictions::of(&client).await?;
     let target = Target::new(client, &id, args.replace);

@@ -2,7 +2,7 @@
 
 use super::{memory::Memory, *};
 use crate::{
-    ErrorKind, PruneOptions, PruneReport, Scope,
+    ErrorKind, Origins, PruneOptions, PruneReport, Scope,
     manifest::Manifest,
     markers::{Activity, Marker},
     store::Folder,
@@ -171,4 +171,26 @@ async fn the_marker_of_an_ended_process_is_ignored_only_on_its_machine() {
     assert_eq!(memory.count(Folder::Running), 0);
     memory.repository().announce(&remote).await.expect("written");
     assert_eq!(prune(&memory, PruneOptions::default()).await.expect_err("refused").kind, ErrorKind::Conflict);
+}
+
+#[tokio::test]
+async fn an_older_backup_is_chosen_only_if_it_is_known_to_have_more() {
+    let unscoped = |keyspaces| Summary { keyspaces, ..Summary::default() };
+    for (older, place, origins, has_rival) in [
+        (unscoped(1), 1, Origins::Uncertain, false),
+        (unscoped(2), 0, Origins::Uncertain, false),
+        (of("a", &[("team", true)], false), 0, Origins::One, true),
+        (of("b", &[("shop", true)], false), 0, Origins::Several, false),
+    ] {
+        let (memory, partial) =
+            (Memory::default(), Summary { keyspaces: 1, ..of("a", &[("team", true)], true) });
+        let ids = [add(&memory, 1, older).await, add(&memory, 2, partial).await];
+        let found = memory
+            .repository()
+            .select(&Selector::Newest, Filter::default(), 10 * DAY_MS)
+            .await
+            .expect("found");
+        assert_eq!(found.backup.info().id, ids[place]);
+        assert_eq!((found.origins, found.rival.is_some()), (origins, has_rival));
+    }
 }
