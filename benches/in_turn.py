@@ -106,14 +106,7 @@ def output(*command):
 
 def under_callgrind(binary: str, script: str) -> str:
     """Writes a script that runs the binary and its nodes under callgrind, and returns its path."""
-    command = [
-        "valgrind",
-        "-q",
-        "--tool=callgrind",
-        "--trace-children=yes",
-        f"--callgrind-out-file={script}.%p",
-        binary,
-    ]
+    command = [sys.executable, os.path.join(os.path.dirname(os.path.abspath(__file__)), "callgrind.py"), script, binary]
     with open(script, "w", encoding="utf-8") as file:
         file.write(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
     os.chmod(script, 0o700)
