@@ -29,7 +29,7 @@ const NO_SPACE_PAUSE: Duration = Duration::from_millis(200);
 /// the last checkpoint.
 const LET_GO_EVERY: Duration = Duration::from_millis(100);
 /// Niceness of the thread, from 0 to 19. With a much lower priority, checkpoints would fall behind on a busy machine,
-/// and the node would reject writes.
+/// and writes would wait for them.
 #[cfg(target_os = "linux")]
 const STORE_PRIORITY: i32 = 5;
 
@@ -76,10 +76,12 @@ fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Arc<Inbox>, metrics: &Metrics, 
     // Replaced files are closed on this thread for the same reason: closing such a file frees its disk space.
     let mut replaced: Vec<ShrinkJob> = Vec::new();
     loop {
+        let received = jobs.recv_timeout(LET_GO_EVERY);
+        // A busy node releases one checkpoint in the round in which it begins the next.
         written.take_if(|job| !job.is_read());
         replaced.retain(ShrinkJob::is_read);
         progress.record();
-        let job = match jobs.recv_timeout(LET_GO_EVERY) {
+        let job = match received {
             Ok(job) => job,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => return,

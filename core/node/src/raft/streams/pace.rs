@@ -147,7 +147,7 @@ impl Pace {
         (is_first || unapplied_bytes + bytes as u64 <= limits.unapplied_bytes_max / part)
             && self.used_us < share_us(context)
             && self.is_within_rate(&self.append_budget, bytes)
-            && context.store.tail_bytes() < 2 * limits.overlay_bytes
+            && context.store.tail_bytes() < limits.overlay_bytes + limits.overlay_bytes / 2
     }
 }
 
