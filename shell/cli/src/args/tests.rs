@@ -126,7 +126,7 @@ fn contradictory_lines_are_refused() {
         "quorate user add ann --scram",
         "quorate user add ann --certificate ann",
         "quorate user set ann --no-password --password-file f",
-        "quorate role grant shop delete --keyspace k",
+        "quorate role grant shop destroy --keyspace k",
         "quorate role set shop",
         "quorate node add 3",
         "quorate node add 3 --peer http://h:1",
