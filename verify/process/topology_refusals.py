@@ -135,6 +135,21 @@ def weaker_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         lacks = "node 3: other nodes have settings that this node lacks: [redis]"
         wait_until("the status names the missing API", lambda: status_says(lacks), WAIT_S)
 
+        # A member may differ on purpose, so it serves, and each of its peers warns.
+        def warned_by() -> list[bool]:
+            answers = [cluster.run("status", *login, at=[node]) for node in FOUNDERS]
+            return ["node 3 requires no credential for HTTP" in ran.stdout + ran.stderr for ran in answers]
+
+        assert cluster.cli("get", "salary", *login, at=[3]).strip() == "100"
+        cluster.kill(3)
+        configure_without(3, "http_tokens_file")
+        assert cluster.start(3).wait_ready([3]).cli("get", "salary", at=[3]).strip() == "100"
+        wait_until("each peer warns of the open node", lambda: all(warned_by()), WAIT_S)
+        cluster.kill(3)
+        cluster.configure(3, ())
+        cluster.start(3).wait_ready([3])
+        wait_until("the warnings end", lambda: not any(warned_by()), WAIT_S)
+
         # A founder's new disk has no token that could name the settings.
         cluster.kill(2)
         shutil.rmtree(cluster.data_dir(2))
@@ -148,7 +163,7 @@ def weaker_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cluster.kill(2)
         cluster.configure(2, FOUNDERS)
         assert cluster.start(2).wait_ready([2]).cli("get", "salary", *login, at=[2]).strip() == "100"
-    return "a new node or disk without the cluster's tokens serves nobody, and a missing API is named"
+    return "a new node or disk without the cluster's tokens serves nobody, and a weaker member is named"
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:

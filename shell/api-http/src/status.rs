@@ -62,6 +62,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let mut warnings = warnings(state, Some(&status));
     // The probes leave these warnings out, since they would tell anybody which API is open.
     warnings.extend(state.setup_warning());
+    warnings.extend(state.weaker_peer_warnings());
     warnings.extend(state.access_warnings());
     warnings.extend(state.shards_warning());
     warnings.extend(stalled_changes(&status));

@@ -54,6 +54,11 @@ impl Gateway {
         self.access().setup_warning()
     }
 
+    /// A warning for each peer that leaves open an API that another node protects.
+    pub fn weaker_peer_warnings(&self) -> Vec<String> {
+        self.access().weaker_peer_warnings()
+    }
+
     /// The reason why this node, which has joined, admits no clients yet.
     pub fn not_admitting(&self) -> Option<String> {
         let waits = || "this new node has not confirmed the cluster's users and settings yet".to_owned();

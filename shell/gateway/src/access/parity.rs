@@ -1,7 +1,7 @@
 //! Compares this node's APIs and their protection with those of the other nodes.
 //!
-//! A setting that this node lacks is a warning, since nodes may differ on purpose. But a node that joins admits no
-//! client while it leaves open an API that all other nodes protect: it gets no first proof.
+//! A setting that this node lacks is a warning, and so is a weaker peer, since nodes may differ on purpose. But a node
+//! that joins admits no client while it leaves open an API that all other nodes protect: it gets no first proof.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -83,6 +83,25 @@ fn served(setup: &ApiSetup) -> impl Iterator<Item = (Api, bool)> + use<> {
     apis.into_iter().flatten()
 }
 
+/// A warning for each peer that leaves open an API that any node protects.
+fn weaker_peers(own: &ApiSetup, peers: &[(NodeId, &ApiSetup)], record: &Record) -> Vec<String> {
+    let setups = peers.iter().map(|(_, setup)| *setup).chain([own]);
+    let protected: BTreeSet<String> =
+        setups.flat_map(|setup| ClusterSetup::of(&[setup], record).protected).collect();
+    let mut warnings = Vec::new();
+    for &(node, setup) in peers {
+        let open = served(setup).filter(|(_, is_protected)| !is_protected).map(|(api, _)| title(api));
+        let names = open.filter(|name| protected.contains(*name)).collect::<Vec<_>>().join(", ");
+        if !names.is_empty() {
+            warnings.push(format!(
+                "node {node} requires no credential for {names}, unlike other nodes: unless that is intended, correct \
+                 its configuration and restart it"
+            ));
+        }
+    }
+    warnings
+}
+
 /// The last known APIs of the peers that serve clients.
 #[derive(Debug, Default)]
 pub(crate) struct PeerSetups {
@@ -153,6 +172,13 @@ impl AccessState {
         self.missing_protection().or_else(|| self.cluster_setup().missing_in(self.policies().setup()))
     }
 
+    pub(crate) fn weaker_peer_warnings(&self) -> Vec<String> {
+        let policies = self.policies();
+        let known = self.peer_setups.known();
+        let peers: Vec<(NodeId, &ApiSetup)> = known.iter().map(|(node, (_, setup))| (*node, setup)).collect();
+        weaker_peers(policies.setup(), &peers, policies.record())
+    }
+
     /// Asks the peers that have connected since their last answer. Returns whether all peers have answered now.
     pub(crate) async fn ask_for_setups(&self) -> bool {
         let links = self.peers.handle.get().map(|peers| peers.metrics().links()).unwrap_or_default();
@@ -186,6 +212,19 @@ mod tests {
 
     use super::*;
     use crate::access::RedisSetup;
+
+    #[test]
+    fn each_open_peer_is_named_if_any_node_is_protected() {
+        let (open, closed) = (ApiSetup::default(), ApiSetup { has_http_tokens: true, ..ApiSetup::default() });
+        let mut record = Record::default();
+        let both_open = [(NodeId(1), &open), (NodeId(2), &open)];
+        assert_eq!(weaker_peers(&closed, &both_open, &record).len(), 2);
+        assert!(weaker_peers(&open, &both_open, &record).is_empty());
+        let warnings = weaker_peers(&open, &[(NodeId(1), &closed), (NodeId(2), &open)], &record);
+        assert!(warnings.concat().starts_with("node 2 requires no credential for HTTP,"), "{warnings:?}");
+        record.is_enforced = true;
+        assert!(weaker_peers(&closed, &both_open, &record).is_empty());
+    }
 
     #[test]
     fn only_an_api_that_all_its_nodes_protect_must_be_protected() {
