@@ -145,6 +145,20 @@ def mistaken_recovery(options: argparse.Namespace, folder: str, _dice: Random) -
     return "a node that had learned of its removal returns with its writes, and no revision repeats"
 
 
+def two_emptied(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with ChangingCluster(options.binary, folder) as cluster:
+        cluster.cli("put", "key", "value")
+        destroy(cluster, 1, 2)
+        cluster.start(1, 2)
+        advice = "use `quorate recover` instead"
+        for node, command in ((0, "status"), (1, "status"), (1, "get key")):
+            wait_output(cluster, command, advice, at=node)
+        assert advice.encode() in cluster.ask(1, "GET", "/readyz")[2]
+        ran = cluster.run("node", "replace", "1", "--new-disk", at=[0])
+        assert ran.returncode != 0 and "for a majority of the nodes" in ran.stderr and advice in ran.stderr, ran
+    return "without a majority of disks, the advice names the recovery, and a replacement says what it waits for"
+
+
 def after_paxos_move(options: argparse.Namespace, folder: str, dice: Random) -> str:
     with ChangingCluster(options.binary, folder) as cluster:
         cluster.cli("keyspace", "create", "seats", "--replication", "paxos")
@@ -170,5 +184,5 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    PARTS = (majority_of_a_shard, before_finalization, early_start, mistaken_recovery, after_paxos_move)
+    PARTS = (majority_of_a_shard, before_finalization, early_start, mistaken_recovery, two_emptied, after_paxos_move)
     harness.main_of_parts("lost_disks", __doc__, {part.__name__: part for part in PARTS}, arguments)

@@ -20,7 +20,8 @@ pub(crate) fn disk_refused(node: NodeId) -> Problem {
         ErrorCode::Unavailable,
         format!("the other members refuse node {node}: its data directory is an old copy, or was emptied"),
         format!(
-            "ask another node; `quorate status` at node {node} shows the reason, and `quorate node replace {node} --new-disk` repairs it"
+            "ask another node; `quorate status` at node {node} shows the reason, and `quorate node replace {node} --new-disk` repairs it; \
+             without a majority of intact disks, use `quorate recover` instead"
         ),
     )
 }

@@ -12,6 +12,7 @@ use quorate::{
     Applied, Client, Read, Response, WriteCall,
     api::nodes::{Membership, NodeChange, NodeUpdate, Nodes, Promotion, Removal, Replacement},
 };
+use tokio::time::timeout;
 
 use crate::{
     args::{
@@ -21,12 +22,15 @@ use crate::{
     client::Call,
     differing,
     failure::Failure,
+    output::tell,
 };
 pub use report::{losses, standing};
 use wait::Goal;
 
 /// Shortest time limit of a disk's replacement: followers may lag, and registers are decided anew.
 pub const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time without an answer after which a disk's replacement says what it waits for.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs `quorate node`.
 ///
@@ -128,7 +132,19 @@ async fn replace_disk(
         dry_run: options.dry_run,
         ..Replacement::default()
     };
-    let change = submit(client.replace_node(node, &replacement)).await?;
+    let mut request = Box::pin(submit(client.replace_node(node, &replacement)));
+    let early = timeout(EXPLAIN_AFTER, &mut request).await.ok();
+    if early.is_none() && !json {
+        tell!(
+            "waiting up to {} s for a majority of the nodes to accept the new disk of node {node}; without a majority \
+             of intact disks, use `quorate recover` instead",
+            timeout_ms / 1_000
+        );
+    }
+    let change = match early {
+        Some(result) => result?,
+        None => request.await?,
+    };
     let summary = match options.dry_run {
         true => format!("node {node} would catch up with the others on its new disk"),
         false => format!("node {node} may vote with its new disk, and catches up with the others"),

@@ -2,6 +2,9 @@
 
 use types::{NodeId, versions};
 
+/// The alternative to a disk's replacement, which needs a majority.
+const OR_RECOVER: &str = "without a majority of intact disks, use `quorate recover` instead";
+
 /// Reason for refusing a peer's connection. Each message names the next step.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
@@ -23,7 +26,8 @@ pub enum Mismatch {
     /// The peer runs on a disk that is not the one it voted with.
     #[error(
         "node {peer} runs on another disk than before: its data directory was emptied or is not mounted; it has no vote until its disk is \
-         mounted again, or `quorate node replace {peer} --new-disk` has given its place to the new one"
+         mounted again, or `quorate node replace {peer} --new-disk` has given its place to the new one; {}",
+        OR_RECOVER
     )]
     PeerDisk {
         /// The peer.
@@ -32,7 +36,8 @@ pub enum Mismatch {
     /// The peer runs on an old copy of its disk.
     #[error(
         "node {peer} runs on an old copy of its data directory; it has no vote until the present one is back, or \
-         `quorate node replace {peer} --new-disk` has let the copy catch up"
+         `quorate node replace {peer} --new-disk` has let the copy catch up; {}",
+        OR_RECOVER
     )]
     PeerCopy {
         /// The peer.
@@ -41,7 +46,8 @@ pub enum Mismatch {
     /// The peer knows this node by another disk, or the peer has data and this node has none.
     #[error(
         "node {by} knows this node by another disk: this data directory was emptied, or the disk is not mounted; mount it and start again, \
-         or run `quorate node replace {node} --new-disk` if it is lost"
+         or run `quorate node replace {node} --new-disk` if it is lost; {}",
+        OR_RECOVER
     )]
     OwnDisk {
         /// The peer.
@@ -52,7 +58,8 @@ pub enum Mismatch {
     /// This node's disk lacks a start that the peer knows of.
     #[error(
         "node {by} knows of later starts of this node: this data directory is an old copy; start it with the present one, or run \
-         `quorate node replace {node} --new-disk` if that is lost"
+         `quorate node replace {node} --new-disk` if that is lost; {}",
+        OR_RECOVER
     )]
     OwnCopy {
         /// The peer.
