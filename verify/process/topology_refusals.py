@@ -26,6 +26,9 @@ def add(cluster: ChangingCluster, node: int) -> None:
 
 def removed_directory(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with ChangingCluster(options.binary, folder) as cluster:
+        for flags in ([], ["--wait"]):
+            printed = cluster.cli("node", "remove", "9", *flags)
+            assert "no such node" in printed and "is removed" not in printed, printed
         add(cluster, 3)
         directory, copy = cluster.data_dir(0), os.path.join(folder, "copy")
         cluster.kill(0)

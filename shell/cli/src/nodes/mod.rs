@@ -22,7 +22,7 @@ use crate::{
     client::Call,
     differing,
     failure::Failure,
-    output::tell,
+    output::{say, tell},
 };
 pub use report::{losses, standing};
 use wait::Goal;
@@ -109,7 +109,7 @@ async fn remove(args: RemoveNode, json: bool) -> Result<(), Failure> {
     let change = submit(client.remove_node(node, &removal)).await?;
     let membership = change.cluster.get(node).map(|listed| listed.membership);
     let summary = match (membership, change.changed, options.dry_run) {
-        (None, false, _) => format!("node {node} is neither a member nor invited"),
+        (None, false, _) => format!("there is no such node: node {node} is neither a member nor invited"),
         (Some(_), false, _) => format!("node {node} is leaving already"),
         (None, true, true) => format!("the invitation of node {node} would be withdrawn"),
         (None, true, false) => format!("the invitation of node {node} is withdrawn"),
@@ -117,6 +117,11 @@ async fn remove(args: RemoveNode, json: bool) -> Result<(), Failure> {
         (Some(Membership::Lost), true, false) => format!("node {node} leaves without handing over data"),
         (Some(_), true, false) => format!("node {node} is leaving; keep it running until it exits by itself"),
     };
+    // A wait would end by reporting the node as removed.
+    if membership.is_none() && !change.changed && options.waits() && !json {
+        say!("{summary}");
+        return Ok(());
+    }
     report::finish(&client, &change, &summary, Goal::Removed(node), &options, json).await
 }
 
