@@ -26,6 +26,8 @@ const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Interval between two progress lines without a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(5);
+/// Duration of a stall after which its advice is shown. A node that starts is unreachable for a moment.
+const ADVISE_AFTER: Duration = Duration::from_secs(10);
 
 /// The state that ends a wait.
 #[derive(Clone, Copy, Debug)]
@@ -106,6 +108,7 @@ pub async fn follow(client: &Client) {
 pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<Nodes, Failure> {
     let mut display = ProgressDisplay::new(quiet);
     let mut answered = Instant::now();
+    let mut stalled_since: Option<Instant> = None;
     loop {
         match client.nodes_in_detail(false).read(Read::Strong).send().await.map_err(Failure::from) {
             Ok(answer) => {
@@ -113,7 +116,14 @@ pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<Nodes, Fa
                 answered = Instant::now();
                 let Some(part) = goal.progress(&nodes)? else { return Ok(nodes) };
                 let stall = waits.into_iter().find(|wait| wait.stalled);
-                display.show(part, &stall.map_or_else(|| activity(&nodes), |wait| wait.message));
+                stalled_since = stall.is_some().then(|| stalled_since.unwrap_or(answered));
+                let has_lasted = stalled_since.is_some_and(|since| since.elapsed() >= ADVISE_AFTER);
+                let text = match stall {
+                    Some(wait) if has_lasted => wait.message,
+                    Some(wait) => format!("waiting for node {}", wait.node),
+                    None => activity(&nodes),
+                };
+                display.show(part, &text);
             }
             Err(failure) if failure.exit == Exit::Unavailable && answered.elapsed() < SILENCE_MAX => {
                 display.show(0.0, "no majority answers");
