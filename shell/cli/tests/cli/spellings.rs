@@ -73,7 +73,10 @@ async fn bytes_stay_bytes(cluster: &Cluster) {
     cluster.write("file", "\u{feff}10%\r20%\r\nend\n");
     cluster.run(0, "put raw --file file").await;
     let input = fs::File::open(cluster.path("file")).unwrap();
-    assert!(cluster.binary("put piped --file -").stdin(input).output().await.unwrap().status.success());
+    let mut put = cluster.binary("put piped --file - --timeout-ms 30000");
+    let piped =
+        put.env("QUORATE_ENDPOINTS", cluster.endpoints.join(",")).stdin(input).output().await.unwrap();
+    assert!(piped.status.success(), "{piped:?}");
     assert_eq!(cluster.run(0, "get piped").await, cluster.run(0, "get raw").await);
     assert_eq!(cluster.run(0, "get raw").await, "\u{feff}10%\r20%\r\nend\n");
     assert!(cluster.run(0, "stream put lines --file file").await.contains("line 1 has a CR inside"));

@@ -159,11 +159,22 @@ async fn a_message_published_at_one_node_reaches_a_listener_at_another_once() {
     assert!(refused.starts_with("-ERR Can't execute 'get': only (P|S)SUBSCRIBE"), "{refused}");
     assert_eq!(lines(&mut listener, 5).await, ["*2", "$4", "pong", "$0", ""]);
 
+    // A subscription does not wait for a node that is still connecting.
+    let counted = async {
+        loop {
+            publisher.write_all(b"PUBSUB NUMPAT\r\n").await.unwrap();
+            if lines(&mut publisher, 1).await == [":2"] {
+                break;
+            }
+        }
+    };
+    timeout(RESUME_TIMEOUT, counted).await.expect("the other node's patterns are counted");
+
     // The first message to arrive shows that the nodes are connected. From then on none is lost or repeated.
     let mut number = 0;
     let first = loop {
         publisher.write_all(format!("PUBLISH news {number}\r\n").as_bytes()).await.unwrap();
-        assert_eq!(lines(&mut publisher, 1).await, [":0"], "nobody listens at that node");
+        assert_eq!(lines(&mut publisher, 1).await, [":2"], "the channel and one pattern match");
         number += 1;
         if timeout(Duration::from_millis(200), listener.fill_buf()).await.is_ok() {
             break lines(&mut listener, 1).await.remove(0);
