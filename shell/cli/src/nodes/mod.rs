@@ -130,14 +130,18 @@ async fn replace_disk(
     json: bool,
 ) -> Result<(), Failure> {
     let timeout_ms = connection.timeout_ms.max(REPLACE_TIMEOUT.as_millis() as u64);
-    let client = client_for(&Connection { timeout_ms, ..connection }, &options).await?;
+    let connection = Connection { timeout_ms, ..connection };
     let replacement = Replacement {
         new_disk: true,
         accept_data_loss: loss.accept_data_loss,
         dry_run: options.dry_run,
         ..Replacement::default()
     };
-    let mut request = Box::pin(submit(client.replace_node(node, &replacement)));
+    let mut request = Box::pin(async {
+        let client = client_for(&connection, &options).await?;
+        let change = submit(client.replace_node(node, &replacement)).await?;
+        Ok::<_, Failure>((client, change))
+    });
     let early = timeout(EXPLAIN_AFTER, &mut request).await.ok();
     if early.is_none() && !json {
         tell!(
@@ -146,7 +150,7 @@ async fn replace_disk(
             timeout_ms / 1_000
         );
     }
-    let change = match early {
+    let (client, change) = match early {
         Some(result) => result?,
         None => request.await?,
     };
