@@ -139,6 +139,10 @@ async fn prune(args: PruneRepository, json: bool) -> Result<(), Failure> {
         readable_bytes(report.bytes),
         counted(report.kept.len() as u64, "backup"),
     );
+    for copy in &report.extra_copies {
+        let next_step = format!("once it is not needed, add --remove {}", copy.id);
+        note(&format!("backup {} stays, since {}", copy.id, copy.reason), Some(&next_step));
+    }
     for SoleCopy { id, data } in &report.sole_copies {
         let next_step = format!("once that data is not needed, add --remove {id} --allow-empty");
         note(&format!("backup {id} stays, since no newer backup has {data}"), Some(&next_step));

@@ -36,7 +36,7 @@ pub use manifest::{Scope, Summary};
 pub use names::BackupId;
 pub use prune::{PruneOptions, PruneReport};
 pub use reader::{Reader, StoredBackup};
-pub use retention::SoleCopy;
+pub use retention::{ExtraCopy, SoleCopy};
 pub use selection::{Filter, Origins, Selection, Selector};
 pub use writer::{Committed, Mark, Writer};
 

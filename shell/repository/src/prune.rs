@@ -13,7 +13,7 @@ use crate::{
     manifest::Manifest,
     markers::{Activity, Marker, OtherMarkers},
     order,
-    retention::{SoleCopy, kept_by_rules, newest_copies},
+    retention::{ExtraCopy, SoleCopy, kept_by_rules, newest_copies},
     store::{Folder, Object},
 };
 
@@ -46,6 +46,8 @@ pub struct PruneReport {
     pub kept: Vec<BackupId>,
     /// The remaining backups that no rule keeps.
     pub sole_copies: Vec<SoleCopy>,
+    /// The remaining backups that only the rules of their own series keep.
+    pub extra_copies: Vec<ExtraCopy>,
     /// The removed backups, the oldest first.
     pub removed: Vec<BackupId>,
     /// Number of deleted pieces.
@@ -165,8 +167,10 @@ impl Repository {
             let message = format!("--remove would leave the repository without a usable backup{data}");
             return Err(Error::new(ErrorKind::Usage, message, "take a backup first, or add --allow-empty"));
         }
-        keeps.extend(kept_by_rules(&candidates, &usable, options, wall_ms));
-        let mut report = PruneReport { dry_run: options.is_dry_run, removed, ..PruneReport::default() };
+        let (by_rules, extra_copies) = kept_by_rules(&candidates, &usable, options, wall_ms);
+        keeps.extend(by_rules);
+        let mut report =
+            PruneReport { dry_run: options.is_dry_run, removed, extra_copies, ..PruneReport::default() };
         for ((_, data), id) in copies {
             if keeps.insert(id.clone()) {
                 report.sole_copies.push(SoleCopy { id: id.clone(), data: data.to_string() });

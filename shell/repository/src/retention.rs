@@ -20,6 +20,15 @@ pub struct SoleCopy {
     pub data: String,
 }
 
+/// A backup that stays although it is neither recent nor among the newest backups of the whole repository.
+#[derive(Clone, Debug, Serialize)]
+pub struct ExtraCopy {
+    /// The backup.
+    pub id: BackupId,
+    /// The reason, as a clause.
+    pub reason: String,
+}
+
 /// Data of which a repository keeps a copy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Data<'a> {
@@ -60,7 +69,7 @@ pub(crate) fn kept_by_rules(
     usable: &BTreeSet<BackupId>,
     options: &PruneOptions,
     wall_ms: u64,
-) -> BTreeSet<BackupId> {
+) -> (BTreeSet<BackupId>, Vec<ExtraCopy>) {
     let has_rules = options.keep_last.is_some() || options.keep_within_ms.is_some();
     let (mut all_series, mut kept) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
     for (backup, time_ms) in order::with_times(sorted.iter().copied(), wall_ms).into_iter().rev() {
@@ -77,7 +86,9 @@ pub(crate) fn kept_by_rules(
             .push(backup);
     }
     let count = usize::try_from(options.keep_last.unwrap_or(1).max(1)).unwrap_or(usize::MAX);
-    for series in all_series.values() {
+    kept.extend(sorted.iter().rev().take(count).map(|backup| backup.id.clone()));
+    let mut extra = Vec::new();
+    for ((.., is_unordered), series) in &all_series {
         let whole = || series.iter().filter(|backup| usable.contains(&backup.id));
         let confirmed = || whole().filter(|backup| !backup.summary.may_lack_writes);
         // Without a scope, only the number of keyspaces shows that a newer backup is partial.
@@ -85,8 +96,33 @@ pub(crate) fn kept_by_rules(
             .rev()
             .max_by_key(|backup| backup.summary.keyspaces)
             .filter(|backup| backup.summary.scope.is_none());
-        let stay = series.iter().take(count).chain(whole().next()).chain(confirmed().next()).chain(widest);
-        kept.extend(stay.map(|backup| backup.id.clone()));
+        let separate = format!("the rules apply separately to {}", series_name(series[0], *is_unordered));
+        let newest = series.iter().take(count).map(|backup| (Some(backup), separate.as_str()));
+        let fallbacks = [
+            (whole().next(), "the newer backups are damaged"),
+            (confirmed().next(), "the newer backups are damaged, or were taken without a majority"),
+            (widest, "the newer backups of release 0.3.0 have fewer keyspaces"),
+        ];
+        for (backup, reason) in newest.chain(fallbacks) {
+            if let Some(backup) = backup
+                && kept.insert(backup.id.clone())
+            {
+                extra.push(ExtraCopy { id: backup.id.clone(), reason: reason.to_owned() });
+            }
+        }
     }
-    kept
+    (kept, extra)
+}
+
+fn series_name(backup: &BackupInfo, is_unordered: bool) -> String {
+    let kind = match &backup.summary.keyspace {
+        Some(name) => format!("the backups of keyspace {name:?}"),
+        None if backup.summary.is_partial() => "the partial backups".to_owned(),
+        None => "the whole backups".to_owned(),
+    };
+    match &backup.summary.cluster {
+        _ if is_unordered => format!("{kind} with a time in the future"),
+        Some(cluster) => format!("{kind} of cluster {cluster}"),
+        None => format!("{kind} that name no cluster, such as those of release 0.3.0"),
+    }
 }
