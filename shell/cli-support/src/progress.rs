@@ -124,6 +124,7 @@ impl Progress {
             let (paths, bytes) = (self.paths.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed));
             let done = match self.bytes_total {
                 Some(total) => format!("{} of {}", HumanBytes(bytes), HumanBytes(total)),
+                None if bytes == 0 => format!("{paths} {}", self.unit),
                 None => format!("{paths} {}, {}", self.unit, HumanBytes(bytes)),
             };
             tell!("{}: {done}", self.doing);

@@ -2,6 +2,7 @@
 
 import argparse
 import secrets
+import signal
 from random import Random
 
 import harness
@@ -41,6 +42,9 @@ def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             new.cli.fails(line, *lost, code=0)
         said = "".join(new.cli.json("restore all.qbk --replace")["changes"])
         assert "now enforced" in said and "now protected" in said and "loses" not in said, said
+    with BackupCluster(options.binary, folder, "fresh") as fresh:
+        said = fresh.cli.run("restore all.qbk")[1]
+        assert 0 <= said.find("default is without its access control") < said.find("now enforced"), said
     return "changes to users and contracts, and lost protections, are named; --keep-users leaves the users alone"
 
 
@@ -75,6 +79,7 @@ def origins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             second.cli.fails("restore --from vault --replace", "several clusters", code=0)
         cli = first.cli.using(QUORATE_TOKEN_FILE=first.token_file(first.root))
         equal(cli.json("repository prune vault --keep-last 1")["removed"], [])
+        cli.fails("repository prune vault --keep-last 1", f"{whole} stays, since the rules apply separately", code=0)
         cli.fails("restore --from vault --replace", "--cluster", code=2)
         cli.run("put day tuesday")
         cli.fails(f"restore --from vault --replace --cluster {own}", whole, code=0)
@@ -116,9 +121,38 @@ def resumed_shards(options: argparse.Namespace, folder: str, _dice: Random) -> s
     return "a killed restore of four shards continues, and retries repeat only the writes that it has removed"
 
 
+def emptying(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        cli, link = cluster.cli, relay_to(cluster.http_address(0))
+        cli.run("put saved yes")
+        cli.run("backup one.qbk --keyspace default")
+        keyspace, link.delay_s = cluster.client().keyspace("default"), 0.3
+        slow = cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
+        for stop in signal.SIGINT, signal.SIGTERM:
+            for batch in range(45):
+                puts = [{"put": {"key": f"later/{batch:02}/{number}", "value": "x"}} for number in range(100)]
+                cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": puts})
+            with slow.started("restore one.qbk --replace") as restore:
+                wait_until("the second page is being deleted", lambda: not list(keyspace.scan("later/10/")), WAIT_S)
+                restore.send_signal(stop)
+                said = restore.communicate(timeout=WAIT_S)[1]
+            equal(restore.returncode, 1)
+            for words in "deleting all keys of keyspace default", "has lost at least", "run the same command again":
+                assert words in said, said
+            cli.run("restore one.qbk --replace")
+            equal(cluster.keys("default"), {"saved": b"yes"})
+        # One transaction cannot delete these values.
+        for number in range(34):
+            keyspace.put(f"large/{number}", "x" * 2**20)
+        cli.run("restore one.qbk --replace")
+        equal(list(cluster.keys("default")), ["saved"])
+    return "a restore announces its deletions, reports them after a signal, and continues"
+
+
 PARTS: dict[str, harness.Part] = {
     "changes": changes,
     "own-schemes": own_schemes,
+    "emptying": emptying,
     "origins": origins,
     "resumed-shards": resumed_shards,
 }

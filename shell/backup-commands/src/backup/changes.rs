@@ -29,6 +29,13 @@ impl Changes {
         }
     }
 
+    /// Prints a sentence about a state that lasts only while the restore runs. JSON has no such sentences.
+    pub fn announce(&self, line: &str) {
+        if !self.json {
+            note(line, None);
+        }
+    }
+
     /// Adds the sentences that were not printed to a failure.
     pub fn added_to(&self, mut failure: Failure) -> Failure {
         if self.json {

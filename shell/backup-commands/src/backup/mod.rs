@@ -7,6 +7,7 @@ mod caveats;
 mod changes;
 mod check;
 mod cluster;
+mod deletion;
 mod file;
 mod input;
 mod interruption;

@@ -3,12 +3,13 @@
 //! Guarantee: versions, permissions, protections and existing data are checked for all keyspaces before any data is
 //! deleted. A stream or consumer group that the backup lacks is never deleted.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use backup::KeyspaceContent;
 use cli_support::{
     client::only,
     failure::{Exit, Failure},
+    progress::Progress,
     provisional::words::counted,
     streams::{all_pages, group_names, name_list, stream_names},
     upgrade,
@@ -21,6 +22,7 @@ use types::{Contract, ErrorCode, Feature, versions};
 use super::{
     changes::{self, Changes},
     check::KeyspaceDetails,
+    interruption::Interruption,
     keyspaces,
     restrictions::Restrictions,
     target::Target,
@@ -57,7 +59,7 @@ struct KeyspacePlan<'a> {
 }
 
 /// Leaves each keyspace without keys, except those of an interrupted restore, and with its contract from the backup.
-/// Returns a note for each keyspace that keeps streams or groups.
+/// Returns a note for each keyspace that keeps streams or groups, and the listener for further signals.
 ///
 /// # Errors
 /// If a check fails, or the cluster rejects a contract. The error says which keyspaces were changed.
@@ -67,7 +69,8 @@ pub async fn prepare(
     cluster_state_version: Option<u32>,
     restrictions: &Restrictions,
     changes: &mut Changes,
-) -> Result<Vec<String>, Failure> {
+    json: bool,
+) -> Result<(Vec<String>, Interruption), Failure> {
     let client = target.client();
     let (known, nodes) = keyspaces(client, false).await?;
     check_version(client, wanted, cluster_state_version).await?;
@@ -104,15 +107,24 @@ pub async fn prepare(
     // Only an attempt shows whether a keyspace can be deleted, so those that must be deleted come first.
     plans.sort_by_key(|plan| (plan.fixed_field.is_none(), plan.wanted.name != KEYSPACE_DEFAULT));
     let mut prepared = Vec::new();
+    let mut interruption = Interruption::listen()?;
     for plan in &plans {
-        plan.carry_out(target, restrictions.allows("operate", None), &mut prepared).await?;
+        if plan.exists && target.replaces() {
+            changes.announce(&format!("deleting all keys of keyspace {}", plan.wanted.name));
+        }
+        let progress = Progress::counting("delete", "keys", None, json);
+        let work =
+            Box::pin(plan.carry_out(target, restrictions.allows("operate", None), &mut prepared, &progress));
+        let ended = interruption.guard(async { Ok(work.await) }).await;
+        progress.finish();
+        ended.map_err(|signal| plan.stopped(signal, &prepared, &progress))??;
         changes.add(plan.changes.clone());
     }
     let note = |plan: &KeyspacePlan<'_>| {
         let (name, kept) = (plan.wanted.name, plan.kept.as_ref()?);
         Some(format!("keyspace {name} keeps its {kept}, which the backup lacks; they were not rolled back"))
     };
-    Ok(plans.iter().filter_map(note).collect())
+    Ok((plans.iter().filter_map(note).collect(), interruption))
 }
 
 impl<'a> KeyspacePlan<'a> {
@@ -157,12 +169,33 @@ impl<'a> KeyspacePlan<'a> {
         ))
     }
 
+    /// Adds the deletions so far to a failure.
+    fn stopped(&self, failure: Failure, prepared: &[&str], progress: &Progress) -> Failure {
+        let name = self.wanted.name;
+        let mut message = format!("the restore stopped: {}", failure.message);
+        let is_deleting = self.exists && !prepared.contains(&name);
+        if is_deleting {
+            let loss = match progress.paths.load(Ordering::Relaxed) {
+                0 => "may have lost some or all of its keys".to_owned(),
+                keys => format!("has lost at least {}", counted(keys, "key")),
+            };
+            message = format!("{message}; keyspace {name} {loss}");
+        }
+        let state = if is_deleting && prepared.is_empty() {
+            "nothing was restored".to_owned()
+        } else {
+            state_of(prepared)
+        };
+        Failure { message: format!("{message}; {state}"), ..failure }.next("run the same command again")
+    }
+
     /// Deletes or empties the keyspace, and gives it the backup's contract.
     async fn carry_out(
         &self,
         target: &Target,
         may_delete: bool,
         prepared: &mut Vec<&'a str>,
+        progress: &Progress,
     ) -> Result<(), Failure> {
         let KeyspaceRestore { content, name, .. } = self.wanted;
         let stays = self.exists && !(may_delete && self.kept.is_none() && target.delete(name).await?);
@@ -179,10 +212,10 @@ impl<'a> KeyspacePlan<'a> {
                     prepared,
                 ));
             }
-            target.empty(content, name).await.map_err(|failure| {
-                let message = format!("keyspace {name} may have lost some of its keys: {}", failure.message);
-                Failure { message, ..failure }.next("run the same command again")
-            })?;
+            target
+                .empty(content, name, progress)
+                .await
+                .map_err(|failure| self.stopped(failure, prepared, progress))?;
         }
         prepared.push(name);
         if stays && self.has_contract {

@@ -19,7 +19,6 @@ use super::{
     changes::Changes,
     check::{self, VerifiedBackup},
     input::Input,
-    interruption::Interruption,
     prepare::{KeyspaceRestore, prepare},
     restrictions::{RestoredAccess, Restrictions},
     target::Target,
@@ -84,7 +83,8 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     let restrictions = Restrictions::of(&client).await?;
     let target = Target::new(client, &id, args.replace);
     let cluster_state_version = verified.cluster_state_version.filter(|_| only.is_none());
-    let mut notes = prepare(&target, &chosen, cluster_state_version, &restrictions, changes).await?;
+    let (mut notes, mut interruption) =
+        prepare(&target, &chosen, cluster_state_version, &restrictions, changes, json).await?;
     notes.extend(input.notes.clone());
     if verified.cluster_state_version.is_some() && only.is_some() {
         notes.push(format!("{CLUSTER_STATE_NOUNS} were not restored, since --keyspace selects one keyspace"));
@@ -92,6 +92,17 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     let caveats = Caveats::of(&verified.contents, only);
     if !json {
         caveats.print();
+    }
+    let sends_users = cluster_state_version.is_some() && !args.keep_users;
+    for KeyspaceRestore { content, name, .. } in &chosen {
+        if !sends_users {
+            changes.add(restrictions.lost(content, verified.contents.cluster, name, RestoredAccess::Nothing));
+        } else if restrictions.exposes(content, verified.contents.cluster) {
+            changes.announce(&format!(
+                "keyspace {name} is without its access control until the users are restored, which is the last step; \
+                 keep clients away until then"
+            ));
+        }
     }
     let mut transfer = Transfer {
         target: &target,
@@ -108,11 +119,18 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     };
     let progress =
         Progress::of_bytes("restore", chosen.iter().map(|chosen| chosen.details.bytes).sum(), json);
-    let sent = Interruption::listen()?.guard(transfer.send(&input, &progress)).await;
+    let sent = interruption.guard(transfer.send(&input, &progress)).await;
     progress.finish();
     // After a failure too, since the keys are restored before the users.
-    for KeyspaceRestore { content, name, .. } in &chosen {
-        transfer.changes.add(restrictions.lost(content, verified.contents.cluster, name, transfer.access));
+    if sends_users {
+        for KeyspaceRestore { content, name, .. } in &chosen {
+            transfer.changes.add(restrictions.lost(
+                content,
+                verified.contents.cluster,
+                name,
+                transfer.access,
+            ));
+        }
     }
     sent.map_err(|failure| transfer.stopped(failure))?;
     let Transfer { keys, skipped, withheld, mut notes, changes, .. } = transfer;

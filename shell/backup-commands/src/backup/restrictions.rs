@@ -48,6 +48,11 @@ impl Restrictions {
         })
     }
 
+    /// Whether a keyspace had access control in its backup, which this cluster does not enforce.
+    pub fn exposes(&self, saved: &KeyspaceContent, cluster: ClusterCounts) -> bool {
+        !self.is_enforced && saved.origin.as_ref().map_or(cluster.is_enforced, |origin| origin.is_enforced)
+    }
+
     /// A sentence for each protection that a keyspace had in its backup, and lacks here under this name.
     pub fn lost(
         &self,
@@ -57,8 +62,7 @@ impl Restrictions {
         restored: RestoredAccess,
     ) -> Vec<String> {
         let mut lines = Vec::new();
-        let was_enforced = saved.origin.as_ref().map_or(cluster.is_enforced, |origin| origin.is_enforced);
-        if was_enforced && !self.is_enforced && restored != RestoredAccess::All {
+        if self.exposes(saved, cluster) && restored != RestoredAccess::All {
             lines.push(format!(
                 "keyspace {name} loses its access control, which this cluster does not enforce; see `quorate access \
                  status`"

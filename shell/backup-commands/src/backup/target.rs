@@ -5,15 +5,12 @@ use bytes::Bytes;
 use cli_support::{
     client::{BulkKeyspace, Call, CallError, for_long_requests},
     failure::Failure,
+    progress::Progress,
 };
 use quorate::{Client, Condition, Response, api::backup::SectionRestored};
-use tokio::task::JoinSet;
 use types::{Contract, contract::Replication};
 
-use super::changes::Changes;
-
-/// Keys that are removed concurrently.
-const AT_ONCE: usize = 64;
+use super::{changes::Changes, deletion::delete_keys};
 
 /// Attempts to wait for the leaders of a new keyspace, or for the end of a restore. Each is one request.
 const WAITS_MAX: u32 = 5;
@@ -65,8 +62,14 @@ impl Target {
     ///
     /// # Errors
     /// If the cluster rejects a request, or does not respond.
-    pub async fn empty(&self, content: &KeyspaceContent, name: &str) -> Result<(), Failure> {
-        self.delete_keys(name).await?;
+    pub async fn empty(
+        &self,
+        content: &KeyspaceContent,
+        name: &str,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let has_transactions = content.contract.replication == Replication::Raft && content.shards.len() == 1;
+        delete_keys(&BulkKeyspace::new(self.client.keyspace(name)), has_transactions, progress).await?;
         // An end under the backup's own ID would publish the streams of the unfinished restore.
         let other = Target::new(self.client.clone(), &fastrand::u128(..).to_le_bytes(), self.replace);
         if !self.replace || content.contract.replication != Replication::Raft {
@@ -120,26 +123,6 @@ impl Target {
             Err(error) if error.code() == Some("KEYSPACE_NOT_FOUND") => Ok(true),
             Err(error) if error.code() == Some("INVALID_ARGUMENT") => Ok(false),
             deleted => deleted.map(|_| true),
-        }
-    }
-
-    /// Deletes all keys of a keyspace.
-    async fn delete_keys(&self, name: &str) -> Result<(), CallError> {
-        let keyspace = BulkKeyspace::new(self.client.keyspace(name));
-        loop {
-            let keys = keyspace.page(&[], None, false).await?.items;
-            if keys.is_empty() {
-                return Ok(());
-            }
-            let mut removing = JoinSet::new();
-            for item in keys {
-                if removing.len() == AT_ONCE {
-                    removing.join_next().await.expect("some are under way").expect("it does not panic")?;
-                }
-                let keyspace = keyspace.clone();
-                removing.spawn(async move { keyspace.remove(&item.key).await });
-            }
-            removing.join_all().await.into_iter().collect::<Result<(), CallError>>()?;
         }
     }
 

@@ -44,6 +44,12 @@ impl BulkKeyspace {
         }
     }
 
+    /// Deletes keys of one Raft shard that only the caller writes, in one transaction.
+    pub async fn remove_together(&self, keys: &[Vec<u8>]) -> Result<(), CallError> {
+        let call = self.keyspace.transact([], keys.iter().map(quorate::txn::delete), []).repeatable();
+        self.write(call, |transacted| &transacted.receipt).await
+    }
+
     /// Reads a key, which must exist, and discards its value.
     pub async fn read_key(&self, key: &[u8]) -> Result<(), CallError> {
         self.read(self.keyspace.get(key), |entry| &entry.receipt).await.map(drop)
