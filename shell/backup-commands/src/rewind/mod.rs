@@ -99,7 +99,10 @@ fn check_stranded(keys: u64) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!("{} could not be rewound, and the other keys are done", counted(keys, "live key"));
-    Err(Failure::error(message).next("restore a backup with --as, and copy the skipped keys; docs/reference/rewind.md explains each reason"))
+    Err(Failure::error(message).next(
+        "restore a backup into a scratch cluster, and copy Redis keys with a Redis client, since HTTP and etcd do not \
+         carry their members; docs/reference/rewind.md has the steps, and explains each reason",
+    ))
 }
 
 /// One run of the command.
