@@ -170,6 +170,7 @@ def churn(options: argparse.Namespace, folder: str, dice: Random) -> str:
     report = ", ".join(f"{name} {middle[name]:.1f} then {last[name]:.1f}" for name in sorted(last))
     slower = LATENCY_GROWTH_MAX * max(1, last["health ms"] / middle["health ms"])
     grown = [name for name in last if last[name] > middle[name] * GROWTH_MAX.get(name, slower)]
+    assert middle["stored MiB"] > 0, "the load is too short or too slow to fill a checkpoint"
     assert not grown, f"{grown} grew: {report}"
     return report
 

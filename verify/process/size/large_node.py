@@ -47,6 +47,11 @@ class GrowingCluster(ChangingCluster):
     def __enter__(self) -> Self:
         try:
             self.start(0).wait_ready([0])
+            # With `join`, a node that has founded its cluster opens the port for peers.
+            self.kill(0)
+            path = Path(self.folder, "node-0.toml")
+            path.write_text(f'join = ["{self.peer_address(0)}"]\n{path.read_text()}')
+            self.start(0).wait_ready([0])
         except BaseException:
             self.stop()
             raise
@@ -152,7 +157,7 @@ def open_pages(cluster: GrowingCluster, options: argparse.Namespace) -> None:
 
 
 def disk(cluster: GrowingCluster) -> str:
-    usage = cluster.call("GET", "/v1/status")["disk"]["usage"]
+    usage = cluster.call("GET", "/v1/status")["disk"].get("usage", {})
     taken = sum(path.stat().st_blocks * 512 for path in cluster.data_dir(0).rglob("state.redb"))
     return ", ".join(f"{name} {size // MIB} MiB" for name, size in {**usage, "on disk": taken}.items())
 
