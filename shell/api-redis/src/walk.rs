@@ -3,7 +3,9 @@
 use access::{Action, Kind, Need};
 use bytes::Bytes;
 use gateway::unexpected;
-use keyspace::{Item, KeyRange, Keys, Query, QueryAnswer, Txn, TxnOp, count_limit, prefix_range};
+use keyspace::{
+    Item, KeyRange, Keys, Query, QueryAnswer, Txn, TxnOp, count_limit, prefix_range, program::may_be_deadline,
+};
 use node::{Op, ReplyBody};
 use redis::{Answer, Content, Failure, ParsedCommand, Protocol, Reply, all_keys, find, glob, is_head};
 use tokio::time::Instant;
@@ -151,7 +153,12 @@ impl RedisApi {
         loop {
             let page = self.page(session, &range, RANGE_ITEMS_MAX, true, None).await?;
             keys += page.items.len();
-            expires += page.items.iter().filter(|item| item.row.lease.is_some()).count();
+            expires += page
+                .items
+                .iter()
+                .filter_map(|item| item.row.lease)
+                .filter(|id| !may_be_deadline(*id))
+                .count();
             let Some(next) = page.next else { break };
             range.start = next;
         }
