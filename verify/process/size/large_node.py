@@ -28,7 +28,7 @@ from playwright.sync_api import expect
 import harness
 from browser import open_console
 from bulk import MIB, memory_mib
-from servers import Client, key_path
+from servers import Client, key_path, wait_until
 from topology_cluster import ChangingCluster
 
 DEFAULT = "/v1/keyspaces/default"
@@ -173,7 +173,10 @@ def large(options: argparse.Namespace, folder: str, dice: Random) -> str:
         print(f"  {disk(cluster)}", flush=True)
         with job(cluster, "join"):
             cluster.invite(1)
-            cluster.start(1).wait_voters([0, 1], JOB_S)
+            cluster.start(1)
+            # A second node votes only on request, which is refused until it has caught up.
+            wait_until("the promotion", lambda: cluster.run("node", "promote", "1", at=[0]).returncode == 0, JOB_S, 1)
+            cluster.wait_voters([0, 1], JOB_S)
         check(cluster, options, dice)
         with job(cluster, "backup"):
             cluster.run_job("backup", "--keyspace", "default", backup)
