@@ -171,6 +171,8 @@ def churn(options: argparse.Namespace, folder: str, dice: Random) -> str:
     slower = LATENCY_GROWTH_MAX * max(1, last["health ms"] / middle["health ms"])
     grown = [name for name in last if last[name] > middle[name] * GROWTH_MAX.get(name, slower)]
     assert middle["stored MiB"] > 0, "the load is too short or too slow to fill a checkpoint"
+    rounds = min(len(third[f"{api.__name__} ms"]) for third in thirds[1:] for api in apis)
+    assert rounds >= 0.95 * third_s / every_s, f"the load fell behind; lower --writes-per-s on a slow machine: {report}"
     assert not grown, f"{grown} grew: {report}"
     return report
 
