@@ -126,14 +126,15 @@ def emptying(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cli, link = cluster.cli, relay_to(cluster.http_address(0))
         cli.run("put saved yes")
         cli.run("backup one.qbk --keyspace default")
-        keyspace, link.delay_s = cluster.client().keyspace("default"), 0.3
+        keyspace, link.delay_s = cluster.client().keyspace("default"), 0.15
         slow = cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}")
         for stop in signal.SIGINT, signal.SIGTERM:
             for batch in range(45):
                 puts = [{"put": {"key": f"later/{batch:02}/{number}", "value": "x"}} for number in range(100)]
                 cluster.admin("POST", "/v1/keyspaces/default/txn", {"then": puts})
             with slow.started("restore one.qbk --replace") as restore:
-                wait_until("the second page is being deleted", lambda: not list(keyspace.scan("later/10/")), WAIT_S)
+                wait_until("the second page", lambda: restore.poll() or not list(keyspace.scan("later/10/")), WAIT_S)
+                assert restore.poll() is None, restore.communicate()[1]
                 restore.send_signal(stop)
                 said = restore.communicate(timeout=WAIT_S)[1]
             equal(restore.returncode, 1)
