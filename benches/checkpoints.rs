@@ -2,7 +2,7 @@
 //! levels. Prints a table.
 //!
 //! The keys, the memtable and the cache have a tenth of their size on a node with ten million keys. The bytes for each
-//! put then equal that node's, without its log. The files are in memory, and nothing is asserted about time.
+//! put estimate that node's, without its log. The files are in memory, and nothing is asserted about time.
 
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
