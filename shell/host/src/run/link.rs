@@ -36,8 +36,8 @@ const GRACE: Duration = Duration::from_secs(1);
 /// Time limit for requests about the node itself.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time limit for shortening the state file. A large file takes minutes on a slow disk.
-const SHRINK_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time limit for shortening the state file. It includes the removal of compacted history.
+const SHRINK_TIMEOUT: Duration = Duration::from_hours(6);
 
 /// Time after which a sharer no longer relies on its carrier alone.
 const SHARE_LATE: Duration = Duration::from_millis(25);
