@@ -17,16 +17,41 @@ const KEYS: u64 = 1_000_000;
 /// The last puts, which are measured.
 const MEASURED_PUTS: u64 = 200_000;
 const LIST_KEYS: u64 = 100;
+/// The stores take turns in reading, so that a change of the machine's speed affects all alike.
+const READ_ROUNDS: u64 = 101;
+
+/// A filled store with its measurements.
+struct Candidate {
+    name: &'static str,
+    store: Store,
+    put_bytes: u64,
+    put_us: f64,
+    /// The mean times of each round.
+    get_us: Vec<f64>,
+    list_us: Vec<f64>,
+}
 
 fn main() {
+    let mut candidates = [
+        Candidate::fill("without levels", Format::PackedHistory, 1),
+        Candidate::fill("without levels, four times the memtable", Format::PackedHistory, 4),
+        Candidate::fill("with levels", Format::Levels, 1),
+    ];
+    for round in 0..READ_ROUNDS {
+        for candidate in &mut candidates {
+            candidate.read(round);
+        }
+    }
     println!("| state file | bytes for a put | µs for a put | µs for a get | µs for a list of {LIST_KEYS} |");
     println!("|---|---:|---:|---:|---:|");
-    let limits = Limits::default();
-    for (name, format, memtables) in [
-        ("without levels", Format::PackedHistory, 1),
-        ("without levels, four times the memtable", Format::PackedHistory, 4),
-        ("with levels", Format::Levels, 1),
-    ] {
+    for Candidate { name, put_bytes, put_us, get_us, list_us, .. } in candidates {
+        println!("| {name} | {put_bytes} | {put_us:.1} | {:.1} | {:.0} |", median(get_us), median(list_us));
+    }
+}
+
+impl Candidate {
+    fn fill(name: &'static str, format: Format, memtables: u64) -> Candidate {
+        let limits = Limits::default();
         let (files, memtable_bytes) = (MemFiles::new(), memtables * limits.overlay_bytes / 10);
         let options = StoreOptions { cache_bytes: limits.store_cache_bytes / 10 };
         let mut store = Store::open(Arc::new(files.clone()), options).expect("a new store");
@@ -35,18 +60,27 @@ fn main() {
         (MEASURED_PUTS..KEYS).for_each(|number| put(&mut store, number, memtable_bytes));
         let before = files.written_bytes();
         let put_us = mean_us(MEASURED_PUTS, |number| put(&mut store, number, memtable_bytes));
-        let bytes = (files.written_bytes() - before) / MEASURED_PUTS;
-        let get_us = mean_us(KEYS / 5, |number| {
-            store.get(GROUP, &key(number * 7_919 % KEYS)).expect("it is read").expect("it exists");
-        });
-        let list_us = mean_us(3_000, |number| {
+        let put_bytes = (files.written_bytes() - before) / MEASURED_PUTS;
+        Candidate { name, store, put_bytes, put_us, get_us: Vec::new(), list_us: Vec::new() }
+    }
+
+    fn read(&mut self, round: u64) {
+        let key = |number: u64| key((number * READ_ROUNDS + round) * 7_919 % KEYS);
+        self.get_us.push(mean_us(3_000, |number| {
+            self.store.get(GROUP, &key(number)).expect("it is read").expect("it exists");
+        }));
+        self.list_us.push(mean_us(30, |number| {
             let mut listed = 1..LIST_KEYS;
-            store
+            self.store
                 .scan(GROUP, &key(number), Some(b"v"), &mut |_, _| listed.next().is_some())
                 .expect("it is read");
-        });
-        println!("| {name} | {bytes} | {put_us:.1} | {get_us:.1} | {list_us:.0} |");
+        }));
     }
+}
+
+fn median(mut times: Vec<f64>) -> f64 {
+    times.sort_by(f64::total_cmp);
+    times[times.len() / 2]
 }
 
 fn key(number: u64) -> Vec<u8> {
