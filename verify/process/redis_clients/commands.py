@@ -358,8 +358,8 @@ def draw(dice, groups):
     group = dice.choices([group for _, group in groups], [weight for weight, _ in groups])[0]
     name = dice.choice(list(group))
     arguments = group[name](dice)
-    # SPOP without its count is valid, and removes a random member.
-    if dice.random() < 0.01 and name != "spop":
+    # SPOP without its count is valid, and removes a random member. A refused SELECT leaves no database.
+    if dice.random() < 0.01 and name not in ("spop", "select"):
         arguments = arguments[:-1]
     return [dice.choice([name, name.upper()]), *arguments]
 
