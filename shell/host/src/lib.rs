@@ -14,4 +14,5 @@ pub mod replica;
 pub mod run;
 pub mod stderr;
 pub mod text_file;
+pub mod timeline;
 pub mod tls;

@@ -24,6 +24,8 @@ pub const PEER_CERTIFICATE_FILE: &str = "peer.pem";
 pub const PEER_KEY_FILE: &str = "peer.key";
 /// Name of the file with the last proof that the node's users were current.
 pub const ACCESS_PROOF_FILE: &str = "access.proof";
+/// Name of the file with the node's timeline.
+pub const EVENTS_FILE: &str = "EVENTS";
 /// Name of the file with which `quorate access recover` requests a token.
 pub const ROOT_REQUEST_FILE: &str = "root-request";
 /// Name of the file with the node's answer to that request.

@@ -10,8 +10,8 @@ use storage::{
 };
 
 use super::{
-    ACCESS_PROOF_FILE, AUDIT_MARKER_FILE, JOIN_TOKEN_FILE, PEER_AUTHORITY_FILE, PEER_CERTIFICATE_FILE,
-    PEER_KEY_FILE, ROOT_ANSWER_FILE, ROOT_REQUEST_FILE, lock::LOCK_FILE,
+    ACCESS_PROOF_FILE, AUDIT_MARKER_FILE, EVENTS_FILE, JOIN_TOKEN_FILE, PEER_AUTHORITY_FILE,
+    PEER_CERTIFICATE_FILE, PEER_KEY_FILE, ROOT_ANSWER_FILE, ROOT_REQUEST_FILE, lock::LOCK_FILE,
 };
 
 /// Mode of a new file.
@@ -26,7 +26,7 @@ const WRITE_NOT_OWNER: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
 /// Fixed names of the node's files. Each may also have the suffix `.tmp`.
-const NAMES: [&str; 15] = [
+const NAMES: [&str; 16] = [
     LOCK_FILE,
     IDENTITY_FILE,
     own_disk::DISK_FILE,
@@ -40,6 +40,7 @@ const NAMES: [&str; 15] = [
     PEER_KEY_FILE,
     ACCESS_PROOF_FILE,
     AUDIT_MARKER_FILE,
+    EVENTS_FILE,
     ROOT_REQUEST_FILE,
     ROOT_ANSWER_FILE,
 ];

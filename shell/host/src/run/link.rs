@@ -29,6 +29,7 @@ use super::{
 use crate::{
     admission::{self, ForwardingBudget, QueueKey},
     metrics::Metrics,
+    timeline::Timeline,
 };
 
 /// Time that the node's thread has beyond a request's deadline, which it enforces itself.
@@ -78,6 +79,11 @@ impl NodeLink {
     /// The state that the node publishes.
     pub fn view(&self) -> &NodeView {
         &self.view
+    }
+
+    /// The node's timeline.
+    pub fn timeline(&self) -> &Timeline {
+        &self.view.timeline
     }
 
     /// The node's monotonic time.

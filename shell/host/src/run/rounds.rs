@@ -30,7 +30,7 @@ use super::{
     verifying::Verifications,
     watch_queue,
 };
-use crate::{metrics::Metrics, peer::PeerHandle};
+use crate::{metrics::Metrics, peer::PeerHandle, timeline::Recorder};
 
 /// Maximum number of ticks that are made up for at once. After a longer pause (a suspended process) the rest is
 /// skipped, so that messages that arrived meanwhile are handled before an election begins.
@@ -84,6 +84,7 @@ pub(crate) struct Parts {
     pub(crate) leadership: Leadership,
     /// Publishes the node's wall time.
     pub(crate) agreed_clock: AgreedClock,
+    pub(crate) recorder: Recorder,
 }
 
 /// The node, and the clients that wait for it.
@@ -146,6 +147,7 @@ impl Rounds {
         self.poll(now)?;
         self.tell_facts()?;
         self.tell_leaderless(now);
+        self.parts.recorder.sample(now, &self.parts.node);
         self.verifying.answer(now, &self.parts.node);
         self.carry_out();
         for (reply, status) in self.statuses.drain(..) {
@@ -339,6 +341,7 @@ impl Rounds {
                     self.parts.metrics.provisional.note(&event);
                     self.parts.degradation.note(&event);
                     self.parts.leadership.note(&event);
+                    self.parts.recorder.note(self.parts.agreed_clock.wall_ms(), &event);
                     log_event(&event);
                     if let NodeEvent::Shrunk { asked: true, shrunk } = event {
                         for reply in self.shrinks.drain(..) {

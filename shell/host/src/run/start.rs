@@ -20,6 +20,7 @@ use crate::{
     liveness::Liveness,
     metrics::Metrics,
     peer::{self, Disks, EventSink, PeerEvent, PeerListener, PeerOptions, PeerTimeouts, PeerTransport},
+    timeline::{Recorder, Timeline},
     tls::PeerTls,
 };
 
@@ -108,6 +109,7 @@ impl Host {
         let leaderless = watch::Sender::default();
         let topology = watch::Sender::new(node.topology().clone());
         let (blocks, block_thread) = peers.clone().map(block_thread::start).unzip();
+        let (timeline, timeline_thread) = Timeline::open(files.clone(), clock.now().wall_ms);
         let view = NodeView {
             topology: topology.subscribe(),
             facts: facts.subscribe(),
@@ -116,6 +118,7 @@ impl Host {
             degradation: Default::default(),
             leadership: Default::default(),
             liveness: liveness.clone(),
+            timeline,
             clock: AgreedClock::new(clock),
         };
         node.set_time_source(Arc::new(view.clock.clone()));
@@ -148,13 +151,14 @@ impl Host {
             degradation: view.degradation,
             leadership: view.leadership,
             agreed_clock: view.clock,
+            recorder: Recorder::new(view.timeline, options.node, options.tick),
         };
         let node_thread = runner.start(parts, liveness.event_loop);
         members.connect(link.clone(), peers);
         let mut tasks = JoinSet::new();
         tasks.spawn(members.clone().follow(link.view().clone()));
         tasks.spawn(members.clone().catch_up(link.clone()));
-        let threads = [node_thread, log_thread, store_thread]
+        let threads = [node_thread, log_thread, store_thread, timeline_thread]
             .into_iter()
             .chain(block_thread)
             .chain(job_threads)
@@ -188,6 +192,7 @@ impl Host {
         if let Some(transport) = self.transport {
             transport.stop().await;
         }
+        self.link.timeline().note_stop(self.link.view().wall_ms());
         self.inbox.close();
         let joined = spawn_blocking(|| self.threads.into_iter().try_for_each(thread::JoinHandle::join));
         let ended = joined.await.is_ok_and(|threads| threads.is_ok());

@@ -11,7 +11,7 @@ use super::{
     leadership::Leadership,
     rounds::{Contracts, Facts, Leaderless},
 };
-use crate::liveness::Liveness;
+use crate::{liveness::Liveness, timeline::Timeline};
 
 /// The contracts, leaders and records that a running node knows. Clones share them.
 #[derive(Clone, Debug)]
@@ -23,6 +23,7 @@ pub struct NodeView {
     pub(super) degradation: Degradation,
     pub(super) leadership: Leadership,
     pub(super) liveness: Liveness,
+    pub(super) timeline: Timeline,
     pub(super) clock: AgreedClock,
 }
 

@@ -1,0 +1,163 @@
+//! One entry of the timeline.
+
+use serde::{Deserialize, Serialize};
+
+/// Names of the topics. Events replace only older events of their own topic.
+pub(super) const TOPICS: [&str; 6] = ["starts", "elections", "silences", "degradations", "disks", "moves"];
+/// Most keyspaces that an event names.
+const KEYSPACES_MAX: usize = 4;
+/// Longest text. Texts are ASCII, and have no input of clients.
+const TEXT_BYTES_MAX: usize = 240;
+/// Longest pause within a series of like events.
+const SERIES_GAP_MS_MAX: u64 = 2_000;
+/// Longest series.
+const SERIES_MS_MAX: u64 = 60_000;
+
+/// The kind of an event. Its name is stored, and is part of the HTTP API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// The process started.
+    Started,
+    /// The process stopped in order.
+    Stopped,
+    /// The cluster's version rose.
+    Upgraded,
+    /// The timeline's file was damaged.
+    HistoryLost,
+    /// This node became a leader.
+    Elected,
+    /// This node began to follow a leader.
+    Follows,
+    /// This node has known no leader for so long that it refuses requests.
+    NoLeader,
+    /// A peer fell silent.
+    Silent,
+    /// A peer's silence ended.
+    Heard,
+    /// This node's event loop did not run.
+    Paused,
+    /// A replica began to serve without a majority.
+    Degraded,
+    /// A replica's degradation ended.
+    Restored,
+    /// The disk has too little space for some writes.
+    DiskFull,
+    /// The disk has space for all writes again.
+    DiskFree,
+    /// This node transferred leadership because of its slow log.
+    SlowLog,
+    /// Stored data is damaged, or replicas differ.
+    Damaged,
+    /// A node joined, left or changed its state.
+    Membership,
+    /// Replicas moved between nodes.
+    Moved,
+    /// A snapshot replaced a replica's state.
+    Snapshot,
+}
+
+impl Kind {
+    /// Whether the event is a fault, and not a recovery or a planned change.
+    pub fn is_problem(self) -> bool {
+        use Kind::*;
+        matches!(self, HistoryLost | NoLeader | Silent | Paused | Degraded | DiskFull | SlowLog | Damaged)
+    }
+
+    /// The index in [`TOPICS`].
+    pub(super) fn topic(self) -> usize {
+        use Kind::*;
+        match self {
+            Started | Stopped | Upgraded | HistoryLost => 0,
+            Elected | Follows | NoLeader => 1,
+            Silent | Heard | Paused => 2,
+            Degraded | Restored => 3,
+            DiskFull | DiskFree | SlowLog | Damaged => 4,
+            Membership | Moved | Snapshot => 5,
+        }
+    }
+}
+
+/// An event, or a series of like events. Times are in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// Number of the earlier events of its topic.
+    pub(super) number: u64,
+    /// Time of the first occurrence.
+    pub at_ms: u64,
+    /// Time of the last occurrence, or the end of a pause.
+    pub last_ms: u64,
+    /// The kind.
+    pub kind: Kind,
+    /// The other node that the event is about.
+    pub peer: Option<u64>,
+    /// Number of occurrences.
+    pub count: u64,
+    /// The predicate of a sentence whose subject is the recording node. The keyspaces follow it.
+    pub(super) text: String,
+    /// The first affected keyspaces.
+    pub keyspaces: Vec<String>,
+    /// Whether further keyspaces are affected.
+    pub(super) has_more: bool,
+}
+
+impl Event {
+    pub(super) fn new(at_ms: u64, kind: Kind, text: impl Into<String>) -> Event {
+        let mut text = text.into();
+        if text.len() > TEXT_BYTES_MAX {
+            text = text.chars().take(TEXT_BYTES_MAX).chain(['…']).collect();
+        }
+        let keyspaces = Vec::new();
+        Event {
+            number: 0,
+            at_ms,
+            last_ms: at_ms,
+            kind,
+            peer: None,
+            count: 1,
+            text,
+            keyspaces,
+            has_more: false,
+        }
+    }
+
+    pub(super) fn in_keyspace(self, keyspace: &str) -> Event {
+        Event { keyspaces: vec![keyspace.to_owned()], ..self }
+    }
+
+    pub(super) fn about(self, peer: types::NodeId) -> Event {
+        Event { peer: Some(peer.0), ..self }
+    }
+
+    /// The event as a sentence about the node that recorded it.
+    pub fn message(&self, node: u64) -> String {
+        let mut message = format!("node {node} {}", self.text);
+        if !self.keyspaces.is_empty() {
+            message +=
+                &format!(" {}{}", self.keyspaces.join(", "), if self.has_more { " and others" } else { "" });
+        }
+        if self.count > self.keyspaces.len().max(1) as u64 {
+            message += &format!(" ({} times)", self.count);
+        }
+        message
+    }
+
+    /// Counts a new event as part of this series, if it continues the series. Only events of shards and of blocks form
+    /// series, since one cause has thousands of them.
+    pub(super) fn absorb(&mut self, new: &Event) -> bool {
+        let end_ms =
+            self.last_ms.saturating_add(SERIES_GAP_MS_MAX).min(self.at_ms.saturating_add(SERIES_MS_MAX));
+        let continues = (self.last_ms..=end_ms).contains(&new.at_ms)
+            && (self.kind, &self.text) == (new.kind, &new.text)
+            && (!new.keyspaces.is_empty() || new.kind == Kind::Damaged);
+        if !continues {
+            return false;
+        }
+        (self.last_ms, self.count) = (new.at_ms, self.count.saturating_add(1));
+        match new.keyspaces.first().filter(|name| !self.keyspaces.contains(name)) {
+            Some(name) if self.keyspaces.len() < KEYSPACES_MAX => self.keyspaces.push(name.clone()),
+            unnamed => self.has_more |= unnamed.is_some(),
+        }
+        true
+    }
+}

@@ -1,0 +1,247 @@
+//! Derives the timeline's events from the core's events, and from samples of the node's state.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use node::{META_NAME, Node, NodeEvent, SpaceLevel};
+use types::{GroupId, Members, NodeId, Now, Replica, Topology, topology::NodeState};
+
+use super::{Event, Kind, Timeline};
+
+/// Time between two samples.
+const SAMPLE_EVERY_MS: u64 = 100;
+/// Shortest silence or pause that is recorded.
+const SILENCE_MS_MIN: u64 = 1_000;
+/// Shortest silence of a peer that has sent too few messages for a suspicion.
+const UNSUSPECTED_SILENCE_MS_MIN: u64 = 5_000;
+
+/// The last known state of a node, whose changes become events. Dropping it closes the timeline.
+pub(crate) struct Recorder {
+    timeline: Timeline,
+    own: NodeId,
+    tick_ms: u64,
+    /// `None` while the node replays its log, whose changes an earlier run has recorded.
+    last: Option<Sample>,
+    keyspaces: BTreeMap<GroupId, String>,
+    degraded: BTreeSet<GroupId>,
+    peers: BTreeMap<NodeId, PeerSilence>,
+}
+
+struct Sample {
+    now: Now,
+    cluster_version: u32,
+    topology: Arc<Topology>,
+    without_leader: BTreeSet<String>,
+}
+
+struct PeerSilence {
+    /// Monotonic time at which the present silence began.
+    since_ms: u64,
+    is_recorded: bool,
+}
+
+impl Recorder {
+    pub(crate) fn new(timeline: Timeline, own: NodeId, tick: Duration) -> Recorder {
+        Recorder {
+            timeline,
+            own,
+            tick_ms: tick.as_millis() as u64,
+            last: None,
+            keyspaces: BTreeMap::from([(GroupId::META, META_NAME.to_owned())]),
+            degraded: BTreeSet::new(),
+            peers: BTreeMap::new(),
+        }
+    }
+
+    /// Follows an event of the core.
+    pub(crate) fn note(&mut self, wall_ms: u64, event: &NodeEvent) {
+        let new = |kind, text: &str| Event::new(wall_ms, kind, text);
+        let (group, event) = match event {
+            NodeEvent::GroupStarted { group, keyspace } => {
+                self.keyspaces.insert(*group, keyspace.clone());
+                return;
+            }
+            NodeEvent::GroupStopped { group, keyspace } => {
+                self.keyspaces.remove(group);
+                if !self.degraded.remove(group) {
+                    return;
+                }
+                (None, new(Kind::Restored, "deleted its degraded replica of").in_keyspace(keyspace))
+            }
+            NodeEvent::Role { group, leader: Some(leader), .. } if *leader == self.own => {
+                (Some(group), new(Kind::Elected, "was elected leader of"))
+            }
+            NodeEvent::Role { group, leader: Some(leader), .. } => {
+                (Some(group), new(Kind::Follows, &format!("follows node {} in", leader.0)).about(*leader))
+            }
+            NodeEvent::Degraded { group, degraded: Some(_), .. } if self.degraded.insert(*group) => {
+                (Some(group), new(Kind::Degraded, "serves without a majority in"))
+            }
+            NodeEvent::Degraded { group, degraded: None, .. } if self.degraded.remove(group) => {
+                (Some(group), new(Kind::Restored, "is no longer degraded in"))
+            }
+            NodeEvent::Room { room, free_bytes } => {
+                let (kind, text) = match room {
+                    SpaceLevel::Everything => (Kind::DiskFree, "has disk space for all writes again"),
+                    SpaceLevel::Nothing => (Kind::DiskFull, "has a full disk, and rejects all writes"),
+                    _ => (Kind::DiskFull, "has a nearly full disk, and rejects puts"),
+                };
+                (None, new(kind, &format!("{text} ({} MiB free)", free_bytes >> 20)))
+            }
+            NodeEvent::LogIsSlow { group, to, .. } => {
+                let text = format!("has a slow log, and asks node {} to lead", to.0);
+                (Some(group), new(Kind::SlowLog, &text).about(*to))
+            }
+            NodeEvent::BlockDamaged { .. } => (None, new(Kind::Damaged, "found a damaged block of a stream")),
+            NodeEvent::ReplicasDiffer { group, .. } => {
+                (Some(group), new(Kind::Damaged, "found replicas with different states in"))
+            }
+            NodeEvent::SnapshotInstalled { group, .. } => {
+                (Some(group), new(Kind::Snapshot, "installed a snapshot of"))
+            }
+            // A joint configuration is only a step towards the next members.
+            NodeEvent::MembersChanged { group, members }
+                if self.last.is_some() && members.outgoing.is_empty() =>
+            {
+                (Some(group), new(Kind::Moved, &describe_members(members)))
+            }
+            NodeEvent::Topology(topology) => {
+                if let Some(last) = &mut self.last {
+                    let before = std::mem::replace(&mut last.topology, topology.clone());
+                    self.note_topology(wall_ms, &before, topology);
+                }
+                return;
+            }
+            _ => return,
+        };
+        self.timeline.add(match group.map(|group| self.keyspaces.get(group).ok_or(group)) {
+            Some(Ok(keyspace)) => event.in_keyspace(keyspace),
+            Some(Err(group)) => event.in_keyspace(&format!("group {}", group.0)),
+            None => event,
+        });
+    }
+
+    fn note_topology(&self, wall_ms: u64, before: &Topology, after: &Topology) {
+        for node in BTreeSet::from_iter(before.node_ids().chain(after.node_ids())) {
+            let state = |topology: &Topology| topology.nodes.get(&node).map(|record| record.state);
+            let change = match state(after) {
+                same if same == state(before) => continue,
+                Some(NodeState::Learner) => "joins as a learner",
+                Some(NodeState::Active) => "is a voter",
+                Some(NodeState::Leaving) => "leaves",
+                Some(NodeState::Lost) => "is declared lost",
+                None => "is removed",
+            };
+            let text = format!("learned that node {} {change}", node.0);
+            self.timeline.add(Event::new(wall_ms, Kind::Membership, text).about(node));
+        }
+        if before.is_moving != after.is_moving {
+            let step = if after.is_moving { "begun" } else { "ended" };
+            let text = format!("learned that the move of leaderless and Paxos replicas has {step}");
+            self.timeline.add(Event::new(wall_ms, Kind::Moved, text));
+        }
+    }
+
+    /// Records the changes for which the core has no event. Call it in each round, after the ticks.
+    pub(crate) fn sample(&mut self, now: Now, node: &Node) {
+        if self.last.as_ref().is_some_and(|last| now.mono_ms < last.now.mono_ms + SAMPLE_EVERY_MS) {
+            return;
+        }
+        let now = node.corrected(now);
+        let (cluster_version, without_leader) = (node.cluster_version(), node.without_leader(now));
+        let Some(last) = &mut self.last else {
+            let (topology, without_leader) = (node.topology().clone(), BTreeSet::new());
+            self.last = Some(Sample { now, cluster_version, topology, without_leader });
+            return;
+        };
+        let gap_ms = now.mono_ms - last.now.mono_ms;
+        let was_paused = gap_ms >= SILENCE_MS_MIN + SAMPLE_EVERY_MS + self.tick_ms;
+        if was_paused {
+            let text = format!("was paused or overloaded for {}", seconds(gap_ms));
+            let began = Event::new(now.wall_ms.saturating_sub(gap_ms), Kind::Paused, text);
+            self.timeline.add(Event { last_ms: now.wall_ms, ..began });
+        }
+        if cluster_version > last.cluster_version {
+            let text = format!("uses cluster version {cluster_version}");
+            // A restart applies the upgrade again if its commit was not on disk.
+            if !self.timeline.state().rings.events().any(|event| event.text == text) {
+                self.timeline.add(Event::new(now.wall_ms, Kind::Upgraded, text));
+            }
+        }
+        for keyspace in without_leader.difference(&last.without_leader) {
+            self.timeline
+                .add(Event::new(now.wall_ms, Kind::NoLeader, "finds no leader of").in_keyspace(keyspace));
+        }
+        (last.now, last.cluster_version, last.without_leader) = (now, cluster_version, without_leader);
+        // The messages that arrived during a pause may still be unread.
+        if !was_paused {
+            self.sample_peers(now, node);
+        }
+    }
+
+    fn sample_peers(&mut self, now: Now, node: &Node) {
+        let statuses = node.peers_heard(now);
+        let add = |ago_ms: u64, kind, peer, text: String| {
+            self.timeline.add(Event::new(now.wall_ms.saturating_sub(ago_ms), kind, text).about(peer));
+        };
+        self.peers.retain(|peer, silence| {
+            let is_member = statuses.iter().any(|status| status.node == *peer);
+            if !is_member && silence.is_recorded {
+                add(0, Kind::Heard, *peer, format!("no longer waits for the removed node {}", peer.0));
+            }
+            is_member
+        });
+        for status in &statuses {
+            let peer = status.node;
+            let known =
+                self.peers.entry(peer).or_insert(PeerSilence { since_ms: now.mono_ms, is_recorded: false });
+            let lasted_ms = now.mono_ms - known.since_ms;
+            let silent_ms = status.silent_ms.unwrap_or(lasted_ms);
+            if known.is_recorded {
+                if silent_ms >= SILENCE_MS_MIN {
+                    continue;
+                }
+                add(
+                    0,
+                    Kind::Heard,
+                    peer,
+                    format!("hears node {} again after {}", peer.0, seconds(lasted_ms)),
+                );
+            }
+            let limit_ms = if status.suspected { SILENCE_MS_MIN } else { UNSUSPECTED_SILENCE_MS_MIN };
+            *known = PeerSilence {
+                since_ms: now.mono_ms.saturating_sub(silent_ms),
+                is_recorded: silent_ms >= limit_ms,
+            };
+            if known.is_recorded {
+                add(silent_ms, Kind::Silent, peer, format!("does not hear node {}", peer.0));
+            }
+        }
+    }
+}
+
+impl Drop for Recorder {
+    fn drop(&mut self) {
+        self.timeline.close();
+    }
+}
+
+fn seconds(ms: u64) -> String {
+    format!("{:.1} s", ms as f64 / 1_000.0)
+}
+
+fn describe_members(members: &Members) -> String {
+    let list =
+        |replicas: &[Replica]| Vec::from_iter(replicas.iter().map(|one| one.node.0.to_string())).join(", ");
+    match members.learners.is_empty() {
+        true => format!("has the voters {} in", list(&members.voters)),
+        false => format!(
+            "has the voters {} and the learners {} in",
+            list(&members.voters),
+            list(&members.learners)
+        ),
+    }
+}
