@@ -1,6 +1,6 @@
 //! The bodies of the supervisor's routes. Times in `_ms` count from the lab's start.
 
-use std::{path::PathBuf, str::FromStr};
+use std::{collections::BTreeMap, path::PathBuf, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
@@ -182,6 +182,9 @@ pub struct LabState {
     pub faults: Vec<FaultState>,
     /// The keyspaces of the load.
     pub keyspaces: Vec<KeyspaceRow>,
+    /// The leader of the first shard of each Raft keyspace; `None` if a majority follows no leader.
+    #[serde(default)]
+    pub leaders: BTreeMap<String, Option<usize>>,
     /// The effects of the last heal; `None` before the first heal, and while a fault is active.
     pub reconciled: Option<Reconciliation>,
     /// The last check.

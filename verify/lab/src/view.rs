@@ -1,7 +1,7 @@
 //! The statuses of all nodes at one moment, and what follows from them: leaders, and whether the cluster has settled.
 //! An `Err` in this module says in words what is still missing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::{replicas::GroupStatus, status::Status};
 
@@ -42,6 +42,12 @@ impl ClusterView {
         let shard = self.replicas().find(|(_, replica)| replica.keyspace == keyspace && replica.shard == 0);
         let leader = shard.and_then(|(_, replica)| self.leader_of(replica.group));
         leader.map(|(node, replica)| (node, replica.term)).ok_or_else(|| format!("{keyspace} has no leader"))
+    }
+
+    /// The [leader](Self::leader) of each Raft keyspace.
+    pub fn leaders(&self) -> BTreeMap<String, Option<usize>> {
+        let names: BTreeSet<&String> = self.replicas().map(|(_, replica)| &replica.keyspace).collect();
+        names.into_iter().map(|name| (name.clone(), self.leader(name).ok().map(|(node, _)| node))).collect()
     }
 
     /// The leader that a majority follows. A follower behind a cut link does not count, although it names its old

@@ -4,7 +4,7 @@ import { h, render, slot } from '../lib/dom.js';
 import { drawing } from '../lib/drawing.js';
 import { commandLine } from '../lib/explain.js';
 import { capital, duration } from '../lib/format.js';
-import { attempt, badge, button, card, header, live } from '../lib/ui.js';
+import { attempt, badge, button, card, header, live, select } from '../lib/ui.js';
 import { lessons } from './lab/lessons.js';
 import { linkOf, sides } from './lab/network.js';
 import { legend, rows, verdict } from './lab/results.js';
@@ -19,6 +19,7 @@ export default function show(page) {
   const actions = h('div.row');
   const stage = h('div.page');
   const lesson = slot('aside.card.lesson', { 'aria-label': 'Lessons' });
+  const lessonKeyspace = lessons(page, lesson);
 
   /** @param {string} method @param {string} path @param {unknown} [json] */
   const act = async (method, path, json) => {
@@ -71,7 +72,17 @@ export default function show(page) {
 
   function view() {
     const target = selected();
-    const groups = sides(state, target?.node);
+    const names = Object.keys(state.leaders);
+    // A reader may also type a lesson's commands, without opening the lesson.
+    const ofLesson = lessonKeyspace() ?? names.findLast((name) => name.startsWith('lesson-'));
+    const keyspace = page.params.get('roles') ?? ofLesson ?? state.keyspaces[0].name;
+    const choices = [...new Set([...names, keyspace])].map((name) => [name, `Roles in ${name}`]);
+    const showRoles = (/** @type {string} */ roles) => {
+      page.set({ roles });
+      redraw();
+    };
+    const needsLeader = { disabled: !names.includes(keyspace) };
+    const groups = sides(state, target?.node, keyspace);
     /** @type {number[]} */
     const ids = state.nodes.map((/** @type {any} */ { node }) => node);
     const minority = ids.slice(0, Math.floor((ids.length - 1) / 2));
@@ -93,11 +104,12 @@ export default function show(page) {
       card(
         groups.length > 1 ? 'The network is split' : state.faults.length ? 'The cluster has faults' : calm,
         [h('div.canvas', picture), h('div.faults', target ? nodeActions(target) : hint, state.faults.map(faultRow))],
+        select(choices, keyspace, showRoles, 'Keyspace whose leader has the crown'),
         button(`Split ${minority.length} | ${ids.length - minority.length}`, () =>
           inject({ kind: 'cut', sides: [minority] }),
         ),
-        button('Cut off the leader', () => inject({ kind: 'cut', sides: [['leader']] })),
-        button('Kill the leader', () => inject({ kind: 'kill', node: 'leader' })),
+        button('Cut off the leader', () => inject({ kind: 'cut', sides: [['leader']], keyspace }), needsLeader),
+        button('Kill the leader', () => inject({ kind: 'kill', node: 'leader', keyspace }), needsLeader),
       ),
       card('The same requests under three contracts', rows(state), legend()),
       state.check && verdict(state),
@@ -117,5 +129,4 @@ export default function show(page) {
     );
     return view();
   });
-  lessons(page, lesson);
 }

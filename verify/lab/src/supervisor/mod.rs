@@ -109,6 +109,7 @@ impl Supervisor {
             links: faults::links(&active),
             faults: active.iter().map(described).collect(),
             keyspaces: loads.iter().map(|load| rows::row(load, &findings.view)).collect(),
+            leaders: findings.view.leaders(),
             reconciled,
             check: findings.check.clone(),
         }

@@ -22,7 +22,10 @@ const output = (text) =>
     return cells ? h('span.cells', cells) : line;
   });
 
-/** @param {import('../../lib/router.js').Page} page @param {HTMLElement} panel */
+/**
+ * Fills the panel. Returns a function that names the first keyspace of the open lesson.
+ * @param {import('../../lib/router.js').Page} page @param {HTMLElement} panel
+ */
 export function lessons(page, panel) {
   /** @type {any} */
   let tutorial;
@@ -103,7 +106,7 @@ export function lessons(page, panel) {
 
   /** @param {number | null} number */
   function open(number) {
-    page.set({ lesson: number });
+    page.set({ lesson: number, roles: null });
     redraw();
     panel.querySelector('h2')?.focus();
   }
@@ -142,4 +145,10 @@ export function lessons(page, panel) {
     tutorial = await get('/lab/lessons');
     return view();
   });
+  return () => {
+    /** @type {{commands?: {command: string}[]}[]} */
+    const blocks = tutorial?.lessons[Number(page.params.get('lesson')) - 1]?.blocks ?? [];
+    const commands = blocks.flatMap((item) => item.commands ?? []).map(({ command }) => command);
+    return /keyspace create (\S+)/.exec(commands.join('\n'))?.[1];
+  };
 }

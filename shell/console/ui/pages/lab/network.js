@@ -1,6 +1,6 @@
 // Nodes, links and sides of `GET /lab/state`, for the drawing.
 
-/** @typedef {{nodes: any[], links: any[], faults: any[], keyspaces: any[]}} State */
+/** @typedef {{nodes: any[], links: any[], faults: any[], leaders: Record<string, number?>}} State */
 
 /**
  * The link between two nodes, with the faults that cut it.
@@ -39,8 +39,11 @@ function components(state) {
   return found.map((side) => side.sort((a, b) => a.node - b.node)).sort((a, b) => a.length - b.length);
 }
 
-/** @param {State} state @param {number | undefined} selected @returns {import('../../lib/drawing.js').Group[]} */
-export function sides(state, selected) {
+/**
+ * @param {State} state @param {number | undefined} selected @param {string} keyspace Its leader gets the crown.
+ * @returns {import('../../lib/drawing.js').Group[]}
+ */
+export function sides(state, selected, keyspace) {
   const total = state.nodes.length;
   return components(state).map((side, _, all) => {
     const running = side.filter(({ process }) => process === 'up').length;
@@ -51,7 +54,8 @@ export function sides(state, selected) {
         [process === 'down', 'down', 'killed'],
         [process === 'paused', 'paused', 'paused'],
         [!isMajority, 'warn', 'no majority'],
-        [node === state.keyspaces[0]?.leader, 'leader', 'leader'],
+        [node === state.leaders[keyspace], 'leader', 'leader'],
+        [state.leaders[keyspace] == null, 'ok', 'running'],
       ];
       const [, look, text] = states.find(([holds]) => holds) ?? [true, 'ok', 'follower'];
       return { id: node, state: look, text, label: `Node ${node}: ${text}`, selected: node === selected };
