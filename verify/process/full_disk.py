@@ -17,6 +17,7 @@ from random import Random
 import harness
 from cluster import wait_until
 from disk_space import DISK_MIB, VALUE_BYTES, Disks
+from events import await_saved, recorded
 from servers import Servers, key_path
 
 SMALL = 2
@@ -93,10 +94,13 @@ def full_disk(options: argparse.Namespace, scratch: str, dice: Random) -> str:
                 waited = "waiting for free space" in log.read()
 
             filler = disks.fill(0)
+            await_saved(servers, SMALL, "disk_free")
             for node in (SMALL, 0, SMALL):
                 servers.kill(node)
                 servers.start(node).wait_ready()
                 assert servers.ask(SMALL, "GET", read)[0] == 200
+            assert recorded(servers, SMALL, "disk_full") and recorded(servers, SMALL, "disk_free")
+            assert len(recorded(servers, SMALL, "started")) == 3, "a start beside the full disk was not saved"
             os.remove(filler)
             await_all_replicas(servers)
             return f"{outgrown}; a checkpoint waited for space: {waited}; three starts beside a full disk"

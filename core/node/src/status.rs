@@ -124,6 +124,9 @@ pub struct GroupStatus {
     pub keys: u64,
     /// Bytes of live keys and values.
     pub bytes: u64,
+    /// Bytes of the records of streams; `None` if the state file does not record their size.
+    #[serde(skip)]
+    pub stream_bytes: Option<u64>,
     /// Most bytes that the keyspace's contract allows, according to this node's version of the contract.
     pub quota_bytes: Option<u64>,
     /// Upper bound of the age of this node's replica, in milliseconds: the replica has every entry that was committed

@@ -16,6 +16,7 @@ mod backup;
 mod batch;
 mod body;
 mod cluster;
+mod collections;
 mod compression;
 mod conditions;
 mod conflicts;
@@ -85,6 +86,7 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
         backup::routes(),
         batch::routes(parts),
         cluster::routes(),
+        collections::routes(),
         conflicts::routes(),
         disk_space::routes(),
         kafka_users::routes(),

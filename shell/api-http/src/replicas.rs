@@ -158,6 +158,7 @@ pub(super) fn group(status: GroupStatus) -> api::GroupStatus {
         is_new: _,
         no_leader_ms: _,
         redis: _,
+        stream_bytes: _,
     } = status;
     api::GroupStatus {
         group: group.0,

@@ -38,6 +38,33 @@ pub struct ClusterStatus {
     pub warnings_omitted: u64,
 }
 
+/// The state of all nodes and keyspaces, as one node has gathered it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ClusterStatus")]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct ClusterInDetail {
+    /// The nodes and keyspaces.
+    #[serde(flatten)]
+    pub status: ClusterStatus,
+    /// Further facts about each item of `keyspaces`, in the same order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keyspace_details: Vec<KeyspaceDetails>,
+}
+
+/// The streams and the present fault tolerance of a keyspace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct KeyspaceDetails {
+    /// Name of the keyspace.
+    pub name: String,
+    /// Size of the records of its streams on the observer, in bytes. It can be null until the first checkpoint under
+    /// cluster version 9.
+    pub stream_bytes: Option<u64>,
+    /// Number of further nodes that may fail while each shard keeps a majority; null if the observer knows of no
+    /// majority for a shard.
+    pub failures_tolerated: Option<u32>,
+}
+
 /// The number of further failures that a cluster tolerates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]

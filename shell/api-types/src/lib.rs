@@ -20,6 +20,7 @@ pub mod backup;
 pub mod batch;
 pub mod binary;
 pub mod cluster;
+pub mod collections;
 pub mod conflicts;
 pub mod kafka_users;
 pub mod keys;
@@ -43,6 +44,7 @@ pub mod streams;
 pub mod strict;
 #[cfg(test)]
 mod tests;
+pub mod timeline;
 pub mod txn;
 pub mod upgrade;
 pub mod values;

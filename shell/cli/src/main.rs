@@ -15,6 +15,7 @@ mod conflicts;
 mod defragment;
 mod dev;
 mod differing;
+mod events;
 mod kafka;
 mod keyspaces;
 mod lab;
@@ -174,6 +175,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Whoami(args) => erased(accounts::users::whoami(&args.connection, json)).await,
         Command::Audit(args) => erased(accounts::audit::run(args, json)).await,
         Command::Kafka(args) => erased(kafka::run(args.command, json)).await,
+        Command::Events(args) => erased(events::run(args, json)).await,
         Command::Upgrade(args) => erased(upgrade::run(args.command, json)).await,
         Command::Bench(args) => bench::run(args, json).await,
         Command::Check(_) | Command::Chaos(_) | Command::Lab(_) => unreachable!("has exit codes of its own"),

@@ -15,6 +15,7 @@ use crate::{
         nodes::{NewNode, NodeChange, NodeUpdate, Nodes, NodesInDetail, Promotion, Removal, Replacement},
         plan::{PlanRequest, Prediction},
         status::{Defragmented, Status},
+        timeline::Timeline,
         upgrade::{UpgradeChanged, UpgradeStatus},
     },
     outgoing::{Class, Outgoing, encode},
@@ -29,6 +30,19 @@ impl Client {
     /// Reads the state of all nodes and keyspaces, as the responding node gathers it. This needs no majority.
     pub fn cluster_status(&self) -> ReadCall<ClusterStatus> {
         self.query("/v1/cluster")
+    }
+
+    /// Reads the events of all nodes that the responding node reaches. The bounds are in milliseconds since the Unix
+    /// epoch. This needs no majority.
+    pub fn events(&self, since_ms: Option<u64>, until_ms: Option<u64>) -> ReadCall<Timeline> {
+        let outgoing = Outgoing::new("", Class::Read, Method::GET, "/v1/events".to_owned());
+        let mut call = ReadCall::new(self.clone(), Outgoing { alone: true, ..outgoing }, answers::json);
+        for (name, bound) in [("since_ms", since_ms), ("until_ms", until_ms)] {
+            if let Some(ms) = bound {
+                call = call.parameter(name, ms.to_string());
+            }
+        }
+        call
     }
 
     /// Predicts how the cluster would behave under faults. Nothing is changed.

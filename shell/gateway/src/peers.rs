@@ -37,6 +37,8 @@ enum Message {
 pub(crate) enum Question {
     /// A node answers once its policies have this revision of the fact.
     Has { fact: String, revision: u64 },
+    /// A node answers with a part of its timeline. The question is never repeated. Release 0.3.0 ignores it.
+    Events { since_ms: u64, until_ms: u64 },
     /// A node answers with its APIs, and its recent clients without a user.
     Report,
     /// A node answers with the result of its [`StatusSource`]. The answer is large, so the question is never repeated.
@@ -121,7 +123,7 @@ impl Peers {
             open.retain(|_, asker| !asker.is_closed());
             open.insert(number, sender);
         }
-        let is_repeated = !matches!(question, Question::Status | Question::Subscribers(_));
+        let is_repeated = matches!(question, Question::Has { .. } | Question::Report);
         let (message, [mut pause, pause_max]) = (Message::Ask { number, question }, REPEAT_AFTER);
         let is_complete = |answers: &Answers| nodes.iter().all(|node| answers.contains_key(node));
         loop {

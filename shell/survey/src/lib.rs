@@ -13,7 +13,7 @@ pub mod words;
 use quorate_api::{replicas::GroupStatus, status::Status};
 use types::GroupId;
 
-pub use tolerance::tolerance;
+pub use tolerance::{keyspace_tolerances, tolerance};
 
 /// Whether the node with this status believes that another node has failed.
 pub fn suspects(status: &Status, other: u64) -> bool {

@@ -43,6 +43,22 @@ pub fn tolerance(observer: u64, statuses: &[&Status], shards: &[ShardReplicas]) 
     Tolerance { failures, says }
 }
 
+/// For each keyspace, the number of further nodes that may fail while its weakest shard keeps a majority; `None` if
+/// that shard has none.
+pub fn keyspace_tolerances<'a>(
+    statuses: &[&Status],
+    shards: &'a [ShardReplicas],
+) -> BTreeMap<&'a str, Option<u32>> {
+    let faults = present_faults(statuses, &shards.iter().flat_map(ShardReplicas::all).collect());
+    let mut tolerances = BTreeMap::new();
+    for shard in shards {
+        let spare = planner::spare_nodes(shard, &faults).map(|count| count as u32);
+        let least = tolerances.entry(shard.keyspace.as_str()).or_insert(spare);
+        *least = spare.min(*least);
+    }
+    tolerances
+}
+
 /// A voter is lost if no status hears it. A link is cut if one of its ends does not hear the other.
 fn present_faults(statuses: &[&Status], voters: &BTreeSet<NodeId>) -> Faults {
     let is_up = |node: &NodeId| statuses.iter().any(|status| status.node == node.0 || hears(status, node.0));

@@ -53,6 +53,7 @@ impl Engines {
             state_hash: format!("{:032x}", state.state_hash),
             keys: state.keys,
             bytes: state.bytes,
+            stream_bytes: store.segment_bytes(id),
             quota_bytes: keyspace.and_then(|keyspace| keyspace.contract.quota_bytes),
             staleness_ms: group.staleness_ms(state.applied_index, now),
             compared: self.raft.compared(now, id),

@@ -35,6 +35,11 @@ impl Tails {
         self.bytes
     }
 
+    /// Length of the batches.
+    pub fn batch_bytes(&self) -> u64 {
+        self.bytes - BATCH_OVERHEAD_BYTES * self.files.values().map(Vec::len).sum::<usize>() as u64
+    }
+
     pub fn files(&self) -> impl Iterator<Item = (u64, &[(u64, Bytes)])> {
         self.files.iter().map(|(file, batches)| (*file, batches.as_slice()))
     }

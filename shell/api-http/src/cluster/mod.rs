@@ -1,7 +1,8 @@
-//! The state of the whole cluster, and predictions for it. Neither needs a majority.
+//! The state of the whole cluster, its timeline, and predictions for it. None of them needs a majority.
 
 mod plan;
 mod samples;
+mod timeline;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,7 +12,10 @@ use axum::{
 };
 use gateway::NodeHandle;
 use quorate_api::{
-    cluster::{Attention, ClusterNode, ClusterStatus, KeyspaceSummary, NodeSummary, Warning},
+    cluster::{
+        Attention, ClusterInDetail, ClusterNode, ClusterStatus, KeyspaceDetails, KeyspaceSummary,
+        NodeSummary, Warning,
+    },
     nodes::{Node, Nodes},
     plan::{PlanRequest, PredictionInDetail},
 };
@@ -35,22 +39,24 @@ pub(super) fn routes() -> Vec<Route> {
     let plan_summary = "Predict how the cluster would behave if nodes or links failed. Nothing is changed";
     vec![
         Route::new(Method::GET, "/v1/cluster", show, "getCluster", show_summary)
-            .response(200, Content::json::<ClusterStatus>("This node's view of the current state."))
+            .response(200, Content::json::<ClusterInDetail>("This node's view of the current state."))
             .errors(&[400, 429, 503]),
         Route::new(Method::POST, "/v1/plan", plan::predict, "predictFaults", plan_summary)
             .parameters(&[DEADLINE])
             .optional_body(Content::json::<PlanRequest>("The faults."))
             .response(200, Content::json::<PredictionInDetail>("The prediction."))
             .errors(&[400, 404, 422, 429, 503]),
+        timeline::route(),
     ]
 }
 
 /// `GET /v1/cluster`. The node's status needs `monitor`, which makes every keyspace visible.
-async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, HttpProblem> {
+async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, HttpProblem> {
     let node = state.node()?;
     let status = node.status().await?;
     params::Query::of(&uri)?.end("none")?;
     let upgrade = upgrade::in_body(status.upgrade.clone());
+    let stream_bytes = stream_bytes(&status);
     let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
     let (Nodes { nodes, changing, progress, .. }, shards) = nodes::known(&state, TOPOLOGY_WAIT).await?;
     let (observer, statuses) = (state.node_id().0, snapshot.statuses());
@@ -66,11 +72,19 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, Http
     warnings.extend(survey::warnings::of(&statuses));
     let warnings_omitted = warnings.len().saturating_sub(WARNINGS_MAX) as u64;
     warnings.truncate(WARNINGS_MAX);
-    Ok(Json(ClusterStatus {
+    let tolerance = survey::tolerance(observer, &statuses, &shards);
+    let tolerances = survey::keyspace_tolerances(&statuses, &shards);
+    let details = |KeyspaceSummary { name, .. }: &KeyspaceSummary| KeyspaceDetails {
+        name: name.clone(),
+        stream_bytes: stream_bytes.get(name).copied().unwrap_or(Some(0)),
+        failures_tolerated: tolerances.get(name.as_str()).copied().unwrap_or(tolerance.failures),
+    };
+    let keyspace_details = keyspaces.iter().map(details).collect();
+    let status = ClusterStatus {
         observer,
         cluster: state.cluster().to_string(),
         gathered: snapshot.is_gathered,
-        tolerance: survey::tolerance(observer, &statuses, &shards),
+        tolerance,
         nodes: nodes.into_iter().map(|member| with_status(member, &snapshot)).collect(),
         changing,
         progress,
@@ -80,7 +94,18 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, Http
         keyspaces,
         warnings,
         warnings_omitted,
-    }))
+    };
+    Ok(Json(ClusterInDetail { status, keyspace_details }))
+}
+
+/// The size of the streams of each Raft keyspace, if it is known for all shards.
+fn stream_bytes(status: &node::NodeStatus) -> BTreeMap<String, Option<u64>> {
+    let mut sizes = BTreeMap::new();
+    for group in &status.groups {
+        let sum = sizes.entry(group.keyspace.clone()).or_insert(Some(0));
+        *sum = sum.zip(group.stream_bytes).map(|(sum, bytes)| sum + bytes);
+    }
+    sizes
 }
 
 /// The contracts of the keyspaces that `GET /v1/keyspaces` lists.

@@ -176,6 +176,7 @@ impl GivenOptions {
             Command::Access(_)
             | Command::Whoami(_)
             | Command::Audit(_)
+            | Command::Events(_)
             | Command::Defragment(_)
             | Command::Ledger(_)
             | Command::Kafka(_)

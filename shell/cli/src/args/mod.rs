@@ -6,6 +6,7 @@ mod check;
 mod cluster;
 mod conflicts;
 mod data;
+mod events;
 mod given;
 mod help;
 mod kafka;
@@ -35,6 +36,7 @@ pub use cli_support::args::*;
 pub use cluster::{Dev, DevCommand, DevRemove, Server};
 pub use conflicts::Conflicts;
 pub use data::{Change, Delete, Get, List, Put, ReadOptions, WriteOptions};
+pub use events::Events;
 pub use given::GivenOptions;
 pub use help::with_grouped_help;
 pub use kafka::{KafkaArgs, KafkaCommand, KafkaUserCommand};
@@ -279,6 +281,9 @@ Examples:
     /// Manage the users of the Kafka API.
     #[command(display_order = Purpose::Access)]
     Kafka(KafkaArgs),
+    /// Show past elections, silent nodes, degraded replicas, full disks, moves and upgrades.
+    #[command(display_order = Purpose::Cluster)]
+    Events(Events),
     /// Show, hold or finalize an upgrade to a newer release.
     #[command(display_order = Purpose::Cluster)]
     Upgrade(UpgradeArgs),

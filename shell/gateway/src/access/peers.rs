@@ -26,6 +26,9 @@ impl AccessState {
     pub(super) async fn answer_peer(&self, question: Question) -> Option<Value> {
         match question {
             Question::Has { fact, revision } => self.has_applied(&fact, revision).then_some(Value::Null),
+            Question::Events { since_ms, until_ms } => {
+                serde_json::to_value(self.link.get()?.timeline().excerpt(since_ms, until_ms)).ok()
+            }
             Question::Report => serde_json::to_value(self.report()).ok(),
             Question::Subscribers(update) => self.peers.subscribers_sink.get()?(update).map(Value::Bool),
             Question::Status => {
@@ -46,7 +49,7 @@ impl AccessState {
 
     /// The answers of the other nodes, and the nodes that have not answered by the deadline. Below cluster version 7,
     /// no node is asked.
-    pub(super) async fn ask_peers(&self, question: Question, deadline: Instant) -> (Answers, Vec<NodeId>) {
+    pub(crate) async fn ask_peers(&self, question: Question, deadline: Instant) -> (Answers, Vec<NodeId>) {
         let Some(link) = self.link.get().filter(|_| self.cluster_version().has(Feature::PeerQuestions))
         else {
             return Default::default();

@@ -40,7 +40,7 @@ const EXPIRY_SLEEP_MS_MAX: u64 = 10_000;
 /// The users as this node knows them.
 #[derive(Debug)]
 pub(crate) struct AccessState {
-    pub(super) node: NodeId,
+    pub(crate) node: NodeId,
     pub(super) data_dir: PathBuf,
     pub(super) clock: Clock,
     pub(super) link: OnceLock<NodeLink>,

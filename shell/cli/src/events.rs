@@ -1,0 +1,89 @@
+//! `quorate events`: the merged timelines of the nodes.
+
+use cli_support::status::ask_all;
+use quorate::api::timeline::Timeline;
+use serde_json::json;
+use spelling::printable;
+use tokio::task::JoinSet;
+
+use crate::{
+    args::{Events, units::rfc3339},
+    client::Call,
+    failure::{Failure, note},
+    output::say,
+};
+
+/// Runs `quorate events`.
+///
+/// # Errors
+/// If no node answers, or the user lacks `monitor`.
+pub async fn run(args: Events, json: bool) -> Result<(), Failure> {
+    let Events { since, until, problems, connection } = args;
+    if until.is_some() && since > until {
+        return Err(Failure::usage("--since is later than --until").next("swap the two times"));
+    }
+    let client = connection.client()?;
+    let mut timeline = client.events(since, until).send().await?.into_result();
+    if timeline.nodes.iter().any(|source| !source.answered) {
+        // This client may reach the other side of a partition.
+        let (endpoints, statuses) = ask_all(&connection).await?;
+        let mut requests = JoinSet::new();
+        for (endpoint, report) in endpoints.into_iter().zip(statuses) {
+            let Ok(report) = report else { continue };
+            if timeline.nodes.iter().any(|source| source.node == report.status.node && !source.answered) {
+                let (call, time_limit) = (client.events(since, until), connection.timeout());
+                requests.spawn(async move { call.response_of(&endpoint, time_limit).await });
+            }
+        }
+        for other in requests.join_all().await.into_iter().flatten() {
+            complete(&mut timeline, &other);
+        }
+    }
+    timeline.events.retain(|event| event.problem || !problems);
+    match json {
+        true => say!("{}", json!(timeline)),
+        false => print(&timeline),
+    }
+    Ok(())
+}
+
+/// Adds the events of the nodes that have answered only the other observer.
+fn complete(timeline: &mut Timeline, other: &Timeline) {
+    for source in timeline.nodes.iter_mut().filter(|source| !source.answered) {
+        if let Some(found) = other.nodes.iter().find(|found| found.node == source.node) {
+            *source = found.clone();
+            timeline.events.extend(other.events.iter().filter(|event| event.node == found.node).cloned());
+        }
+    }
+    timeline.events.sort_by_key(|event| event.at_ms);
+}
+
+fn print(timeline: &Timeline) {
+    for event in &timeline.events {
+        say!("{:<24}  {:<12}  {}", rfc3339(event.at_ms), printable(&event.kind), printable(&event.message));
+    }
+    if timeline.events.is_empty() {
+        say!("no events");
+    }
+    for source in &timeline.nodes {
+        let node = source.node;
+        if !source.answered {
+            let message =
+                format!("the events of node {node} are missing: it is silent, or runs an older release");
+            note(&message, Some("if the node is cut off, add it to --endpoints"));
+        }
+        for gap in &source.dropped {
+            let (count, topic, until) = (gap.count, &gap.topic, rfc3339(gap.until_ms));
+            note(
+                &format!("node {node} has dropped {count} of its events about {topic}, up to {until}"),
+                None,
+            );
+        }
+        if let Some(error) = &source.save_error {
+            note(
+                &format!("node {node} has its newest events only in memory: {error}"),
+                Some("check its disk"),
+            );
+        }
+    }
+}

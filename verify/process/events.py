@@ -1,0 +1,97 @@
+#!/usr/bin/env python3
+"""Tests that `quorate events` tells what happened, also on a cut-off node and after crashes."""
+
+import argparse
+import json
+import signal
+import subprocess
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import harness
+from cluster import wait_until
+from relays import Relays
+from servers import Servers
+
+
+def quorate_events(binary: str, servers: Servers, nodes: list[int], *flags: str) -> subprocess.CompletedProcess[str]:
+    endpoints = ",".join("http://{}:{}".format(*servers.http_address(node)) for node in nodes)
+    command = [binary, "events", "--endpoints", endpoints, *flags]
+    return subprocess.run(command, check=True, capture_output=True, text=True, timeout=60)
+
+
+def recorded(servers: Servers, node: int, kind: str, text: str = "") -> list[Any]:
+    """The node's own events of a kind whose messages contain the text."""
+    events = (servers.ask_json(node, "/v1/events", timeout=10) or {}).get("events", [])
+    return [event for event in events if (event["node"], event["kind"]) == (node, kind) and text in event["message"]]
+
+
+def await_event(servers: Servers, node: int, kind: str, text: str = "") -> None:
+    wait_until(f"node {node} records {kind} {text}", lambda: recorded(servers, node, kind, text), 60)
+
+
+def await_saved(servers: Servers, node: int, kind: str) -> Path:
+    path = Path(servers.folder, f"data-{node}", "EVENTS")
+    wait_until(f"node {node} saves {kind}", lambda: path.exists() and f'"{kind}"'.encode() in path.read_bytes(), 60)
+    return path
+
+
+def partition(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    relays = Relays()
+    with Servers(options.binary, scratch, relays=relays).start().wait_ready() as servers:
+        await_event(servers, 0, "upgraded")
+        contract = json.dumps({"on_partition": "degrade", "degrade_after_ms": 3000}).encode()
+        assert servers.ask(0, "PUT", "/v1/keyspaces/shop", contract)[0] == 201
+        servers.wait_same_hash("shop")
+        cut = servers.wait_leader()
+        others = [node for node in range(3) if node != cut]
+        began_ms = servers.ask_json(cut, "/v1/events", timeout=10)["now_ms"]
+        relays.split([cut])
+        await_event(servers, cut, "degraded", "shop")
+        await_event(servers, cut, "no_leader", "default")
+        elected = recorded(servers, servers.wait_leader(others), "elected", "default")
+        assert elected[-1]["last_ms"] >= began_ms, elected
+
+        one_side = quorate_events(options.binary, servers, others)
+        assert f"node {others[0]} does not hear node {cut}" in one_side.stdout, one_side
+        assert f"the events of node {cut} are missing" in one_side.stderr and "degraded" not in one_side.stdout
+        both = json.loads(quorate_events(options.binary, servers, [0, 1, 2], "--json", "--problems").stdout)
+        assert {event["node"] for event in both["events"] if event["kind"] == "silent"} == {0, 1, 2}, both
+        assert all(event["problem"] for event in both["events"]) and all(node["answered"] for node in both["nodes"])
+        assert both["events"] == sorted(both["events"], key=lambda event: event["at_ms"])
+
+        relays.heal()
+        await_event(servers, others[0], "heard", f"node {cut}")
+        await_saved(servers, cut, "restored")
+        servers.kill(cut)
+        servers.start(cut).wait_ready()
+        after = quorate_events(options.binary, servers, [0, 1, 2], "--since", "1h").stdout
+        for text in "serves without a majority in shop", "is no longer degraded in shop", "no orderly stop":
+            assert text in after, after
+        assert len(recorded(servers, cut, "upgraded")) == 1, after
+        assert quorate_events(options.binary, servers, [0], "--until", "1h").stdout == "no events\n"
+    return "both sides of a partition are merged, and their events outlive a crash"
+
+
+def damage(options: argparse.Namespace, scratch: str, dice: Random) -> str:
+    with Servers(options.binary, scratch).start().wait_ready() as servers:
+        path = await_saved(servers, 2, "upgraded")
+        servers.signal(2, signal.SIGSTOP)
+        await_event(servers, 0, "silent", "node 2")
+        servers.signal(2, signal.SIGCONT)
+        await_event(servers, 2, "paused")
+        servers.signal(2, signal.SIGTERM)
+        assert servers.processes[2].wait(60) == 0
+        servers.start(2).wait_ready()
+        assert recorded(servers, 2, "stopped") and not recorded(servers, 2, "started", "no orderly stop")
+        for content in dice.randbytes(1 << 20), b"":
+            servers.kill(2)
+            path.write_bytes(content)
+            servers.start(2).wait_ready()
+            assert len(recorded(servers, 2, "history_lost")) == 1 and not recorded(servers, 2, "paused")
+    return "a pause and a stop are recorded; a node with a destroyed file starts, and says what it lost"
+
+
+if __name__ == "__main__":
+    harness.main_of_parts("events", __doc__, {"partition": partition, "damage": damage})
