@@ -135,6 +135,33 @@ def redis_types(tab: Tab, cluster: AccessCluster) -> None:
         expect(tab.page.get_by_text(title)).to_be_visible()
         expect(tab.page.get_by_role("button", name="Edit", exact=True)).to_have_count(0)
     tab.review("keys-redis")
+    expect(tab.page.get_by_role("table", name="Content of the value")).to_contain_text("kind: paid")
+    expect(tab.page.get_by_role("button", name="Hex")).to_have_count(0)
+
+
+def redis_pages(tab: Tab, cluster: AccessCluster) -> None:
+    client, names = cluster.redis(cluster.root), [f"{HTML} {number:02}".ljust(200, "x") for number in range(30)]
+    for number, name in enumerate(names, 1):
+        client.all(["RPUSH", "list", name], ["SADD", "set", name], ["HSET", "hash", name, number])
+        client.all(["ZADD", "zset", number, name], ["XADD", "stream", f"{number}-0", "name", name])
+    client.close()
+    pairs = [[name, str(number)] for number, name in enumerate(names, 1)]
+    singles, entries = [[name] for name in names], [[f"{number}-0", "name", name] for name, number in pairs]
+    for kind, expected in {"list": singles, "set": singles, "hash": pairs, "zset": pairs, "stream": entries}.items():
+        url = f"/v1/keyspaces/default/collections/{kind}?limit=10"
+        pages = [cluster.admin("GET", url)]
+        while pages[-1]["next"]:
+            pages.append(cluster.admin("GET", f"{url}&cursor={pages[-1]['next']}"))
+        rows = [row for page in pages for row in page["rows"]]
+        assert len(pages) > 1 and (sorted(rows) if kind in ("set", "hash") else rows) == expected, pages
+        assert cluster.http(cluster.root, "GET", f"{url}&cursor=x").status == 400
+    assert cluster.http(cluster.root, "GET", "/v1/keyspaces/default/collections/none").status == 404
+    tab.go("keys", key="list")
+    content = tab.page.get_by_role("table", name="Content of the value").locator("tbody tr")
+    expect(content).to_have_count(25)
+    tab.page.locator(".card", has=content).get_by_role("button", name="Next").click()
+    expect(content).to_have_text([f"{index}{names[index]}" for index in range(25, 30)])
+    tab.review("keys-redis-list")
 
 
 def expiries(tab: Tab, cluster: AccessCluster) -> None:
@@ -162,6 +189,7 @@ def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str
         browse(tab, cluster)
         change(tab, cluster)
         redis_types(tab, cluster)
+        redis_pages(tab, cluster)
         expiries(tab, cluster)
         binary(tab, cluster)
         with tab.expecting(offline=True):

@@ -80,6 +80,14 @@ def faults(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         tab.go("overview")
         expect(heading(tab, "as node 1 sees them")).to_be_visible()
         expect(node).to_contain_text("silent")
+        through = page.get_by_label("Node for requests")
+        expect(through).to_have_value("1")
+        lab.quorate("lab restart 0")
+        expect(through.locator("option")).to_have_count(3)
+        expect(through).to_have_value("1")
+        page.reload()
+        expect(heading(tab, "as node 0 sees them")).to_be_visible()
+        expect(through).to_have_value("0")
     return "clicks and keys cut links and kill nodes; the rows, the verdict and the other pages follow"
 
 
@@ -103,6 +111,10 @@ def lessons(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
                 if terminal.locator(".cells").count():
                     tab.screenshot("lab-table")
                 blocks += 1
+                if leader := re.search(r"node (\d) leads lesson-1", output):
+                    expect(tab.page.get_by_label("Keyspace whose leader")).to_have_value("lesson-1")
+                    expect(tab.page.locator(".drawing .node.leader")).to_have_attribute("data-node", leader[1])
+                    tab.screenshot("lab-crown")
                 if any("lab cut 2" in line for line in expected):
                     expect_minority(tab, 2)
                     tab.review("lab-lesson")

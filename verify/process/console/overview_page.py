@@ -26,6 +26,10 @@ def drawn(tab: Tab, node: int) -> Locator:
     return tab.page.locator(f".drawing [data-node='{node}']")
 
 
+def in_lane(tab: Tab, node: int, selector: str) -> Locator:
+    return tab.page.locator(f".timeline [data-lane='{node}'] {selector}").first
+
+
 def expect_healthy(tab: Tab, nodes: int) -> None:
     expect(tab.page.locator(".drawing [data-node]")).to_have_count(nodes)
     expect(answer(tab, SAFETY)).to_have_text("Yes")
@@ -56,7 +60,15 @@ def overview(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         expect(answer(tab, TOLERANCE)).to_have_text("No node")
         warning = re.compile(r"Nodes 0 and 1 have not heard from node 2 for [\d.]+ m?s\.")
         expect(tab.page.locator(".findings li", has_text="node 2")).to_have_text([warning])
+        expect(answer(tab, "What needs me?")).to_have_text("Node 2")
+        expect(in_lane(tab, 2, "[data-bar='silent']")).to_be_visible()
+        expect(tab.page.locator(".timeline")).to_contain_text("The events of node 2 are missing")
         tab.review("overview-node-down")
+        tab.go("keyspaces", keyspace="default")
+        expect(tab.page.locator(".stat", has_text="May fail now")).to_contain_text("0 of 3")
+        expect(tab.page.get_by_role("table", name="Replicas")).to_contain_text("node 2 silent")
+        tab.go("overview")
+        expect(drawn(tab, 2)).to_contain_text("silent")
 
         with tab.expecting(503, offline=True):
             cluster.kill(0)
@@ -73,6 +85,13 @@ def cut_off(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         tab.go("overview")
         expect_healthy(tab, 3)
         expect(tab.page.get_by_role("navigation").get_by_role("link", name="Lab")).to_have_count(0)
+        tab.go("overview", lose="1,2")
+        prediction = tab.page.locator(".prediction")
+        expect(prediction.locator(".notice").first).to_have_text(re.compile("Requests fail without a majority.*reject"))
+        expect(prediction.locator(".notice").last).to_have_text("The remaining nodes serve accept.")
+        expect(prediction.locator("details:not([open]) summary")).to_have_text(["accept"])
+        tab.review("overview-two-lost")
+        tab.go("overview")
         lab.quorate("lab cut 0")
         expect(answer(tab, SAFETY)).to_have_text("No majority in reach")
         tab.page.reload()
@@ -81,8 +100,15 @@ def cut_off(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
             expect(drawn(tab, node)).to_contain_text("silent")
         expect(tab.page.locator("#banner")).to_be_empty()
         tab.review("overview-cut-off")
+        expect(in_lane(tab, 0, "[data-bar='degraded']")).to_be_visible()
         lab.quorate("lab heal")
         expect_healthy(tab, 3)
+        tab.page.reload()
+        expect(in_lane(tab, 0, "[data-bar='silent']")).to_be_visible()
+        expect(in_lane(tab, 0, "[data-bar='degraded']")).to_be_visible()
+        tab.review("overview-healed")
+        tab.page.get_by_role("button", name="Problems").click()
+        expect(tab.page.get_by_role("table", name="Events")).to_contain_text("Node 0 serves without a majority")
     return "a node without a majority serves the page, which says so and recovers after the heal"
 
 
@@ -125,6 +151,9 @@ def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         change("remove", "1")
         expect(drawn(tab, 1)).to_have_count(0)
         expect_healthy(tab, 3)
+        moves = tab.page.locator(".timeline [data-lane='0']")
+        for text in "node 3 joins as a learner", "node 1 is removed", "has the voters 0, 2, 3 in":
+            expect(moves).to_contain_text(text)
     return "the open page shows a node that joins, and drops a node that leaves"
 
 

@@ -101,7 +101,10 @@ def wide_streams(options: argparse.Namespace, scratch: str, _dice: random.Random
         cluster.admin("POST", f"{BASE}/streams/wide/records/batch", {"records": [record]})
         cluster.admin("PUT", f"{GROUP}/offsets", {"offsets": [{"stream": "wide", "partition": 0, "next": 0}]})
 
-        tab.go("streams", keyspace="default", stream="wide", partition="1000")
+        tab.go("streams", keyspace="default", stream="wide", partition="999")
+        expect(page.get_by_text("Partition 999 is empty")).to_be_visible()
+        tab.go("streams", keyspace="default", stream="wide")
+        expect(page.get_by_role("spinbutton", name="Partition")).to_have_value("1000")
         expect(page.get_by_role("table", name="Records")).to_contain_text("far away")
         expect(page.locator(".menu li")).to_have_count(20)
         page.get_by_role("button", name="Next").first.click()
@@ -116,4 +119,25 @@ def wide_streams(options: argparse.Namespace, scratch: str, _dice: random.Random
     return f"with 1,024 partitions, the largest response has {size} bytes"
 
 
-PARTS: dict[str, harness.Part] = {"streams": streams, "wide-streams": wide_streams}
+def sizes(options: argparse.Namespace, scratch: str, dice: random.Random) -> str:
+    with (
+        AccessCluster(options.binary, scratch, enforced=False) as cluster,
+        open_console(options, cluster.endpoint()) as tab,
+    ):
+        cluster.admin("PUT", f"{BASE}/streams/photos", {})
+        cluster.admin("PUT", f"{BASE}/keys/index", dice.randbytes(100 * 1024))
+        for size in "300 KiB", "500 KiB":
+            cluster.admin("POST", f"{BASE}/streams/photos/records", dice.randbytes(200 * 1024))
+            for name in "overview", "keyspaces":
+                tab.go(name)
+                expect(tab.page.get_by_role("table", name="Keyspaces")).to_contain_text(size)
+            # The verification takes a checkpoint, which moves the record into a file.
+            cluster.admin("GET", f"{BASE}/hash?verify=true")
+        tab.go("keyspaces", keyspace="default")
+        expect(tab.page.locator(".stat", has_text="Size")).to_contain_text("400 KiB in streams")
+        cluster.admin("DELETE", f"{BASE}/streams/photos")
+        expect(tab.page.locator(".stat", has_text="Size").locator("strong")).to_have_text("100 KiB")
+    return "a keyspace's size follows its streams, before and after a checkpoint"
+
+
+PARTS: dict[str, harness.Part] = {"streams": streams, "wide-streams": wide_streams, "stream-sizes": sizes}

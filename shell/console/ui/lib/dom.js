@@ -90,7 +90,14 @@ export function render(parent, ...children) {
   const wanted = nodes(children).map((next) => {
     const node = next.parentNode === parent ? undefined : unused.get(identity(next))?.shift();
     if (node instanceof Element) {
+      const chosen = node instanceof HTMLSelectElement && node.value;
       render(node, [...next.childNodes]);
+      // An inserted option can take the selection.
+      if (node instanceof HTMLSelectElement) {
+        const remains = [...node.options].some(({ value }) => value === chosen);
+        const value = String(remains ? chosen : (given.get(next)?.value ?? node.value));
+        if (node.value !== value) node.value = value;
+      }
       assign(node, given.get(next) ?? {});
     } else if (node && node.nodeValue !== next.nodeValue) node.nodeValue = next.nodeValue;
     return node ?? next;

@@ -2,16 +2,20 @@
 
 import { cli } from '../lib/action.js';
 import { Problem, get, path, request } from '../lib/api.js';
+import { getCluster, silentNodes, sizeOf } from '../lib/cluster.js';
 import { confirmName } from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { bytes, count, duration, list, plural } from '../lib/format.js';
+import { bytes, count, duration, list, nodeList, plural } from '../lib/format.js';
 import { go, href } from '../lib/router.js';
 import { badge, button, card, empty, facts, header, live, meter, pager, stat, table, toast } from '../lib/ui.js';
 import { FIELDS, editContract, explanationView } from './keyspaces/contract.js';
 
 /** @typedef {import('./keyspaces/contract.js').Keyspace} Keyspace */
 /** @typedef {{node: number, leads: number, lag_entries: number?, lag_ms: number?, degraded: boolean}} Replica */
-/** @typedef {{name: string, keys: number, bytes: number, replicas: Replica[]}} Usage */
+/**
+ * @typedef {{name: string, keys: number, bytes: number, stream_bytes: number?, failures_tolerated: number?,
+ *   replicas: Replica[], silent: number[]}} Usage
+ */
 /** @typedef {() => Promise<{usage: Map<string, Usage>, note: import('../lib/dom.js').Child}>} UsageReader */
 
 const REFRESH_MS = 3000;
@@ -32,7 +36,10 @@ function usageReader() {
     /** @type {Usage[]} */
     let all = [];
     try {
-      if (!denial) all = (await get('/v1/cluster')).keyspaces;
+      if (!denial) {
+        const { keyspaces, nodes } = await getCluster();
+        all = keyspaces.map((/** @type {Usage} */ usage) => ({ ...usage, silent: silentNodes(nodes) }));
+      }
     } catch (error) {
       if (!(error instanceof Problem && error.status === 403)) throw error;
       denial = error.detail;
@@ -77,7 +84,7 @@ function showAll(page, readUsage) {
         ...['replication', 'on_partition', 'ack', 'read', 'values'].map(setting),
         { ...setting('shards'), class: 'num' },
         { title: 'Keys', class: 'num', cell: ({ name }) => count(usage.get(name)?.keys ?? null) },
-        { title: 'Size', class: 'num', cell: ({ name }) => bytes(usage.get(name)?.bytes ?? null) },
+        { title: 'Size', class: 'num', cell: ({ name }) => sizeOf(usage.get(name)) },
         { title: 'Quota', cell: (keyspace) => quotaView(keyspace, usage.get(keyspace.name)) },
       ],
       rows,
@@ -143,19 +150,19 @@ function showOne(page, name, readUsage) {
     return [
       h(
         'div.stats',
-        stat(
-          'May fail',
-          `${explanation.failures_survived} of ${explanation.replicas}`,
-          'replicas, with a majority left',
-        ),
+        toleranceView(explanation, used),
         stat('Keys', count(used?.keys ?? null), plural(contract.shards, 'shard')),
-        stat('Size', bytes(used?.bytes ?? null)),
-        stat('Quota', quotaView(keyspace, used)),
+        stat('Size', sizeOf(used), used?.stream_bytes ? `${bytes(used.stream_bytes)} in streams` : null),
+        stat('Quota', quotaView(keyspace, used), contract.quota_bytes && 'streams do not count'),
       ),
       note,
       h(
         'div.cols',
-        card('When something fails', explanationView(explanation)),
+        card(
+          'When something fails',
+          explanationView(explanation),
+          h('span.muted.small', 'Counted from a healthy cluster'),
+        ),
         card(
           `Contract, version ${keyspace.version}`,
           facts(settings.map(([field, { label, format = String }]) => [label, format(contract[field])])),
@@ -163,18 +170,29 @@ function showOne(page, name, readUsage) {
       ),
       h(
         'div.cols',
-        used ? card('Replicas', replicasView(used.replicas)) : null,
+        used ? card('Replicas', replicasView(used)) : null,
         leaders.length > 0 && h('div.stack', card('Shards', shards), bar),
       ),
     ];
   });
 }
 
-/** @param {Replica[]} replicas */
-function replicasView(replicas) {
+/** @param {{failures_survived: number, replicas: number}} explanation @param {Usage | undefined} usage */
+function toleranceView({ failures_survived: designed, replicas }, usage) {
+  if (!usage) return stat('May fail by contract', `${designed} of ${replicas}`, 'replicas, if all of them run');
+  const { failures_tolerated: spare, silent } = usage;
+  const without = silent.length ? `without the silent ${nodeList(silent)}` : null;
+  if (spare === null) return stat('May fail now', 'No majority', without);
+  return stat('May fail now', `${spare} of ${replicas}`, `replicas, ${without ?? 'with a majority left'}`);
+}
+
+/** @param {Usage} usage */
+function replicasView({ replicas, silent }) {
+  const state = (/** @type {Replica} */ { node, degraded }) =>
+    silent.includes(node) ? badge('silent', 'bad') : degraded && badge('degraded', 'warn');
   return table(
     [
-      { title: 'Node', cell: ({ node, degraded }) => [`node ${node} `, degraded && badge('degraded', 'warn')] },
+      { title: 'Node', cell: (replica) => [`node ${replica.node} `, state(replica)] },
       { title: 'Leads', class: 'num', cell: ({ leads }) => plural(leads, 'shard') },
       { title: 'Changes behind', class: 'num', cell: (replica) => count(replica.lag_entries) },
       { title: 'Lag', class: 'num', cell: (replica) => duration(replica.lag_ms) },

@@ -1,11 +1,13 @@
 // The first screen: is the data safe, what can still fail, and what needs an operator?
-import { get, request } from '../lib/api.js';
+import { request } from '../lib/api.js';
+import { getCluster } from '../lib/cluster.js';
 import { h, render, slot } from '../lib/dom.js';
 import { drawing } from '../lib/drawing.js';
 import { button, card, header, live, pager } from '../lib/ui.js';
 import { answers, changes, warnings } from './overview/answers.js';
 import { keyspaceTable, linkOf, nodeTable, zones } from './overview/nodes.js';
 import { prediction } from './overview/prediction.js';
+import { timeline } from './overview/timeline.js';
 import { traffic } from './overview/traffic.js';
 
 /** @param {import('../lib/router.js').Page} page */
@@ -15,6 +17,8 @@ export default function show(page) {
   const body = h('div.page');
   const predicted = slot('div.stack.prediction', { 'aria-live': 'polite' });
   const load = traffic();
+  /** It starts with the first view, so a user without `monitor` is denied only once. @type {Node | undefined} */
+  let history;
   const redraw = () => cluster && render(body, view());
   const keyspacePager = pager(redraw);
 
@@ -51,6 +55,7 @@ export default function show(page) {
       onlink: (a, b) => toggle('cut', `${a}-${b}`),
     });
     const clear = button('Clear', () => choose({ lose: null, cut: null }), { kind: 'quiet' });
+    history ??= timeline(page);
     return [
       answers(cluster),
       h(
@@ -64,6 +69,7 @@ export default function show(page) {
           ? card('Prediction', predicted, clear)
           : h('div.stack.fill', changes(cluster), card('Warnings', warnings(cluster))),
       ),
+      history,
       load.view(),
       card('Nodes', nodeTable(cluster)),
       card('Keyspaces', keyspaceTable(cluster, keyspacePager)),
@@ -75,7 +81,7 @@ export default function show(page) {
   const silent = () => cluster?.nodes.map((/** @type {any} */ node) => node.silent).join();
   live(page.signal, body, 1000, async () => {
     const before = silent();
-    cluster = await get('/v1/cluster');
+    cluster = await getCluster();
     load.add(cluster.nodes);
     // A prediction includes the nodes that are lost already.
     if (before && before !== silent()) predict();

@@ -8,6 +8,7 @@ import { count } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { badge, button, card, field, notice, select, table } from '../../lib/ui.js';
 import { fromBase64, printable } from '../../lib/value.js';
+import { collectionType } from './redis.js';
 import { plainText, toPercent } from './store.js';
 
 /** @typedef {{id: number, revision: string, key: Uint8Array, isPut: boolean, value: string}} Row */
@@ -67,7 +68,9 @@ export function changesPanel(store, onChange) {
           if (event === 'restored') status = null;
           if (event !== 'changes') return draw();
           for (const { type, key_base64, value_base64 = '' } of data.events) {
-            const value = store.isTyped ? '' : printable(fromBase64(value_base64.slice(0, 200)), 60);
+            const start = fromBase64(value_base64.slice(0, 200));
+            const collection = collectionType(start);
+            const value = store.isTyped ? '' : collection ? `(Redis ${collection.name})` : printable(start, 60);
             const row = { id: ++seen, revision: String(data.revision), key: fromBase64(key_base64), value };
             rows = [{ ...row, isPut: type === 'put' }, ...rows.slice(0, ROWS_MAX - 1)];
             bytes += key_base64.length + value_base64.length;

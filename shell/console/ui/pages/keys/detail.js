@@ -88,12 +88,12 @@ async function readPlain(store, key, pages) {
   const [mod_revision, create_revision, version] = ['mod-revision', 'create-revision', 'version'].map(
     (name) => headers.get(`quorate-${name}`) ?? '0',
   );
-  const collection = collectionView(bytes, pages, PAGE_ROWS);
+  const collection = await collectionView(store, key, bytes, pages, PAGE_ROWS);
   const lease = headers.get('quorate-lease') ?? undefined;
   /** @type {Current} */
   const current = { mod_revision, create_revision, version, bytes, isHead: collection?.isHead, lease };
   const expiry = lease && (await expiryView(store, lease));
-  return { current, content: [collection?.content, valueView(bytes), expiry], receipt };
+  return { current, content: [collection?.content ?? valueView(bytes), expiry], receipt };
 }
 
 /** The lease of a key, which may stand for a Redis expiry. @param {Store} store @param {string} lease */

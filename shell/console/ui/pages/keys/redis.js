@@ -1,6 +1,8 @@
 // The collections of the Redis API. The section "Storage format" of docs/reference/redis.md has their encoding.
 
+import { Problem } from '../../lib/api.js';
 import { h } from '../../lib/dom.js';
+import { problemView } from '../../lib/explain.js';
 import { plural } from '../../lib/format.js';
 import { notice, table } from '../../lib/ui.js';
 import { printable } from '../../lib/value.js';
@@ -9,14 +11,14 @@ const MARK = '\xffqredis\x01';
 const HEADER_BYTES = MARK.length + 1;
 const HEAD_BYTES = HEADER_BYTES + 9;
 
-/** The types by their letters. Only types with `columns` can be stored in one value.
- * @type {Record<string, {name: string, nouns: [string, string?], command: string, columns?: string[]} | undefined>} */
+/** The types by their letters.
+ * @type {Record<string, {name: string, nouns: [string, string?], columns: string[], isPaged?: true} | undefined>} */
 const TYPES = {
-  h: { name: 'hash', nouns: ['field'], command: 'HSCAN', columns: ['Field', 'Value'] },
-  s: { name: 'set', nouns: ['member'], command: 'SSCAN', columns: ['Member'] },
-  z: { name: 'sorted set', nouns: ['member'], command: 'ZRANGE', columns: ['Member', 'Score'] },
-  l: { name: 'list', nouns: ['element'], command: 'LRANGE' },
-  x: { name: 'stream', nouns: ['entry', 'entries'], command: 'XRANGE' },
+  h: { name: 'hash', nouns: ['field'], columns: ['Field', 'Value'] },
+  s: { name: 'set', nouns: ['member'], columns: ['Member'] },
+  z: { name: 'sorted set', nouns: ['member'], columns: ['Member', 'Score'] },
+  l: { name: 'list', nouns: ['element'], columns: ['Index', 'Element'], isPaged: true },
+  x: { name: 'stream', nouns: ['entry', 'entries'], columns: ['ID', 'Fields'], isPaged: true },
 };
 
 /** Returns null if the encoding is cut short. @param {Uint8Array} bytes @param {string[]} columns */
@@ -38,33 +40,65 @@ function readRows(bytes, columns) {
   return rows;
 }
 
-/**
- * Shows a value that is a collection or its head. Returns null for other values.
- * @param {Uint8Array} bytes @param {ReturnType<typeof import('../../lib/ui.js').pager>} pages @param {number} pageRows
- */
-export function collectionView(bytes, pages, pageRows) {
+/** The type of a collection, from the first bytes of its value; null for other values. @param {Uint8Array} bytes */
+export function collectionType(bytes) {
   const start = String.fromCharCode(...bytes.subarray(0, HEADER_BYTES + 1));
   const isHead = start[MARK.length] === 'p' && bytes.length === HEAD_BYTES;
   const type = start.startsWith(MARK) && TYPES[start[isHead ? HEADER_BYTES : MARK.length]];
-  if (!type) return null;
-  const title = (/** @type {number} */ count) => `Redis ${type.name} with ${plural(count, ...type.nouns)}`;
-  if (isHead) {
-    const count = new DataView(bytes.buffer, bytes.byteOffset).getBigUint64(HEADER_BYTES + 1, true);
-    const hint = `Its content is in pages, which only the Redis API reads: use ${type.command}.`;
-    return { isHead, content: notice('info', title(Number(count)), hint) };
+  return type && (isHead || !type.isPaged) ? { ...type, isHead } : null;
+}
+
+/**
+ * Reads the members behind a head.
+ * @param {import('./store.js').Store} store @param {Uint8Array} key @param {string | undefined} cursor
+ * @param {number} limit @returns {Promise<{rows: any[][], next: string?}>}
+ */
+async function readPage(store, key, cursor, limit) {
+  try {
+    const query = { cursor, limit, read: store.level };
+    const { data } = await store.send('GET', store.urlOf('collections', key), { query });
+    const rows = data.rows.map((/** @type {any[]} */ row, /** @type {number} */ at) => {
+      if (data.kind === 'list') return [String(Number(cursor ?? 0) + at), row[0]];
+      if (data.kind !== 'stream') return row;
+      const parts = row.slice(1).map((part, index) => printable(part) + (index % 2 ? ', ' : ': '));
+      return [row[0], parts.join('').slice(0, -2)];
+    });
+    return { rows, next: data.next };
+  } catch (error) {
+    // Large members exceed the limit of a reply.
+    if (limit > 1 && error instanceof Problem && error.status === 400) return readPage(store, key, cursor, 1);
+    throw error;
   }
-  const rows = type.columns && readRows(bytes, type.columns);
-  if (!type.columns || !rows?.length) return null;
+}
+
+/**
+ * Shows a value that is a collection or its head. Returns null for other values.
+ * @param {import('./store.js').Store} store @param {Uint8Array} key @param {Uint8Array} bytes
+ * @param {ReturnType<typeof import('../../lib/ui.js').pager>} pages @param {number} pageRows
+ */
+export async function collectionView(store, key, bytes, pages, pageRows) {
+  const type = collectionType(bytes);
+  if (!type) return null;
+  const { isHead } = type;
+  const title = (/** @type {number} */ count) => h('p', `Redis ${type.name} with ${plural(count, ...type.nouns)}`);
   const columns = type.columns.map((name, at) => ({
     title: name,
-    class: 'mono',
-    cell: (/** @type {(string | Uint8Array)[]} */ row) => printable(row[at]),
+    class: 'mono wrap',
+    cell: (/** @type {any[]} */ row) => printable(row[at], 400),
   }));
-  const paged = pages.slice(rows, pageRows);
-  const content = [
-    h('p', title(rows.length)),
-    table(columns, paged.rows, { label: 'Content of the value' }),
-    paged.bar,
-  ];
-  return { isHead, content };
+  const listed = (/** @type {any[][]} */ rows) => table(columns, rows, { label: 'Content of the value' });
+  if (!isHead) {
+    const all = readRows(bytes, type.columns);
+    if (!all?.length) return null;
+    const { rows, bar } = pages.slice(all, pageRows);
+    return { isHead, content: [title(all.length), h('div', listed(rows), bar)] };
+  }
+  const count = new DataView(bytes.buffer, bytes.byteOffset).getBigUint64(HEADER_BYTES + 1, true);
+  const members = store.revision
+    ? notice('info', 'Old revisions of this collection keep only its type and size.')
+    : await readPage(store, key, pages.cursor, pageRows).then(
+        ({ rows, next }) => h('div', listed(rows), pages.view(next)),
+        problemView,
+      );
+  return { isHead, content: [title(Number(count)), members] };
 }

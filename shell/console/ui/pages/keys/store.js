@@ -73,7 +73,7 @@ export class Store {
     return Object.fromEntries(entries);
   }
 
-  /** @param {'keys' | 'values'} route @param {Uint8Array} key */
+  /** @param {'keys' | 'values' | 'collections'} route @param {Uint8Array} key */
   urlOf(route, key) {
     if (/^\.\.?$/.test(toText(key) ?? '')) throw new Error('Browsers cannot send this key. Use the command line.');
     return `${this.url}/${route}/${path`${key}`}`;

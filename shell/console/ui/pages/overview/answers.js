@@ -1,10 +1,11 @@
 // The three answers at the top of the overview, the warnings, and the changes in progress.
+import { isSilent, silentNodes } from '../../lib/cluster.js';
 import { h } from '../../lib/dom.js';
 import { withCode } from '../../lib/explain.js';
 import { capital, count, duration, list, nodeList, plural, sentence } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { card, empty, meter, toneIcon } from '../../lib/ui.js';
-import { isSilent } from './nodes.js';
+import { lacksMajority } from './nodes.js';
 
 /** @typedef {[tone: string, title: string, text: import('../../lib/dom.js').Child]} Answer */
 
@@ -12,16 +13,22 @@ import { isSilent } from './nodes.js';
 const named = (keyspaces) =>
   keyspaces.length > 3 ? plural(keyspaces.length, 'keyspace') : list(keyspaces.map((keyspace) => keyspace.name));
 
+/** @param {any[]} nodes */
+const unhealthyNodes = (nodes) =>
+  nodes.filter((node) => !isSilent(node) && node.status?.healthy === false).map(({ node }) => node);
+
 /** @param {{nodes: any[], keyspaces: any[], tolerance: any, observer: number}} cluster @returns {Answer} */
 function safety({ nodes, keyspaces, tolerance, observer }) {
   const members = nodes.filter((node) => node.membership !== 'invited');
-  const silent = members.filter(isSilent).map((node) => node.node);
-  const unhealthy = members.filter((node) => node.status?.healthy === false).map((node) => node.node);
+  const silent = silentNodes(nodes);
+  const unhealthy = unhealthyNodes(nodes);
   const leaderless = keyspaces.filter((keyspace) => keyspace.shards_without_leader > 0);
   const degraded = keyspaces.filter((keyspace) => keyspace.replicas.some((/** @type {any} */ r) => r.degraded));
   const silence = silent.length ? `Node ${observer} does not hear from ${nodeList(silent)}. ` : '';
   if (tolerance.failures === null)
     return ['bad', 'No majority in reach', `${silence}Other nodes may have a majority on their side.`];
+  if (keyspaces.some(lacksMajority))
+    return ['bad', 'A majority is missing', `${silence}Shards of ${named(keyspaces.filter(lacksMajority))} have none.`];
   if (leaderless.length)
     return ['bad', 'A leader is missing', `${silence}Writes to ${named(leaderless)} have to wait.`];
   if (degraded.length) return ['warn', 'Partly degraded', `Some writes to ${named(degraded)} are only provisional.`];
@@ -51,8 +58,16 @@ function merged(listed) {
   });
 }
 
+/** All warnings. A node that was silent from the start is never suspected. @param {any} cluster */
+function findings({ nodes, observer, warnings: listed }) {
+  const texts = merged(listed);
+  const unnamed = silentNodes(nodes).filter((node) => !texts.some((text) => text.includes(`heard from node ${node} `)));
+  return [...unnamed.map((node) => `Node ${observer} does not hear from node ${node}.`), ...texts];
+}
+
 /** @param {any} cluster @returns {Answer} */
-function needs({ attention, tolerance, warnings: listed, warnings_omitted: omitted }) {
+function needs(cluster) {
+  const { nodes, attention, tolerance, warnings_omitted: omitted } = cluster;
   /** @type {[number, string][]} */
   const kinds = [
     [attention.lost_writes, 'lost write'],
@@ -61,12 +76,20 @@ function needs({ attention, tolerance, warnings: listed, warnings_omitted: omitt
     [attention.siblings, 'sibling'],
   ];
   const items = kinds.filter(([n]) => n > 0).map(([n, noun]) => plural(n, noun));
-  const total = merged(listed).length + omitted;
-  const link = h('a', { href: href('attention') }, `Review ${list(items)}`);
+  const total = findings(cluster).length + omitted;
+  const link = items.length > 0 && h('a', { href: href('attention') }, `Review ${list(items)}`);
   const waiting = plural(attention.pending, 'provisional write');
   if (tolerance.failures === null) {
     const pending = attention.pending ? ` This side holds ${waiting}.` : '';
-    return ['bad', 'The silent nodes', `Check their processes and the network.${pending}`];
+    return ['bad', 'The silent nodes', [`Check their processes and the network.${pending} `, link]];
+  }
+  const [silent, unhealthy] = [silentNodes(nodes), unhealthyNodes(nodes)];
+  if (silent.length + unhealthy.length) {
+    const steps = [
+      silent.length > 0 && `Check the process and the network of the silent ${nodeList(silent)}. `,
+      unhealthy.length > 0 && `The health check fails on ${nodeList(unhealthy)}. `,
+    ];
+    return [attention.lost_writes ? 'bad' : 'warn', capital(nodeList([...silent, ...unhealthy])), [steps, link]];
   }
   if (items.length) return [attention.lost_writes ? 'bad' : 'warn', items[0], link];
   if (attention.pending) return ['warn', waiting, 'Reconciliation starts by itself once a leader is in reach.'];
@@ -92,10 +115,11 @@ export const answers = (cluster) =>
     tile('What needs me?', needs(cluster)),
   );
 
-/** @param {{warnings: {message: string}[], warnings_omitted: number}} cluster */
-export function warnings({ warnings: listed, warnings_omitted: omitted }) {
+/** @param {any} cluster */
+export function warnings(cluster) {
+  const [listed, omitted] = [findings(cluster), cluster.warnings_omitted];
   if (!listed.length) return empty('No warnings', 'Silent nodes, lagging replicas and full disks appear here.');
-  const items = merged(listed).map((text) => h('li.warn', toneIcon('warn'), h('span', withCode(text))));
+  const items = listed.map((text) => h('li.warn', toneIcon('warn'), h('span', withCode(text))));
   return h('ul.findings', { tabindex: 0 }, items, omitted > 0 && h('li.muted', `${count(omitted)} more are omitted.`));
 }
 

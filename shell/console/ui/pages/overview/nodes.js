@@ -1,4 +1,5 @@
 // Nodes, links and keyspaces of `GET /v1/cluster`, for the drawing and as tables.
+import { isSilent, sizeOf } from '../../lib/cluster.js';
 import { h } from '../../lib/dom.js';
 import { bytes, compact, count, duration, list, nodeList, plural } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
@@ -19,8 +20,9 @@ const LAG_MS = 1000;
 const SLOW_MS = 100;
 const TONES = { ok: 'ok', leader: 'ok', warn: 'warn', paused: 'warn', down: 'bad', absent: '' };
 
-/** @param {any} node */
-export const isSilent = (node) => node.silent || (!node.status && !node.reachable);
+/** Whether a shard lacks a majority that its contract needs. @param {any} keyspace */
+export const lacksMajority = (keyspace) =>
+  keyspace.failures_tolerated === null && keyspace.contract.on_partition !== 'accept';
 /** @param {number | null | undefined} us */
 const micros = (us) => duration(us == null ? null : us / 1000);
 
@@ -136,11 +138,12 @@ export function nodeTable(cluster) {
 }
 
 /** @param {Cluster} cluster @param {ReturnType<typeof import('../../lib/ui.js').pager>} pager */
-export function keyspaceTable({ keyspaces, tolerance }, pager) {
+export function keyspaceTable({ keyspaces }, pager) {
   const { rows, bar } = pager.slice(keyspaces, 10);
-  const state = (/** @type {Cluster['keyspaces'][0]} */ { shards_without_leader: missing, replicas, contract }) => {
+  const state = (/** @type {Cluster['keyspaces'][0]} */ keyspace) => {
+    const { shards_without_leader: missing, replicas } = keyspace;
     if (summary(replicas).degraded) return badge('degraded', 'warn');
-    if (tolerance.failures === null && contract.on_partition !== 'accept') return badge('no majority in reach', 'bad');
+    if (lacksMajority(keyspace)) return badge('no majority in reach', 'bad');
     return missing ? badge(`${plural(missing, 'shard')} without a leader`, 'bad') : badge('serving', 'ok');
   };
   const leaders = (/** @type {Cluster['keyspaces'][0]} */ { replicas }) => {
@@ -157,7 +160,7 @@ export function keyspaceTable({ keyspaces, tolerance }, pager) {
       { title: 'Term', class: 'num', cell: ({ term }) => count(term) },
       { title: 'Lag', class: 'num', cell: ({ replicas }) => lag(summary(replicas)) },
       { title: 'Keys', class: 'num', cell: ({ keys }) => compact(keys) },
-      { title: 'Size', class: 'num', cell: (keyspace) => bytes(keyspace.bytes) },
+      { title: 'Size', class: 'num', cell: sizeOf },
     ],
     rows,
     { key: ({ name }) => name, label: 'Keyspaces', empty: 'The cluster has no keyspaces' },

@@ -2,7 +2,7 @@
 import { h } from '../../lib/dom.js';
 import { command } from '../../lib/explain.js';
 import { capital, list, nodeList, plural } from '../../lib/format.js';
-import { toneIcon } from '../../lib/ui.js';
+import { notice, toneIcon } from '../../lib/ui.js';
 
 /**
  * Items with the same signature, in the order of their first appearance.
@@ -33,22 +33,49 @@ function responses(nodes) {
   return [h('dt', capital(nodeList(nodes.map(({ node }) => node)))), h('dd', h('ul.findings', outcomes))];
 }
 
+/** The effects on a keyspace, the worst first. Each has a tone, and the words before the keyspaces' names. */
+const EFFECTS = [
+  ['bad', 'Requests fail without a majority in'],
+  ['bad', 'Requests may fail on every node in'],
+  ['warn', 'Requests may fail on some of the remaining nodes in'],
+  ['warn', 'Nodes without a majority serve only degraded in'],
+  ['ok', 'The remaining nodes serve'],
+];
+
+/**
+ * The index in `EFFECTS`.
+ * @param {{sides: number[][], nodes: {node: number, answers: any[]}[], failures_tolerated: number?}} keyspace
+ */
+function effectOf({ sides, nodes, failures_tolerated: spare }) {
+  const running = nodes.filter(({ node }) => sides.flat().includes(node));
+  const failing = running.filter(({ answers }) => answers.some(({ served, degraded }) => !served && !degraded));
+  if (failing.length === running.length) return spare === null ? 0 : 1;
+  if (failing.length) return 2;
+  return running.some(({ answers }) => answers.some(({ degraded }) => degraded)) ? 3 : 4;
+}
+
 /** @param {any} plan @param {number[]} lose @param {number[][]} cut */
 export function prediction(plan, lose, cut) {
   const faults = [lose.length ? [nodeList(lose)] : [], cut.map((link) => `link ${link.join('–')}`)].flat();
-  const sections = grouped(plan.keyspaces, ({ says, nodes }) => [says, nodes]).map((same, index) =>
+  const worstFirst = [...plan.keyspaces].sort((a, b) => effectOf(a) - effectOf(b));
+  const effects = grouped(worstFirst, effectOf).map((same) => {
+    const [tone, words] = EFFECTS[effectOf(same[0])];
+    return notice(tone, `${words} ${few(same.map(({ keyspace }) => keyspace))}.`);
+  });
+  const sections = grouped(worstFirst, ({ says, nodes }) => [says, nodes]).map((same, index) =>
     h(
       'details',
-      { open: !index },
+      { key: `${faults} ${same[0].keyspace}`, open: !index || EFFECTS[effectOf(same[0])][0] !== 'ok' },
       h('summary', few(same.map(({ keyspace }) => keyspace))),
       h('dl.facts', grouped(same[0].nodes, ({ answers }) => answers).map(responses)),
       same[0].says.map((/** @type {string} */ text) => h('p.muted.small', text)),
     ),
   );
   return [
-    h('p', h('strong', `Without ${list(faults)}. `), h('span.muted', 'The cluster is not changed.')),
+    h('p', h('strong', `If ${list(faults)} failed:`)),
+    effects,
     plan.silent.length > 0 && h('p.muted', `The prediction also counts the silent ${nodeList(plan.silent)} as lost.`),
-    (plan.shard_risks ?? []).map((/** @type {string} */ risk) => h('p', h('strong', risk))),
+    (plan.shard_risks ?? []).map((/** @type {string} */ risk) => notice('bad', risk)),
     sections,
     plan.not_planned.length > 0 && h('p.muted', `There is no prediction for ${few(plan.not_planned)}.`),
     command(

@@ -9,6 +9,18 @@ import { fromBase64, printable, valueView } from '../../lib/value.js';
 import { read } from './reads.js';
 
 const WINDOW = 12;
+/** Number of partitions in one request of a search. */
+const SEARCH_PARTITIONS = 128;
+
+/** The first partition with records, or null. @param {string} url @param {AbortSignal} signal */
+async function firstFilled(url, signal) {
+  for (let first = 0; ; first += SEARCH_PARTITIONS) {
+    /** @type {{contract: any, partitions: {partition: number, start: number, stable: number}[]}} */
+    const { contract, partitions } = await read(url, { first, limit: SEARCH_PARTITIONS }, signal);
+    const filled = partitions.find(({ start, stable }) => start < stable);
+    if (filled || first + SEARCH_PARTITIONS >= contract.partitions) return filled?.partition ?? null;
+  }
+}
 
 /** @param {string | null} base64 */
 const text = (base64) => (base64 === null ? h('span.muted', 'none') : printable(fromBase64(base64), 80));
@@ -43,7 +55,8 @@ function inspect(keyspace, name, { partition, offset, timestamp_ms, key_base64, 
 /**
  * Returns a function that shows the end of another partition.
  * @param {import('./stream.js').Selection} selection @param {HTMLElement} root @param {string} title
- * @param {number} partition @param {(partition: number) => void} [changed]
+ * @param {number | null} partition Null stands for the first partition with records.
+ * @param {(partition: number) => void} [changed]
  */
 export function recordsView({ signal, keyspace, name }, root, title, partition, changed) {
   const url = path`/v1/keyspaces/${keyspace}/streams/${name}`;
@@ -54,7 +67,7 @@ export function recordsView({ signal, keyspace, name }, root, title, partition, 
   const number = h('input.short', {
     type: 'number',
     min: 0,
-    value: partition,
+    value: partition ?? 0,
     onchange: (event) => open(+event.target.value),
   });
   const seek = h('input', {
@@ -84,6 +97,13 @@ export function recordsView({ signal, keyspace, name }, root, title, partition, 
   }
 
   const refresh = live(signal, body, 1000, async () => {
+    if (partition === null) {
+      const filled = await firstFilled(url, signal);
+      // The user may have chosen a partition meanwhile.
+      partition ??= filled;
+      if (partition === null) return empty('The stream has no records');
+      number.value = String(partition);
+    }
     const [wanted, asked] = [from, partition];
     const {
       id,

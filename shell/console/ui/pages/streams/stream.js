@@ -66,9 +66,10 @@ export function showStream(selection, root) {
     const url = path`/v1/keyspaces/${keyspace}/streams/${name}`;
     const { contract, partitions } = await read(url, { first, limit: PARTITIONS }, signal);
     const { dead_letter: dead } = contract;
-    const start = Math.min(Number(page.params.get('partition')) || 0, contract.partitions - 1);
+    const named = page.params.get('partition');
+    const start = named === null ? null : Math.min(Number(named) || 0, contract.partitions - 1);
     showPartition ??= recordsView(selection, records, 'Records', start, (partition) => page.set({ partition }));
-    if (dead && !letters.firstChild) recordsView({ ...selection, name: dead }, letters, 'Dead letters', 0);
+    if (dead && !letters.firstChild) recordsView({ ...selection, name: dead }, letters, 'Dead letters', null);
     const open = showPartition;
     return [
       localNotice(),
