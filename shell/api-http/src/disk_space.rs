@@ -46,7 +46,8 @@ async fn defragment(state: RequestState) -> Result<Json<Defragmented>, HttpProbl
 
 /// The disk's status as a field of a body.
 pub(super) fn in_body(status: DiskStatus) -> api::DiskStatus {
-    let DiskStatus { free_bytes, required_bytes, room, state_file_bytes, usage, shrink_lacks_bytes } = status;
+    let DiskStatus { free_bytes, required_bytes, room, state_file_bytes, usage: _, shrink_lacks_bytes } =
+        status;
     api::DiskStatus {
         free_bytes,
         required_bytes,
@@ -58,14 +59,18 @@ pub(super) fn in_body(status: DiskStatus) -> api::DiskStatus {
         },
         state_file_bytes,
         shrink_lacks_bytes,
-        usage: usage.map(|usage| api::DiskUsage {
-            data_bytes: usage.data_bytes,
-            history_bytes: usage.history_bytes,
-            streams_bytes: usage.streams_bytes(),
-            idempotency_bytes: usage.idempotency_bytes,
-            free_pages_bytes: state_file_bytes.saturating_sub(usage.state_file_bytes()),
-        }),
     }
+}
+
+/// The disk's content as a field of a body.
+pub(super) fn usage(disk: &DiskStatus) -> Option<api::DiskUsage> {
+    disk.usage.map(|usage| api::DiskUsage {
+        data_bytes: usage.data_bytes,
+        history_bytes: usage.history_bytes,
+        streams_bytes: usage.streams_bytes(),
+        idempotency_bytes: usage.idempotency_bytes,
+        free_pages_bytes: disk.state_file_bytes.saturating_sub(usage.state_file_bytes()),
+    })
 }
 
 /// Warning for an operator if disk space is short, or soon will be.

@@ -15,7 +15,7 @@ use node::{
 };
 use quorate_api::{
     keyspaces::ShardLeaders,
-    status::{self as api, Status},
+    status::{self as api, Status, StatusInDetail},
 };
 use types::{NodeId, Timing, limits::VALUE_BYTES_MAX, topology::NodeState};
 
@@ -30,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
     let leaders_summary = "Show the leaders of a keyspace's shards, as this node knows them";
     vec![
         Route::new(Method::GET, "/v1/status", status, "getStatus", summary)
-            .response(200, Content::json::<Status>("This node's view of the current state."))
+            .response(200, Content::json::<StatusInDetail>("This node's view of the current state."))
             .errors(&[429, 503]),
         Route::new(Method::GET, "/v1/keyspaces/{keyspace}/leaders", leaders, "getLeaders", leaders_summary)
             .parameters(&[KEYSPACE])
@@ -49,9 +49,10 @@ async fn leaders(state: RequestState, uri: Uri) -> Result<Json<ShardLeaders>, Ht
 }
 
 /// `GET /v1/status`.
-async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
+async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem> {
     let status = state.node()?.status().await?;
-    Ok(Json(in_body(&state.api, status)))
+    let disk_usage = disk_space::usage(&status.disk);
+    Ok(Json(StatusInDetail { status: in_body(&state.api, status), disk_usage }))
 }
 
 /// This node's status, for clients and for peers.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{receipt::Receipt, strict::given};
 
@@ -13,6 +13,7 @@ use crate::{receipt::Receipt, strict::given};
 /// The settings of a keyspace. A request omits the settings that keep their default or current value. A response omits
 /// the settings that are not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(transform = later_settings)]
 pub struct Contract {
     /// The replication protocol.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,13 +80,18 @@ pub struct Contract {
     /// 1.5 MiB. With `paged`, that limit is 2 KiB, which saves disk space. A response omits `whole`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub collections: Option<String>,
-    /// Whether a keyspace with the name `redis-N` is database N of the Redis API. A response omits `false`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub redis_database: Option<bool>,
-    /// Settings of a later release. They are kept, so that a program which writes the contract back does not reset them.
+    /// Settings of releases after 0.3.0, such as `redis_database`. They are kept, so that a program which writes the
+    /// contract back does not reset them.
     #[serde(flatten)]
     #[schemars(skip)]
     pub unknown: BTreeMap<String, Value>,
+}
+
+/// Describes the settings in [`Contract::unknown`]. Programs may construct a `Contract`, so it cannot get a field.
+fn later_settings(schema: &mut Schema) {
+    let description = "Whether a keyspace with the name `redis-N` is database N of the Redis API. A response omits `false`.";
+    schema.ensure_object()["properties"]["redis_database"] =
+        json!({"description": description, "type": "boolean"});
 }
 
 /// A keyspace with its contract.

@@ -72,6 +72,20 @@ pub struct Status {
     pub paxos: Vec<PaxosStatus>,
 }
 
+/// A node's view of itself and the cluster.
+// Programs may construct a `Status` and its parts, so those types cannot get a field.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Status")]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct StatusInDetail {
+    /// The part that release 0.3.0 sends too.
+    #[serde(flatten)]
+    pub status: Status,
+    /// The content of the disk at the last checkpoint; absent before the first checkpoint under cluster version 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_usage: Option<DiskUsage>,
+}
+
 /// Free space of a node's disk, and the writes that it suffices for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
@@ -86,14 +100,12 @@ pub struct DiskStatus {
     pub state_file_bytes: u64,
     /// Free space that is needed to shorten the state file, in bytes; null unless the last attempt lacked it.
     pub shrink_lacks_bytes: Option<u64>,
-    /// The content of the disk at the last checkpoint; absent before the first checkpoint under cluster version 9.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub usage: Option<DiskUsage>,
 }
 
 /// The content of a node's state file and of its streams' files. Recent writes are only in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct DiskUsage {
     /// Keys with their values, in bytes.
     pub data_bytes: u64,

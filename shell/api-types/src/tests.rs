@@ -5,9 +5,10 @@ use serde_json::{Value, json};
 
 use crate::{
     binary::Text,
-    keyspaces::KeyspaceCreated,
+    keyspaces::{Contract, KeyspaceCreated},
     problem::{Applied, Problem},
     receipt::{Guarantee, Receipt},
+    status::{DiskStatus, SpaceLevel},
     txn::{Txn, TxnAnswer, TxnResponse},
     values::{Operations, PageStart, ValueAnswer},
     watch::KeyEvent,
@@ -86,4 +87,37 @@ fn requests_omit_the_fields_that_may_not_be_null() {
         "else": [{"append": {"stream": "orders", "value": null}}],
     }));
     assert_round_trip::<Operations>(&json!({"operations": [{"set": {"value": "v"}}, {"reset": {}}]}));
+}
+
+/// The literals name every field, so a further field stops this test from compiling, as it would stop a user's program.
+#[test]
+fn literals_of_release_0_3_0_compile() {
+    let contract = Contract {
+        replication: None,
+        on_partition: None,
+        replicas: None,
+        ack: None,
+        read: None,
+        lease_reads: None,
+        values: None,
+        shards: None,
+        quota_bytes: None,
+        requests_per_s: None,
+        idempotency_ttl_s: None,
+        history_ttl_s: None,
+        degrade_after_ms: None,
+        reconcile: None,
+        at_least: None,
+        collections: None,
+        unknown: [("redis_database".to_owned(), json!(true))].into(),
+    };
+    assert_eq!(contract, parsed(&json!({"redis_database": true})));
+    let disk = DiskStatus {
+        free_bytes: None,
+        required_bytes: 0,
+        room: SpaceLevel::default(),
+        state_file_bytes: 0,
+        shrink_lacks_bytes: None,
+    };
+    assert_eq!(disk, DiskStatus::default());
 }

@@ -123,7 +123,7 @@ def sizes(cluster: ChangingCluster) -> dict[str, float]:
     for path in cluster.data_dir(0).parent.rglob("*"):
         with contextlib.suppress(FileNotFoundError):
             disk += path.stat().st_blocks * 512
-    usage = cluster.ask_json(0, "/v1/status", 60)["disk"].get("usage", {})
+    usage = cluster.ask_json(0, "/v1/status", 60).get("disk_usage", {})
     return {
         "disk MiB": disk / MIB / len(FOUNDERS),
         "stored MiB": sum(size for name, size in usage.items() if name != "free_pages_bytes") / MIB,

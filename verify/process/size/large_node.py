@@ -157,7 +157,7 @@ def open_pages(cluster: GrowingCluster, options: argparse.Namespace) -> None:
 
 
 def disk(cluster: GrowingCluster) -> str:
-    usage = cluster.call("GET", "/v1/status")["disk"].get("usage", {})
+    usage = cluster.call("GET", "/v1/status").get("disk_usage", {})
     taken = sum(path.stat().st_blocks * 512 for path in cluster.data_dir(0).rglob("state.redb"))
     return ", ".join(f"{name} {size // MIB} MiB" for name, size in {**usage, "on disk": taken}.items())
 

@@ -12,9 +12,13 @@ use std::time::Duration;
 
 use quorate::{
     Client,
-    api::{replicas::GroupStatus, status::Status},
+    api::{
+        replicas::GroupStatus,
+        status::{DiskUsage, Status},
+    },
     wire::Endpoint,
 };
+use serde::Deserialize;
 use serde_json::Value;
 use survey::newest_meta;
 use tokio::task::JoinSet;
@@ -173,7 +177,9 @@ fn free_space(answers: &[StatusResult]) -> Vec<String> {
 
 /// Describes the content of the disk with the longest state file in one line.
 fn disk_usage(answers: &[StatusResult]) -> Vec<String> {
-    let known = statuses(answers).filter_map(|status| Some((status, status.disk.usage?)));
+    let known = answers.iter().flatten().filter_map(|report| {
+        Some((&report.status, DiskUsage::deserialize(&report.json["disk_usage"]).ok()?))
+    });
     let Some((status, usage)) = known.max_by_key(|(status, _)| status.disk.state_file_bytes) else {
         return Vec::new();
     };
