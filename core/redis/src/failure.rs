@@ -5,7 +5,8 @@
 //! outcome is reported as unknown.
 //!
 //! Workers exit at an error code that they do not know, so an outage has Redis' code `LOADING`. Many clients repeat a
-//! command after that code. An unknown outcome therefore gets it only if a repetition adds nothing.
+//! command after that code. An unknown outcome therefore gets it only if a repetition adds nothing. The text after
+//! `LOADING` is the whole error of release 0.3.0, which programs search for.
 
 use std::borrow::Cow;
 
@@ -79,13 +80,9 @@ impl Failure {
             Applied::Unknown => "OUTCOME UNKNOWN, it may have been carried out, or may still be carried out",
         };
         let is_outage = matches!(problem.code, DeadlineExceeded | NoQuorum | NotLeader | Unavailable);
-        if is_outage && (are_repeatable || problem.applied == Applied::NotApplied) {
-            return Failure::new(format!(
-                "LOADING {applied}: {code}: {}; {}",
-                problem.message, problem.next_step
-            ));
-        }
-        Failure::new(format!("{code} {applied}: {}; {}", problem.message, problem.next_step))
+        let may_repeat = are_repeatable || problem.applied == Applied::NotApplied;
+        let prefix = if is_outage && may_repeat { "LOADING " } else { "" };
+        Failure::new(format!("{prefix}{code} {applied}: {}; {}", problem.message, problem.next_step))
     }
 }
 
@@ -118,9 +115,9 @@ mod tests {
             Failure::from(&late).0,
             "DEADLINE_EXCEEDED OUTCOME UNKNOWN, it may have been carried out, or may still be carried out: no answer in time; read the key first"
         );
-        assert!(Failure::of(&late, true).0.starts_with("LOADING OUTCOME UNKNOWN"));
+        assert_eq!(Failure::of(&late, true).0, format!("LOADING {}", Failure::from(&late)));
         let alone = Problem::not_applied(ErrorCode::NoQuorum, "no leader", "wait");
-        assert_eq!(Failure::from(&alone).0, "LOADING not carried out: NO_QUORUM: no leader; wait");
+        assert_eq!(Failure::from(&alone).0, "LOADING NO_QUORUM not carried out: no leader; wait");
         let full = Problem::not_applied(ErrorCode::NoSpace, "the disk is full", "make room");
         assert!(Failure::from(&full).0.starts_with("OOM not carried out: "));
     }

@@ -175,7 +175,8 @@ impl RedisApi {
         let script = Script { sha: script.sha.clone(), text: Bytes::copy_from_slice(&script.text) };
         let _turn = self.compilations().acquire().await;
         let checked = spawn_blocking(move || lua::check(&script.text).map(|()| script)).await;
-        let stopping = Failure::known("LOADING not carried out: the node is stopping; use another node");
+        let stopping =
+            Failure::known("LOADING UNAVAILABLE not carried out: the node is stopping; use another node");
         self.cached_scripts().insert(checked.unwrap_or(Err(stopping))?);
         Ok(())
     }

@@ -4,6 +4,7 @@
 usage: defaults.py BINARY [--only PART...]
 """
 
+import re
 import signal
 import sys
 from argparse import Namespace
@@ -97,6 +98,11 @@ def subscribers(nodes: AccessCluster) -> str:
     return "each node counts all subscribers at once, also after a restart, and forgets those of a dead node"
 
 
+def loading(reply: object, outcome: str) -> None:
+    fails(reply, outcome)
+    assert re.match(f"LOADING [A-Z_]+ {outcome}", str(reply)), reply
+
+
 def outage(nodes: AccessCluster) -> str:
     leader = nodes.wait_leader()
     client, worker, setter, adder = (nodes.redis(nodes.root, leader) for _ in range(4))
@@ -106,13 +112,13 @@ def outage(nodes: AccessCluster) -> str:
         nodes.signal(node, signal.SIGSTOP)
     setter.send(["SET", "a", 1])
     adder.send(["INCR", "b"])
-    fails(setter.read(), "LOADING OUTCOME UNKNOWN")
+    loading(setter.read(), "OUTCOME UNKNOWN")
     added = adder.read()
     assert "OUTCOME UNKNOWN" in added and "LOADING" not in added, f"a client would repeat the INCR: {added}"
-    fails(worker.read(), "LOADING not carried out")
+    loading(worker.read(), "not carried out")
     wait_until("a failed health check", lambda: client.one("PING") != "PONG")
     for command in ["PING"], ["INCR", "b"], ["GET", "a"]:
-        fails(client.one(*command), "LOADING not carried out")
+        loading(client.one(*command), "not carried out")
     assert b"loading:1" in client.one("INFO")
     for node in NODES:
         nodes.signal(node, signal.SIGCONT)

@@ -47,7 +47,8 @@ impl RedisConnection {
         };
         match timeout(within, exchange(&mut stream, commands)).await {
             Ok(Ok(Resp::Error(text))) => {
-                let (code, rest) = text.split_once(' ').unwrap_or((&text, ""));
+                let text = text.strip_prefix("LOADING ").unwrap_or(&text);
+                let (code, rest) = text.split_once(' ').unwrap_or((text, ""));
                 error(code, !rest.starts_with("not carried out"))
             }
             Ok(Ok(reply)) => {
