@@ -98,6 +98,17 @@ def subscribers(nodes: AccessCluster) -> str:
     return "each node counts all subscribers at once, also after a restart, and forgets those of a dead node"
 
 
+def paxos_watch(nodes: AccessCluster) -> str:
+    nodes.admin("PUT", "/v1/keyspaces/redis-1", {"replication": "paxos", "redis_database": True})
+    client, reading = nodes.redis(nodes.root, 0), (["MULTI"], ["GET", "k"], ["EXEC"])
+    equal(client.all(["SELECT", 1], ["WATCH", "k"], *reading)[-1], [None])
+    equal(client.all(["WATCH", "k"], ["SET", "k", 1]), ["OK", "OK"])
+    nodes.admin("DELETE", key_path("k", "redis-1"))
+    equal(client.all(*reading)[-1], None)
+    equal(client.all(["WATCH", "k"], *reading)[-1], [None])
+    return "EXEC fails after a watched Paxos key was created and deleted"
+
+
 def loading(reply: object, outcome: str) -> None:
     fails(reply, outcome)
     assert re.match(f"LOADING [A-Z_]+ {outcome}", str(reply)), reply
@@ -136,7 +147,6 @@ def on_nodes(check: Callable[[AccessCluster], str], enforced: bool) -> harness.P
 
 
 if __name__ == "__main__":
-    parts = {
-        check.__name__: on_nodes(check, enforced=check is not outage) for check in (databases, subscribers, outage)
-    }
+    checks = databases, subscribers, paxos_watch, outage
+    parts = {check.__name__: on_nodes(check, enforced=check is not outage) for check in checks}
     harness.main_of_parts("redis_defaults", __doc__, parts)

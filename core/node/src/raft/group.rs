@@ -258,7 +258,7 @@ impl Group {
     /// Removes and returns every request that has left no trace in the log, and so can be retried elsewhere.
     pub(crate) fn take_unstarted(&mut self) -> Vec<u64> {
         let ids = self.proposals.take_queued().chain(self.reads.take_unconfirmed());
-        ids.chain(self.programs.take_unstarted()).collect()
+        ids.chain(self.programs.take_unstarted(self.raft.last_index())).collect()
     }
 }
 

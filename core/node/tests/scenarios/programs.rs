@@ -1,6 +1,6 @@
 //! Programs of the Redis API: the state that they see, their answers when leaders are lost, and their share of time.
 
-use node::{CatalogOp, Op, RedisOp, Request};
+use node::{CatalogOp, Op, RedisAnswer, RedisOp, Request};
 use redis::Program;
 use types::{
     Applied, Contract, ErrorCode, Feature, GroupId, Guarantee, Limits,
@@ -9,8 +9,8 @@ use types::{
 
 use super::keyspaces::call;
 use crate::cluster::{
-    Cluster,
-    programs::{program, replies, run, script, three},
+    Cluster, get,
+    programs::{program, redis_answer, replies, run, script, three},
     put,
 };
 
@@ -167,4 +167,27 @@ fn programs_need_their_cluster_version() {
     let at = cluster.elect();
     let problem = cluster.call(at, run("INCR n")).expect_err("a node could not read the entry");
     assert_eq!((problem.code, problem.applied), (ErrorCode::UnsupportedVersion, Applied::NotApplied));
+}
+
+#[test]
+fn a_watch_does_not_miss_a_transient_key_of_an_earlier_leader() {
+    let (mut cluster, leader, [follower, _]) = three(Limits::default());
+    let watch = |cluster: &mut Cluster| {
+        let receipt = cluster.call(follower, get("k")).expect("it is read").receipt;
+        let indexes = receipt.session.iter().map(|(group, index)| (group.0, index)).collect();
+        redis::AbsentKeys { keys: vec!["k".into()], revision: receipt.revision.expect("it has one"), indexes }
+    };
+    let fails = |cluster: &mut Cluster, absent| {
+        let program = Program { is_atomic: true, absent: vec![absent], ..program("INCR n") };
+        let answer = cluster.call(follower, Op::Redis(RedisOp::Run { program, ticket: None }));
+        matches!(redis_answer(&answer), RedisAnswer::Ran(result) if result.watch_failed)
+    };
+    cluster.redis(leader, "INCR n");
+    let before = watch(&mut cluster);
+    assert_eq!(cluster.redis(leader, "SET k 1; DEL k"), "+OK :1");
+    cluster.isolate(leader);
+    cluster.run_ms(4_000);
+    assert!(fails(&mut cluster, before));
+    let after = watch(&mut cluster);
+    assert!(!fails(&mut cluster, after));
 }

@@ -14,7 +14,7 @@ use keyspace::{Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, ReplyBody};
 use redis::{Changes, Fallback, KeyRead, KeySnapshot, ParsedCommand, Protocol, refused, unchanged};
 use tokio::time::{Instant, timeout_at};
-use types::{ErrorCode, LeaseId, Problem, Receipt, SessionToken};
+use types::{ErrorCode, LeaseId, Problem, Receipt, SessionToken, contract::Replication};
 
 pub(super) use expiry::Expiries;
 
@@ -120,7 +120,14 @@ impl RedisApi {
             if watched.revisions.iter().any(|(key, revision)| view.revision(key) != *revision) {
                 return Ok(None);
             }
-            // Only a program finds a key that was created and deleted again.
+            // Paxos reads one key at a time, and reports that key's revision even after its deletion.
+            let revision = read.as_ref().and_then(|read| read.receipt.revision);
+            if watched.absent.iter().any(|absent| Some(absent.revision) != revision)
+                && self.setup(keyspace).contract.replication == Replication::Paxos
+            {
+                return Ok(None);
+            }
+            // With Raft, only a program finds a key that was created and deleted again.
             if !watched.absent.is_empty() && self.setup(keyspace).has_programs() {
                 let session = KeyspaceSession { keyspace, token: session };
                 if self.run_transaction(session, Protocol::Two, &[], watched).await?.is_none() {

@@ -90,9 +90,10 @@ impl Programs {
     }
 
     /// Forgets the state of a leadership that has ended. Returns its requests, none of which has had an effect.
-    pub(super) fn take_unstarted(&mut self) -> impl Iterator<Item = u64> + use<> {
+    pub(super) fn take_unstarted(&mut self, last_index: u64) -> impl Iterator<Item = u64> + use<> {
         let ended = std::mem::take(self);
         (self.counts, self.has_job) = (ended.counts, ended.has_job);
+        self.transient = TransientKeys::after(last_index);
         types::planted!(
             self.earlier_pending = ended.has_run.then_some(ended.pending).or(ended.earlier_pending)
         );
