@@ -53,6 +53,17 @@ impl PlanRequest {
             planted: None,
         }
     }
+
+    /// The lowest number from which a keyspace's revisions and stream IDs jump. The lost nodes may have created the
+    /// keyspace again, with [first revisions](crate::catalog::first_revisions) at the time in microseconds. A first
+    /// jump ends at that time and not beyond it, so that a keyspace which is created later still begins higher.
+    pub(super) fn jump_from(&self, keyspace: &KeyspaceSummary) -> u64 {
+        types::planted!(if self.planted == Some(types::Planted::RecoveryReusesNumbers) {
+            return keyspace.revisions_from;
+        });
+        let now_us = self.wall_ms.saturating_mul(1_000).min(NUMBER_MAX);
+        keyspace.revisions_from.max(now_us.saturating_sub(JUMP))
+    }
 }
 
 /// All choices of a recovery, with the inputs from which they follow.
@@ -184,7 +195,7 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
         let (has_quorum, is_empty, risks) = if keyspace.contract.replication == Replication::Raft {
             let shards: Vec<GroupPlan> = keyspace
                 .groups()
-                .map(|group| planner.raft_group(group, keyspace.revisions_from, known))
+                .map(|group| planner.raft_group(group, request.jump_from(keyspace), known))
                 .collect();
             raft_groups.extend(keyspace.groups().zip(shards.iter().copied()));
             let is_empty = shards.iter().any(|shard| !shard.has_quorum && shard.last_index == 0);
