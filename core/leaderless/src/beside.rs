@@ -1,12 +1,12 @@
-//! Direct reads of a replica's rows, bypassing the replica. Backups of leaderless keyspaces use them.
+//! Direct reads of a replica's rows, bypassing the replica. Backups and the search for large keys use them.
 
 use types::{clock::VersionVector, rows::LeaderlessRow};
-use values::codec::{CodecError, Reader, encode_value};
+use values::codec::{CodecError, Reader, decode_value, encode_value};
 
 use crate::{
-    parts::read_value,
+    parts::{Head, is_head, read_value},
     record::read_vector,
-    rows::{ReplicaFailure, Rows, key_of_row, values_end, values_prefix},
+    rows::{ReplicaFailure, Rows, key_of_row, value_row, values_end, values_prefix},
     state::corrupt,
     superseded::{self, SupersededRecord},
 };
@@ -62,4 +62,31 @@ pub fn values<R: Rows>(
     })
     .map_err(ReplicaFailure::Rows)?;
     next
+}
+
+/// Like [`values()`], for all keys or only one, and without reading the members of large values. `visit` gets the key,
+/// the size of its value unless that is empty, and the number of bytes that were read.
+///
+/// # Errors
+/// When rows cannot be read or understood.
+pub fn sizes<R: Rows>(
+    rows: &R,
+    from: Option<Vec<u8>>,
+    only_key: Option<&[u8]>,
+    visit: &mut impl FnMut(&[u8], Option<u64>, u64) -> bool,
+) -> Result<Option<Vec<u8>>, ReplicaFailure<R::Error>> {
+    let after = |row_key: &[u8]| [row_key, &[0]].concat();
+    let (only, mut next) = (only_key.map(value_row), Ok(None));
+    let end = only.as_deref().map_or_else(values_end, after);
+    rows.range(&from.or(only).unwrap_or_else(|| values_prefix(None)), Some(&end), &mut |row_key, row| {
+        let row_bytes = row.len() as u64;
+        let size = match is_head(row) {
+            true => Head::decode(row).map(|head| head.has_content().then_some(head.bytes)),
+            false => decode_value(row).map(|value| (!value.is_empty()).then_some(row_bytes)),
+        };
+        next = size.map(|size| (!visit(key_of_row(row_key), size, row_bytes)).then(|| after(row_key)));
+        matches!(next, Ok(None))
+    })
+    .map_err(ReplicaFailure::Rows)?;
+    next.map_err(corrupt("a value's row"))
 }

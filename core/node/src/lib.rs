@@ -62,6 +62,7 @@ mod directory;
 mod disk;
 mod engine;
 mod engines;
+pub mod key_sizes;
 pub mod lanes;
 pub mod leaderless;
 mod members;
@@ -101,6 +102,7 @@ pub use members::{
     wall_clocks::{ClockStatus, PeerClock},
 };
 pub use node::Node;
+pub use problems::keyspace_not_found;
 pub use raft::{
     compare::ComparisonResult, early_acks::is_unconditional, lost_writes, read_proof::ReadProof,
     shared_keep_alives, slow_log,

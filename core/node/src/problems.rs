@@ -210,7 +210,8 @@ pub(crate) fn not_leader(leader: Option<NodeId>) -> Problem {
     )
 }
 
-pub(crate) fn keyspace_not_found(keyspace: &str) -> Problem {
+/// The error for a keyspace that this node does not know.
+pub fn keyspace_not_found(keyspace: &str) -> Problem {
     Problem::not_applied(
         ErrorCode::KeyspaceNotFound,
         format!("keyspace {keyspace:?} does not exist"),

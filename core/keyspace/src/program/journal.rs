@@ -38,6 +38,11 @@ impl Journal {
     /// Length of a head with a journal.
     pub const HEAD_BYTES: usize = PLAIN_HEAD_BYTES + 4 * size_of::<u64>();
 
+    /// Whether a head, with or without a journal, has this length.
+    pub fn is_length_of_head(value_bytes: u64) -> bool {
+        value_bytes == PLAIN_HEAD_BYTES as u64 || value_bytes == Journal::HEAD_BYTES as u64
+    }
+
     /// The journal that a value names. Clients can write such bytes too, so it counts only for a version with pages.
     pub fn in_head(value: &[u8]) -> Option<Journal> {
         let (head, numbers) = value.split_at_checked(PLAIN_HEAD_BYTES)?;

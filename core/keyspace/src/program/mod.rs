@@ -22,7 +22,7 @@ pub(crate) use journal::reclaim_journals;
 pub use journal::{Journal, JournalAppend, has_journal};
 pub use rows::{
     DueKey, Totals, dropped, due_keys, first_deadline, next_collection, page, record, record_beyond_value,
-    totals, visit_pages, visit_records,
+    totals, visit_page_sizes, visit_pages, visit_records,
 };
 pub(crate) use rows::{has_had_records, has_records};
 pub(crate) use run::run;

@@ -242,6 +242,26 @@ pub fn visit_pages(
     result.map(drop)
 }
 
+/// Visits the sizes of one collection's pages from the page `from` on, until `visit` returns false. Returns the page to
+/// continue at, or `None` after the last page.
+pub fn visit_page_sizes(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    from: PageId,
+    visit: &mut dyn FnMut(u64) -> bool,
+) -> Result<Option<PageId>, StoreError> {
+    let end = [page_key(PageId { number: u64::MAX, ..from }), vec![0]].concat();
+    let (mut continues, mut next) = (true, None);
+    rows.scan_meta(group, &page_key(from), Some(&end), &mut |key, meta| {
+        match continues {
+            true => continues = visit(meta.value_bytes),
+            false => next = Some(page_of_key(group, key)),
+        }
+        next.is_none()
+    })?;
+    next.transpose()
+}
+
 /// The bytes of exactly `N` numbers.
 pub(super) fn words<const N: usize>(
     group: GroupId,

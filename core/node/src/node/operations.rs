@@ -7,6 +7,7 @@ use crate::{
     api::participation::Participation,
     backup::{self, ViewOutcome},
     directory::META_NAME,
+    key_sizes::SizeScan,
     problems,
 };
 
@@ -67,6 +68,21 @@ impl Node {
     /// Shortens the state file, however little space that frees. [`crate::NodeEvent::Shrunk`] reports the result.
     pub fn shrink(&mut self, now: Now) {
         self.disk.request_shrink(now);
+    }
+
+    /// Makes one step of a scan for the largest keys in this node's replicas of a keyspace.
+    ///
+    /// # Errors
+    /// When there is no such keyspace, or a replica has no data yet or cannot be read.
+    pub fn scan_sizes(&self, name: &str, scan: &mut SizeScan) -> Result<(), Problem> {
+        let keyspace = self.directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
+        scan.step(self.disk.store(), &keyspace.contract, &|shard| {
+            let group = keyspace.group.shard(shard);
+            if self.engines.raft.get(group).is_some_and(|group| group.is_new()) {
+                return Err(problems::joining(self.config.node));
+            }
+            Ok(self.engines.runs(group).then_some(group))
+        })
     }
 
     /// A shard as of a checkpoint that includes everything that `session` has seen, and the `index` of an earlier call.

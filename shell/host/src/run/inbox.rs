@@ -13,7 +13,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{ComparisonResult, Input, NodeStatus, Reply, Request, WatchRequest, backup::ViewOutcome};
+use node::{
+    ComparisonResult, Input, NodeStatus, Reply, Request, WatchRequest, backup::ViewOutcome,
+    key_sizes::SizeScan,
+};
 use prost::Message;
 use storage::{GroupState, ScrubJob, ShrinkResult};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -59,11 +62,16 @@ pub(crate) enum NodeMessage {
     Shrink(oneshot::Sender<ShrinkResult>),
     /// Requests a shard in a checkpoint that includes a session's state and the entry at `index`.
     View { keyspace: String, shard: u32, session: SessionToken, index: Option<u64>, reply: ViewReply },
+    /// Requests one step of a scan for the largest keys.
+    ScanSizes { keyspace: String, scan: Box<SizeScan>, reply: ScanReply },
     /// Requests the transfer of this node's leadership of a keyspace to a member.
     TransferLeadership { keyspace: String, to: NodeId, reply: oneshot::Sender<Result<(), Problem>> },
     /// Requests the transfer of everything that this node leads. The response comes once other nodes lead it.
     PrepareStop(oneshot::Sender<()>),
 }
+
+/// Channel for the response to a [`NodeMessage::ScanSizes`], with the time of the step.
+pub(crate) type ScanReply = oneshot::Sender<Result<(Box<SizeScan>, Duration), Problem>>;
 
 /// Channel for the response to a [`NodeMessage::View`].
 pub(crate) type ViewReply = oneshot::Sender<Result<ViewOutcome, Problem>>;

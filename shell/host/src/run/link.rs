@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use node::{Input, NodeStatus, ReadProof, Reply, Request, backup::ViewOutcome, shared_keep_alives};
+use node::{
+    Input, NodeStatus, ReadProof, Reply, Request, backup::ViewOutcome, key_sizes::SizeScan,
+    shared_keep_alives,
+};
 use storage::ShrinkResult;
 use tokio::{
     runtime::Handle,
@@ -294,6 +297,17 @@ impl NodeLink {
     ) -> Result<ViewOutcome, Problem> {
         let (reply, answer) = oneshot::channel();
         self.push(NodeMessage::View { keyspace, shard, session, index, reply })?;
+        own_answer(answer, STATUS_TIMEOUT).await?
+    }
+
+    /// Makes one step of a scan: see [`node::Node::scan_sizes`]. Also returns the time that the node spent.
+    pub async fn scan_sizes(
+        &self,
+        keyspace: String,
+        scan: Box<SizeScan>,
+    ) -> Result<(Box<SizeScan>, Duration), Problem> {
+        let (reply, answer) = oneshot::channel();
+        self.push(NodeMessage::ScanSizes { keyspace, scan, reply })?;
         own_answer(answer, STATUS_TIMEOUT).await?
     }
 

@@ -270,6 +270,12 @@ impl Rounds {
                 let _ = reply.send(self.parts.node.view_shard(now, &keyspace, shard, &session, index));
                 Ok(())
             }
+            NodeMessage::ScanSizes { keyspace, mut scan, reply } => {
+                let begun = Instant::now();
+                let result = self.parts.node.scan_sizes(&keyspace, &mut scan);
+                let _ = reply.send(result.map(|()| (scan, begun.elapsed())));
+                Ok(())
+            }
             NodeMessage::Scrub { keyspace, shard, verify, reply } => {
                 let now = self.parts.clock.now();
                 self.verifying.begin(now, &mut self.parts.node, (&keyspace, shard, verify), reply);
