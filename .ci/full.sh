@@ -108,6 +108,11 @@ step_faults() {
         redis_clients/increments
 }
 
+step top "the busiest keys, and the largest among a million" quorate
+step_top() {
+    process top
+}
+
 step besieged "hostile connections to the Redis API" quorate
 step_besieged() {
     process redis_clients/besieged

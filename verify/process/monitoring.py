@@ -118,8 +118,11 @@ def send_load(cluster: AccessCluster, dice: Random) -> None:
             cluster.http(login, "GET", f"{SPACES}/default/keys/{key}", node=node)
         cluster.http(cluster.root, "POST", f"{SPACES}/default/streams/orders/records", b"order", node=node)
         cluster.etcd(cluster.root, "kv/range", {"key": b64(key)}, node)
-        with contextlib.closing(cluster.kafka(None, node)) as kafka:
+        with contextlib.closing(cluster.kafka(cluster.root, node)) as kafka:
             kafka.ask(KAFKA_API_VERSIONS, 0, b"")
+            kafka.fetch("orders")
+        with contextlib.closing(cluster.redis(cluster.root, node)) as redis:
+            redis.one("GET", key)
     cluster.http(cluster.root, "POST", f"{SPACES}/stock/reservations/pen", {"spend": 1})
 
 

@@ -112,6 +112,7 @@ features! {
         else "they run as conditional transactions, and are rejected in scripts";
     9 RedisDatabases: "Redis API: databases that the first write creates", else "these databases reject writes";
     9 SubscriberCounts: "Redis API: counts of the cluster's subscribers", else "each node counts its own subscribers";
+    9 TopQuestions: "`quorate top` for the whole cluster", else "it shows the part of one node";
     9 ShownRecords: "Redis API: pages for all large collections, and deadlines that the other APIs see as leases",
         else "each command rewrites a collection of up to 1.5 MiB, and the other APIs see no deadline";
     9 IdempotencyTime: "idempotency keys that last their time at any rate of writes",

@@ -54,6 +54,7 @@ mod server;
 mod state;
 mod status;
 mod streams;
+mod top;
 mod trace;
 mod txn;
 mod upgrade;
@@ -105,6 +106,7 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
         replicas::routes(),
         status::routes(),
         streams::routes(),
+        top::routes(),
         txn::routes(),
         upgrade::routes(),
         values::routes(),

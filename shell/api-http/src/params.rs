@@ -77,7 +77,12 @@ impl Query {
 
     /// A whole number from 1 to `max`; `max` if it is missing.
     pub(super) fn number(&mut self, name: &str, max: u32) -> Result<u32, HttpProblem> {
-        let Some(value) = self.0.remove(name) else { return Ok(max) };
+        self.number_or(name, max, max)
+    }
+
+    /// A whole number from 1 to `max`; `default` if it is missing.
+    pub(super) fn number_or(&mut self, name: &str, default: u32, max: u32) -> Result<u32, HttpProblem> {
+        let Some(value) = self.0.remove(name) else { return Ok(default) };
         match std::str::from_utf8(&value).ok().and_then(number) {
             Some(value) if (1..=max).contains(&value) => Ok(value),
             _ => Err(malformed(name, &format!("one whole number from 1 to {max}"))),

@@ -45,6 +45,7 @@ pub mod strict;
 #[cfg(test)]
 mod tests;
 pub mod timeline;
+pub mod top;
 pub mod txn;
 pub mod upgrade;
 pub mod values;

@@ -32,6 +32,7 @@ mod recover;
 mod server_command;
 mod status;
 mod streams;
+mod top;
 mod txn;
 mod upgrade;
 mod value;
@@ -166,6 +167,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Migrate(args) => transfer::migrate(args, json).await,
         Command::Ledger(args) => erased(ledger::run(&args.connection, json)).await,
         Command::Probe(args) => erased(probe::run(&args, json)).await,
+        Command::Top(args) => erased(top::run(&args, given.has("keyspace"), json)).await,
         Command::Mcp(args) => mcp::run(args).await,
         Command::Status(args) => erased(status::run(&args.connection, json)).await,
         Command::User(command) => erased(accounts::users::run(command, json)).await,

@@ -16,6 +16,7 @@ use crate::{
         plan::{PlanRequest, Prediction},
         status::{Defragmented, Status},
         timeline::Timeline,
+        top::{Busiest, LargestKeys, TOP_WAIT},
         upgrade::{UpgradeChanged, UpgradeStatus},
     },
     outgoing::{Class, Outgoing, encode},
@@ -60,6 +61,26 @@ impl Client {
     /// [`response_of`](WriteCall::response_of) selects the node.
     pub fn defragment(&self) -> WriteCall<Defragmented> {
         self.administer(change(Method::POST, "/v1/defragment"))
+    }
+
+    /// Estimates the `limit` busiest keys, shards and users of the last minute, in one keyspace or in all.
+    pub fn busiest(&self, keyspace: Option<&str>, limit: u32) -> ReadCall<Busiest> {
+        self.top("/v1/top", keyspace, limit)
+    }
+
+    /// Lists the `limit` largest keys, in one keyspace or in all.
+    pub fn largest_keys(&self, keyspace: Option<&str>, limit: u32) -> ReadCall<LargestKeys> {
+        self.top("/v1/top/largest", keyspace, limit)
+    }
+
+    fn top<T: DeserializeOwned>(&self, path: &str, keyspace: Option<&str>, limit: u32) -> ReadCall<T> {
+        let mut outgoing = Outgoing::new("", Class::Read, Method::GET, path.to_owned());
+        outgoing.ask("limit", limit.to_string());
+        if let Some(keyspace) = keyspace {
+            outgoing.ask("keyspace", keyspace);
+        }
+        outgoing.allow_wait(TOP_WAIT, self.settings().deadline);
+        ReadCall::new(self.clone(), outgoing, answers::json)
     }
 
     /// Reads the members and the invited nodes, as the responding node knows them. This needs no majority. Use

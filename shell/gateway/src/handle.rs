@@ -31,6 +31,7 @@ use crate::{
     },
     ledger::{CountedRead, Ledger, LedgerReport},
     member::Member,
+    top::{Load, Scans},
     traffic::{CountedRequest, TrafficCounters},
 };
 
@@ -77,6 +78,8 @@ pub(crate) struct RunningNode {
     pub(crate) access: Arc<AccessState>,
     pub(crate) audit: Arc<Audit>,
     pub(crate) traffic: Arc<TrafficCounters>,
+    pub(crate) load: Load,
+    pub(crate) scans: Arc<Scans>,
     gate: Arc<Gate>,
     ledger: Mutex<Ledger>,
     paces: Mutex<Paces>,
@@ -96,12 +99,14 @@ impl RunningNode {
     ) -> RunningNode {
         RunningNode {
             gate: Arc::new(Gate::new(link.clone(), access.clone(), audit.clone(), metrics.clone())),
+            traffic: Arc::new(TrafficCounters::new(link.view().clone(), &metrics)),
+            load: Load::new(Instant::now().into_std()),
+            scans: Arc::new(Scans::new(link.clone())),
             access,
             audit,
             link,
             members,
             configured,
-            traffic: Arc::default(),
             ledger: Mutex::default(),
             paces: Mutex::default(),
             memory,
@@ -337,7 +342,7 @@ impl NodeHandle {
     ) -> Result<Reply, Problem> {
         let counted = self.caller().reads_are_calls().then(|| CountedRead::of(&request)).flatten();
         let deadline = Instant::now() + time_limit;
-        let traffic = self.count(&request.op);
+        let traffic = self.count(&request);
         let result = match self.admit(&request, time_limit).await {
             Ok(key) => self.node.link.answer(request, key, bytes, deadline).await,
             Err(problem) => Err(problem),
@@ -363,7 +368,7 @@ impl NodeHandle {
             true => None,
             false => Some(Box::new(self.clear_boxed(&mut request, deadline).await?)),
         };
-        let traffic = self.count(&request.op);
+        let traffic = self.count(&request);
         let key = self.admit(&request, time_limit).await;
         self.enqueue(request, key, traffic, clearance, deadline)
     }
@@ -392,9 +397,10 @@ impl NodeHandle {
     }
 
     /// Begins to count a client's request for data.
-    fn count(&self, op: &Op) -> Option<CountedRequest> {
-        let is_counted = !self.caller().is_server() && !matches!(op, Op::Catalog(_) | Op::Lost(_));
-        is_counted.then(|| self.node.traffic.begin(waits(op)))
+    fn count(&self, request: &Request) -> Option<CountedRequest> {
+        let api = self.caller().api().filter(|_| !matches!(request.op, Op::Catalog(_) | Op::Lost(_)))?;
+        self.node.load.count(self, self.caller(), request);
+        Some(self.node.traffic.begin(api, &request.keyspace, waits(&request.op)))
     }
 
     /// Waits for a request's turn, and returns its place in the queue.

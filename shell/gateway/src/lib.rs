@@ -39,6 +39,8 @@ mod subscribers;
 pub mod tasks;
 mod timeline;
 pub mod tls;
+mod top;
+mod top_calls;
 mod traffic;
 mod typed_calls;
 mod user_changes;

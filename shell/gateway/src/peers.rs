@@ -41,11 +41,24 @@ pub(crate) enum Question {
     Events { since_ms: u64, until_ms: u64 },
     /// A node answers with its APIs, and its recent clients without a user.
     Report,
+    /// A node answers with the result of its [`TopSource`]. The question is never repeated.
+    Top(TopQuestion),
     /// A node answers with the result of its [`StatusSource`]. The answer is large, so the question is never repeated.
     Status,
     /// A node answers with the result of its [`SubscribersSink`] for this update. The question is never repeated.
     Subscribers(Value),
 }
+
+/// The part of `quorate top` that a node requests.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum TopQuestion {
+    Busiest { keyspace: Option<String> },
+    Largest { keyspaces: Vec<String> },
+}
+
+/// A function that answers a [`TopQuestion`].
+pub(crate) type TopSource = Box<dyn Fn(TopQuestion) -> BoxFuture<'static, Option<Value>> + Send + Sync>;
 
 pub(crate) type Answers = BTreeMap<NodeId, Value>;
 
@@ -70,6 +83,7 @@ impl PeerInbox {
 /// The links to the other nodes, and the open questions.
 pub(crate) struct Peers {
     pub(crate) handle: OnceLock<PeerHandle>,
+    pub(crate) top_source: OnceLock<TopSource>,
     pub(crate) status_source: OnceLock<StatusSource>,
     pub(crate) subscribers_sink: OnceLock<SubscribersSink>,
     pub(crate) inbox: PeerInbox,
@@ -88,6 +102,7 @@ impl Peers {
         let (sender, arrivals) = mpsc::channel(WAITING_MAX);
         Peers {
             handle: OnceLock::new(),
+            top_source: OnceLock::new(),
             status_source: OnceLock::new(),
             subscribers_sink: OnceLock::new(),
             inbox: PeerInbox(sender),

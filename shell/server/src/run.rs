@@ -181,6 +181,7 @@ async fn serve(
     let node = gateway.open(&host);
     background.spawn(channels.share_counts(gateway.clone()));
     background.spawn(gateway.clone().keep_users());
+    background.spawn(gateway.clone().keep_top());
     gateway.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     background.spawn(crate::shard_counts::follow(gateway.clone(), config.data_dir.clone()));
     background.spawn(gateway.clone().compact_streams(node.clone()));

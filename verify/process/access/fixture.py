@@ -23,7 +23,7 @@ WAIT_S = 20
 ETCD_PORT_OFFSET, REDIS_PORT_OFFSET, KAFKA_PORT_OFFSET = 200, 300, 400
 # The first cluster version with users and roles.
 ACCESS_VERSION = 7
-SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
+FETCH, SASL_HANDSHAKE, SASL_AUTHENTICATE = 1, 17, 36
 
 # A grant as the HTTP API takes it, such as {"action": "read", "keyspace": "default", "prefix": "shop/"}.
 Grant = Mapping[str, str]
@@ -110,6 +110,10 @@ class KafkaConnection:
         if not (length := self.file.read(4)):
             raise ConnectionError("the broker closed the connection")
         return self.file.read(int.from_bytes(length))[4 + len(tags) :]
+
+    def fetch(self, topic: str) -> bytes:
+        """Reads the start of a topic's first partition, without waiting for records."""
+        return self.ask(FETCH, 4, kafka_fields(-1, 0, 0, 1024, b"\0", [(topic, [(0, bytes(8), 1024)])]))
 
     def close(self) -> None:
         self.file.close()

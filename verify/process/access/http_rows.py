@@ -262,6 +262,8 @@ ROWS = [
     row("GET /v1/status", MONITOR),
     row("GET /v1/cluster", MONITOR),
     row("GET /v1/events", MONITOR),
+    row("GET /v1/top", MONITOR),
+    row("GET /v1/top/largest", MONITOR, filters=True),
     row("POST /v1/plan", MONITOR),
     row("GET /v1/ledger", ROOT),
     row("GET /v1/nodes", USER),

@@ -76,7 +76,8 @@ impl GivenOptions {
     }
 
     /// Whether the command line has the option with this field name.
-    fn has(&self, id: &str) -> bool {
+    /// Whether the command line has this option.
+    pub fn has(&self, id: &str) -> bool {
         self.ids.contains(id)
     }
 

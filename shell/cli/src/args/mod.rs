@@ -24,6 +24,7 @@ pub mod provisional;
 mod recover;
 pub mod stream;
 mod style;
+mod top;
 mod txn;
 mod upgrade;
 mod users;
@@ -57,6 +58,7 @@ pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleComma
 pub use plan::Plan;
 pub use probe::Probe;
 pub use recover::{RecoverArgs, RecoverCommand};
+pub use top::Top;
 pub use txn::{Pipeline, Txn};
 pub use upgrade::{UpgradeArgs, UpgradeCommand};
 pub use users::{CreateToken, Named, OfUser, SetUser, TokenCommand, UserCommand, UserFields, UserRoles};
@@ -135,6 +137,9 @@ pub enum Command {
     /// Predict the effects of lost, partitioned, slow, added or removed nodes, and the remaining fault tolerance.
     #[command(display_order = Purpose::Cluster)]
     Plan(Plan),
+    /// Show the busiest keys, shards and users, and the largest keys.
+    #[command(display_order = Purpose::Cluster)]
+    Top(Top),
     /// Run a transaction: compare keys, then apply one of two lists of operations atomically.
     #[command(display_order = Purpose::Data)]
     Txn(Txn),

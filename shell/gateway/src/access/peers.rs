@@ -29,6 +29,10 @@ impl AccessState {
             Question::Events { since_ms, until_ms } => {
                 serde_json::to_value(self.link.get()?.timeline().excerpt(since_ms, until_ms)).ok()
             }
+            Question::Top(question) => {
+                let source = self.peers.top_source.get()?;
+                source(question).await
+            }
             Question::Report => serde_json::to_value(self.report()).ok(),
             Question::Subscribers(update) => self.peers.subscribers_sink.get()?(update).map(Value::Bool),
             Question::Status => {

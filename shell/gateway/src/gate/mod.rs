@@ -35,6 +35,7 @@ use types::{ErrorCode, Problem};
 pub(crate) use calls::{DELETE_ALL_KEYS, waits};
 pub(crate) use clearance::Clearance;
 pub use limits::ConnectionPermit;
+pub(crate) use needs::visit_needs;
 pub use watches::{PermittedWatch, WatchHandle, WatchSet};
 
 use crate::{

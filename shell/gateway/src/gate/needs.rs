@@ -101,6 +101,15 @@ pub(super) fn visit<'a>(request: &'a Request, contract: Option<Contract>, each: 
     }
 }
 
+/// Calls `each` with every permission that a request names.
+pub(crate) fn visit_needs<'a>(request: &'a Request, each: &mut dyn FnMut(Need<'a>)) {
+    visit(request, None, &mut |demand| {
+        if let Demand::Need(need) = demand {
+            each(need);
+        }
+    });
+}
+
 /// The names of a key or a range.
 pub(super) fn span_of(keys: &Keys) -> Span<'_> {
     match keys {

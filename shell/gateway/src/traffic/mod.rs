@@ -1,5 +1,7 @@
 //! Counters of clients' requests over all APIs. A reader computes rates and latencies from their differences.
 
+mod keyspaces;
+
 use std::{
     sync::{
         Arc,
@@ -8,7 +10,11 @@ use std::{
     time::Instant,
 };
 
+use access::Api;
+use host::{metrics::Metrics, run::NodeView};
 use types::{ErrorCode, Problem};
+
+use keyspaces::{KeyspaceLatencies, LatencyTable};
 
 /// End of the first bucket of latencies. Each further bucket ends at twice the previous end.
 const FIRST_BUCKET_US: u64 = 250;
@@ -28,27 +34,56 @@ pub struct Traffic {
     pub latency_buckets: Vec<u64>,
 }
 
+/// A histogram of latencies.
 #[derive(Debug, Default)]
+struct Latencies {
+    sum_us: AtomicU64,
+    buckets: [AtomicU64; BUCKETS],
+}
+
+impl Latencies {
+    #[inline]
+    fn add(&self, took_us: u64) {
+        self.sum_us.fetch_add(took_us, Ordering::Relaxed);
+        self.buckets[bucket(took_us)].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The sum, and the count of each bucket.
+    fn read(&self) -> (u64, Vec<u64>) {
+        (
+            self.sum_us.load(Ordering::Relaxed),
+            self.buckets.iter().map(|count| count.load(Ordering::Relaxed)).collect(),
+        )
+    }
+}
+
+#[derive(Debug)]
 pub(crate) struct TrafficCounters {
     /// Requests that may wait for an event, so that their latency says nothing about the cluster.
     untimed: AtomicU64,
     failed: AtomicU64,
-    latency_us: AtomicU64,
-    buckets: [AtomicU64; BUCKETS],
+    latencies: Latencies,
+    by_keyspace: LatencyTable,
 }
 
 impl TrafficCounters {
-    pub(crate) fn begin(self: &Arc<Self>, may_wait: bool) -> CountedRequest {
-        CountedRequest { counters: self.clone(), begun: (!may_wait).then(Instant::now) }
+    pub(crate) fn new(view: NodeView, metrics: &Metrics) -> TrafficCounters {
+        let by_keyspace = LatencyTable::new(view);
+        metrics.register(|registry| registry.register_collector(Box::new(by_keyspace.clone())));
+        TrafficCounters { untimed: 0.into(), failed: 0.into(), latencies: Latencies::default(), by_keyspace }
+    }
+
+    pub(crate) fn begin(self: &Arc<Self>, api: Api, keyspace: &str, may_wait: bool) -> CountedRequest {
+        let keyspace = self.by_keyspace.of(keyspace);
+        CountedRequest { counters: self.clone(), api, keyspace, begun: (!may_wait).then(Instant::now) }
     }
 
     pub(crate) fn read(&self) -> Traffic {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let latency_buckets: Vec<u64> = self.buckets.iter().map(read).collect();
+        let (latency_us, latency_buckets) = self.latencies.read();
         Traffic {
-            total: read(&self.untimed) + latency_buckets.iter().sum::<u64>(),
-            failed: read(&self.failed),
-            latency_us: read(&self.latency_us),
+            total: self.untimed.load(Ordering::Relaxed) + latency_buckets.iter().sum::<u64>(),
+            failed: self.failed.load(Ordering::Relaxed),
+            latency_us,
             latency_buckets,
         }
     }
@@ -58,21 +93,23 @@ impl TrafficCounters {
 #[derive(Debug)]
 pub(crate) struct CountedRequest {
     counters: Arc<TrafficCounters>,
+    api: Api,
+    keyspace: Option<Arc<KeyspaceLatencies>>,
     begun: Option<Instant>,
 }
 
 impl CountedRequest {
     pub(crate) fn end(self, problem: Option<&Problem>) {
-        let CountedRequest { counters, begun } = self;
-        let counter = match begun {
-            Some(begun) => {
-                let took_us = begun.elapsed().as_micros() as u64;
-                counters.latency_us.fetch_add(took_us, Ordering::Relaxed);
-                &counters.buckets[bucket(took_us)]
+        let CountedRequest { counters, api, keyspace, begun } = self;
+        if let Some(begun) = begun {
+            let took_us = begun.elapsed().as_micros() as u64;
+            counters.latencies.add(took_us);
+            if let Some(keyspace) = keyspace {
+                keyspace.by_api[api as usize].add(took_us);
             }
-            None => &counters.untimed,
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
+        } else {
+            counters.untimed.fetch_add(1, Ordering::Relaxed);
+        }
         if problem.is_some_and(|problem| is_failure(problem.code, begun.is_none())) {
             counters.failed.fetch_add(1, Ordering::Relaxed);
         }
@@ -80,7 +117,8 @@ impl CountedRequest {
 }
 
 fn bucket(took_us: u64) -> usize {
-    (0..BUCKETS - 1).find(|index| took_us <= FIRST_BUCKET_US << index).unwrap_or(BUCKETS - 1)
+    let doublings = u64::BITS - (took_us.saturating_sub(1) / FIRST_BUCKET_US).leading_zeros();
+    (doublings as usize).min(BUCKETS - 1)
 }
 
 fn is_failure(code: ErrorCode, may_wait: bool) -> bool {
