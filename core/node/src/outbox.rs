@@ -1,6 +1,8 @@
 //! Outputs that wait for the end of the next poll.
 
-use types::{GroupId, NodeId, Problem, Replica};
+use std::collections::BTreeMap;
+
+use types::{GroupId, NodeId, Phases, Problem, Replica};
 use wire::PeerBody;
 
 use crate::{
@@ -12,6 +14,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     outputs: Vec<Output>,
+    /// The phases of the finished steps of operations with several steps, by their tokens.
+    steps: BTreeMap<u64, Phases>,
 }
 
 impl Outbox {
@@ -19,8 +23,16 @@ impl Outbox {
         self.outputs.push(output);
     }
 
+    /// Keeps the phases of an operation's step for [`Outbox::reply`].
+    pub fn add_step(&mut self, token: u64, phases: Phases) {
+        let sum = self.steps.entry(token).or_default();
+        phases.times_us().for_each(|(phase, time_us)| sum.add_us(phase, time_us));
+    }
+
+    /// Answers an operation that has not waited in the router itself.
     pub fn reply(&mut self, token: u64, result: Result<Reply, Problem>) {
-        self.push(Output::Reply { token, result });
+        let phases = self.steps.remove(&token).unwrap_or_default();
+        self.push(Output::Reply { token, result, phases });
     }
 
     pub fn notify(&mut self, token: u64, event: WatchEvent) {

@@ -40,6 +40,8 @@ impl Command {
                 .map(|action| Need::AnyOf(action, keyspace.into(), NameKind::Keys))
                 .into(),
             Server::Script => vec![Need::AnyOf(Action::Read, keyspace.into(), NameKind::Keys)],
+            Server::SlowLog if is(&arguments[1], "reset") => vec![Need::Cluster(Action::Operate)],
+            Server::SlowLog => vec![Need::Cluster(Action::Monitor)],
             // Their replies are filtered.
             Server::Info | Server::PubSub | Server::Select => Vec::new(),
             // The permissions depend on the queued commands, or on the changed user.

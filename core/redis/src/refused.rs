@@ -36,7 +36,7 @@ const REFUSED: &[(&str, &str)] = &[
         "the cluster manages replication itself, and any node accepts any command; see `quorate status`",
     ),
     (
-        "debug latency module monitor shutdown slowlog lolwut",
+        "debug latency module monitor shutdown lolwut",
         "see the metrics over HTTP (GET /metrics) and `quorate status`",
     ),
 ];

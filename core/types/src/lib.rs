@@ -16,6 +16,7 @@ pub mod lease;
 pub mod limits;
 pub mod marks;
 pub mod members;
+pub mod phases;
 pub mod placement;
 pub mod planted;
 pub mod receipt;
@@ -36,6 +37,7 @@ pub use ids::{ClusterId, GroupId, NodeId};
 pub use lease::LeaseId;
 pub use limits::Limits;
 pub use members::{Members, Replica, ReplicaId};
+pub use phases::{Phase, Phases, SpanIds};
 #[cfg(feature = "planted")]
 pub use planted::catalogue::Planted;
 pub use receipt::{Acks, Degraded, Guarantee, ReadLease, Receipt, Role};

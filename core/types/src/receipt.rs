@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Hlc, NodeId, SessionToken};
+use crate::{Hlc, NodeId, Phases, SessionToken};
 
 /// Consistency level of a response, requested or delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -160,6 +160,9 @@ pub struct Receipt {
     /// Advice for a client that repeats requests. It does not concern this response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    /// Time in each phase of the request, if the client has asked for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phases_us: Option<Box<Phases>>,
 }
 
 impl Receipt {

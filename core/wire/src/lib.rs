@@ -13,6 +13,7 @@ pub mod frame;
 pub mod hello;
 pub mod joining;
 pub mod message;
+pub mod phases;
 mod scan;
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]

@@ -428,6 +428,9 @@ pub struct Forward {
     /// Boot number of the sender; `id` counts from 1 within it.
     #[prost(uint64, tag = "6")]
     pub boot: u64,
+    /// The request's span at the sender, if the sender exports it.
+    #[prost(message, optional, tag = "7")]
+    pub span: Option<crate::phases::ParentSpan>,
 }
 
 /// Response to a [`Forward`].
@@ -442,6 +445,9 @@ pub struct ForwardReply {
     /// Boot number in the [`Forward`].
     #[prost(uint64, tag = "3")]
     pub boot: u64,
+    /// The request's time at the leader.
+    #[prost(message, optional, tag = "4")]
+    pub phases: Option<crate::phases::PhaseTimes>,
 }
 
 /// A piece of a snapshot, in order from 0.

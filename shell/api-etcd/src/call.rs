@@ -59,7 +59,8 @@ impl Call {
     }
 
     /// Reads the options from the metadata.
-    pub fn new(caller: Caller, metadata: &HeaderMap) -> Result<Call, Status> {
+    pub fn new(mut caller: Caller, metadata: &HeaderMap) -> Result<Call, Status> {
+        caller.read_headers(metadata);
         let asked_time_limit = asked_time_limit(metadata)?;
         let time_limit = asked_time_limit.map_or(TIME_LIMIT_DEFAULT, |asked| asked.min(TIME_LIMIT_MAX));
         if !metadata.keys().any(|name| name.as_str().starts_with(OWN_PREFIX)) {

@@ -141,6 +141,7 @@ mod tests {
             read_lease: None,
             pending: None,
             hint: None,
+            phases_us: None,
         }
     }
 

@@ -17,13 +17,11 @@ use axum::{
     routing::Route,
 };
 use futures_util::future::BoxFuture;
+use gateway::trace::{self, Trace};
 use tower::{Service, ServiceExt};
 use tracing::{Instrument, Span};
 
-use super::{
-    HttpApi, HttpProblem, RequestState, compression, login, options,
-    trace::{self, Trace},
-};
+use super::{HttpApi, HttpProblem, RequestState, compression, login, options};
 
 /// Header with the zone of the responding node, for clients that prefer nodes nearby.
 const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
@@ -89,11 +87,14 @@ impl Service<Request> for MeasuredRoute {
         let (begun, api) = (Instant::now(), self.1.clone());
         let method = request.method().clone();
         let route = request.extensions().get().map_or("other", MatchedPath::as_str).to_owned();
-        let trace = Trace::of(request.headers(), fastrand::u64(..));
-        let handling = options::caller(&request).map(|caller| {
+        let mut trace = None;
+        let handling = options::caller(&request).map(|mut caller| {
+            caller.read_headers(request.headers());
+            trace = caller.trace().cloned();
             request.extensions_mut().insert(RequestState { api: api.clone(), caller });
             self.0.call(request)
         });
+        let span = trace.as_deref().map_or_else(Span::none, Trace::span);
         let answering = async move {
             let mut response = match handling {
                 Ok(handling) => handling.await?,
@@ -110,6 +111,6 @@ impl Service<Request> for MeasuredRoute {
             api.metrics.answered(&method, route, response.status(), took);
             Ok(response)
         };
-        Box::pin(answering.instrument(trace.map_or_else(Span::none, Trace::span)))
+        Box::pin(answering.instrument(span))
     }
 }

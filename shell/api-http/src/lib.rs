@@ -51,11 +51,11 @@ mod replicas;
 mod rewind;
 mod route;
 mod server;
+mod slow;
 mod state;
 mod status;
 mod streams;
 mod top;
-mod trace;
 mod txn;
 mod upgrade;
 mod values;
@@ -104,6 +104,7 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
         pipeline::routes(),
         provisional::routes(),
         replicas::routes(),
+        slow::routes(),
         status::routes(),
         streams::routes(),
         top::routes(),

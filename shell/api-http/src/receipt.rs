@@ -1,5 +1,7 @@
 //! Receipts and revisions as response headers, and receipts in bodies.
 
+use std::collections::BTreeMap;
+
 use axum::{
     body::Body,
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header},
@@ -8,7 +10,7 @@ use axum::{
 use gateway::receipt_json;
 use quorate_api::receipt as api;
 use serde::Serialize;
-use types::{Acks, Degraded, Guarantee, ReadLease, Receipt};
+use types::{Acks, Degraded, Guarantee, Phases, ReadLease, Receipt};
 
 use super::options::SESSION;
 
@@ -45,8 +47,14 @@ pub(super) fn in_body(receipt: &Receipt) -> api::Receipt {
         read_lease: receipt.read_lease.map(read_lease),
         pending: receipt.pending,
         hint: receipt.hint.clone(),
+        phases_us: receipt.phases_us.as_deref().copied().map(phases_us),
         stream: None,
     }
+}
+
+/// Phases as a field of a body.
+pub(super) fn phases_us(phases: Phases) -> BTreeMap<String, u64> {
+    phases.times_us().map(|(phase, time_us)| (phase.name().to_owned(), time_us)).collect()
 }
 
 /// A degradation as a field of a body, or as an event.
@@ -149,6 +157,7 @@ mod tests {
                 read_lease: is_full.then_some(ReadLease { left_ms: 13, clock_drift_percent_max: 14 }),
                 pending: is_full.then_some(15),
                 hint: is_full.then(|| "use a batch".to_owned()),
+                phases_us: None,
             };
             let shared = serde_json::to_string(&in_body(&receipt)).unwrap();
             assert_eq!(receipt_json::of(&receipt).0, shared);

@@ -121,7 +121,7 @@ impl Keyspace {
 
     /// Applies a coordinator's command as the server. The request behind it must have been checked.
     pub(super) async fn coordinate(&self, command: Command) -> Result<ChangeResult, Failure> {
-        self.submit_through(&self.shared.server, command, TIME_LIMIT).await.await
+        self.submit_through(&self.shared.server.serving(access::Api::Kafka), command, TIME_LIMIT).await.await
     }
 
     async fn submit_through(

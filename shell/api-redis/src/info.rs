@@ -67,6 +67,8 @@ pub(super) fn config(api: &RedisApi, arguments: &[Bytes]) -> Answer {
         ("notify-keyspace-events", ""),
         ("proto-max-bulk-len", &ARGUMENT_BYTES_MAX.to_string()),
         ("save", ""),
+        ("slowlog-log-slower-than", &api.gateway().slow_request_ms().saturating_mul(1_000).to_string()),
+        ("slowlog-max-len", &gateway::slow::SLOW_REQUESTS_MAX.to_string()),
         ("timeout", "0"),
     ];
     let (what, given) = (&arguments[1], &arguments[2..]);

@@ -22,6 +22,7 @@ mod run;
 mod scripts;
 mod server;
 mod session;
+mod slow_log;
 mod subscriptions;
 mod transaction;
 mod turns;

@@ -256,6 +256,7 @@ impl Session {
             ServerCommand::Scan => self.api.scan(session, arguments).await,
             ServerCommand::Script => Box::pin(self.api.script(session.keyspace, arguments)).await,
             ServerCommand::Select => self.select(&arguments[1]),
+            ServerCommand::SlowLog => Box::pin(self.api.slow_log(arguments)).await,
             ServerCommand::Subscribe => self.subscribe(SubscriptionKind::Name, command, arguments),
             ServerCommand::Time => Ok(info::time(&self.api)),
             ServerCommand::Unsubscribe => self.listener.remove(SubscriptionKind::Name, &arguments[1..]),
@@ -276,7 +277,9 @@ impl Session {
     }
 
     async fn auth(&mut self, user: Option<&[u8]>, password: &[u8]) -> Answer {
+        let wants_phases = self.api.caller().wants_phases();
         Box::pin(self.login.authenticate(&mut self.api, user, password)).await?;
+        self.set_phases(wants_phases);
         self.guard.renew(&self.api, &self.listener);
         Ok(Reply::OK)
     }
@@ -355,10 +358,21 @@ impl Session {
         }
     }
 
-    /// `QUORATE RECEIPT`: the receipt of the last command on keys, as JSON.
-    fn quorate(&self, arguments: &[Bytes]) -> Answer {
-        if arguments.len() != 2 || !arguments[1].eq_ignore_ascii_case(b"receipt") {
-            return Err(Failure::known("ERR quorate: the only subcommand is QUORATE RECEIPT"));
+    fn set_phases(&mut self, is_on: bool) {
+        self.api = self.api.on_behalf_of(self.api.caller().with_phases(is_on));
+    }
+
+    /// `QUORATE RECEIPT`: the receipt of the last command on keys, as JSON. `QUORATE PHASES ON` adds the phases to
+    /// later receipts.
+    fn quorate(&mut self, arguments: &[Bytes]) -> Answer {
+        let is = |argument: &Bytes, word: &str| argument.eq_ignore_ascii_case(word.as_bytes());
+        match &arguments[1..] {
+            [what] if is(what, "receipt") => {}
+            [what, state] if is(what, "phases") && (is(state, "on") || is(state, "off")) => {
+                self.set_phases(is(state, "on"));
+                return Ok(Reply::OK);
+            }
+            _ => return Err(Failure::known("ERR quorate: use QUORATE RECEIPT or QUORATE PHASES ON|OFF")),
         }
         let json = |receipt| serde_json::to_string(receipt).expect("a receipt is plain data");
         Ok(self.receipt.as_ref().map_or(Reply::Null, |receipt| Reply::text(json(receipt))))

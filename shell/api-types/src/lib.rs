@@ -39,6 +39,7 @@ pub mod receipt;
 pub mod replicas;
 pub mod rewind;
 mod shapes;
+pub mod slow;
 pub mod status;
 pub mod streams;
 pub mod strict;

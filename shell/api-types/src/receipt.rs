@@ -1,5 +1,7 @@
 //! The receipt of a response: its guarantees, as the node states them.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -143,6 +145,10 @@ pub struct Receipt {
     /// Advice on how to send fewer requests; present only if the client sends redundant requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    /// Microseconds that the request spent in each phase, by the phase's name. The field is present only if the request
+    /// has the header `Quorate-Phases: true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub phases_us: Option<BTreeMap<String, u64>>,
     /// Position in the stream of the records that the request appended, read or polled. This field appears only in
     /// the response body, not in the `Quorate-Receipt` header.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -20,9 +20,7 @@ use types::{
 };
 
 use crate::{
-    args::{
-        Change, Cli, Completions, Connection, Delete, Explain, Get, List, Put, ReadOptions, WriteOptions,
-    },
+    args::{Change, Cli, Completions, Delete, Explain, Get, List, Put, ReadOptions, WriteOptions},
     client::{Call, SESSION},
     failure::{Exit, Failure},
     output::{escaped, readable, say, say_result, tell, verbatim, verbatim_items},
@@ -75,12 +73,11 @@ fn session(token: Option<&SessionToken>) -> Option<HeaderValue> {
 /// # Errors
 /// If the cluster rejects the write, or does not respond.
 pub async fn write<T>(
-    connection: &Connection,
+    mut keyspace: Keyspace,
     options: &WriteOptions,
     idempotency_key: Option<&str>,
     call: impl FnOnce(&Keyspace) -> WriteCall<T>,
 ) -> Result<Response<T>, Failure> {
-    let mut keyspace = connection.keyspace()?;
     if let Some(fence) = &options.fence {
         keyspace = keyspace.fenced(fence).map_err(|error| Failure::usage(error.detail()))?;
     }
@@ -109,10 +106,15 @@ pub async fn change<T>(
     condition: Option<Condition>,
     call: impl FnOnce(&Keyspace) -> WriteCall<T>,
 ) -> Result<Response<T>, Failure> {
-    write(&args.connection, &args.writing, args.idempotency_key.as_deref(), |keyspace| {
-        let call = condition.into_iter().fold(call(keyspace), WriteCall::only_if);
-        args.reconcile.iter().fold(call, |call, rule| call.parameter("reconcile", rule))
-    })
+    write(
+        args.connection.timed_keyspace(args.phases)?,
+        &args.writing,
+        args.idempotency_key.as_deref(),
+        |keyspace| {
+            let call = condition.into_iter().fold(call(keyspace), WriteCall::only_if);
+            args.reconcile.iter().fold(call, |call, rule| call.parameter("reconcile", rule))
+        },
+    )
     .await
 }
 
@@ -145,7 +147,10 @@ pub async fn delete(args: Delete, json: bool) -> Result<(), Failure> {
 /// If the key does not exist, the cluster does not respond, or the value cannot be written.
 pub async fn get(args: Get, json: bool) -> Result<(), Failure> {
     let key = args.key.bytes();
-    let call = args.revision.into_iter().fold(args.connection.keyspace()?.get(&key), ReadCall::at_revision);
+    let call = args
+        .revision
+        .into_iter()
+        .fold(args.connection.timed_keyspace(args.phases)?.get(&key), ReadCall::at_revision);
     let answer = with_options(call, &args.reading).send().await?;
     if let Some(path) = &args.output {
         fs::write(path, answer.body()).map_err(|error| {

@@ -295,7 +295,7 @@ async fn proclaim(args: &Proclaim, json: bool) -> Result<(), Failure> {
     let value = Some(args.value.clone());
     let request = locks::Proclaim { lease: args.lease, token: args.token, value, value_base64: None };
     let call = |keyspace: &Keyspace| keyspace.proclaim(bytes_of(&args.name), &request);
-    let answer = commands::write(&args.connection, &args.writing, None, call).await?;
+    let answer = commands::write(args.connection.keyspace()?, &args.writing, None, call).await?;
     say_result!(json, answer.json(), "proclaimed at revision {}", answer.mod_revision);
     Ok(())
 }

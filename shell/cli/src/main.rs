@@ -30,6 +30,7 @@ mod probe;
 mod provisional;
 mod recover;
 mod server_command;
+mod slow;
 mod status;
 mod streams;
 mod top;
@@ -178,6 +179,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Audit(args) => erased(accounts::audit::run(args, json)).await,
         Command::Kafka(args) => erased(kafka::run(args.command, json)).await,
         Command::Events(args) => erased(events::run(args, json)).await,
+        Command::Slow(args) => erased(slow::run(&args, json)).await,
         Command::Upgrade(args) => erased(upgrade::run(args.command, json)).await,
         Command::Bench(args) => bench::run(args, json).await,
         Command::Check(_) | Command::Chaos(_) | Command::Lab(_) => unreachable!("has exit codes of its own"),

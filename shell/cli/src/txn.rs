@@ -25,8 +25,13 @@ const DOCUMENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub async fn run(args: Txn, json: bool) -> Result<(), Failure> {
     let document = read_document(&args.file)?;
     let call = |keyspace: &quorate::Keyspace| keyspace.transact_json(document);
-    let answer =
-        commands::write(&args.connection, &args.writing, args.idempotency_key.as_deref(), call).await?;
+    let answer = commands::write(
+        args.connection.timed_keyspace(args.phases)?,
+        &args.writing,
+        args.idempotency_key.as_deref(),
+        call,
+    )
+    .await?;
     if json {
         say!("{}", with_attempts(&answer));
         return Ok(());

@@ -186,7 +186,7 @@ async fn show(
     args: &ValueReadOptions,
     json: bool,
 ) -> Result<(), Failure> {
-    let call = args.connection.keyspace()?.value(key).parameter("part", part);
+    let call = args.connection.timed_keyspace(args.phases)?.value(key).parameter("part", part);
     let call = parameters.iter().fold(call, |call, (name, value)| call.parameter(name, value));
     let answer = commands::with_options(call, &args.reading).send().await?;
     let is_field = part == "field";

@@ -97,7 +97,8 @@ fn print(data: &Value, json: bool) -> io::Result<()> {
 pub async fn compact(args: Compact, json: bool) -> Result<(), Failure> {
     let call = |keyspace: &Keyspace| keyspace.compact(args.revision, args.shard);
     let answer =
-        commands::write(&args.connection, &args.writing, args.idempotency_key.as_deref(), call).await?;
+        commands::write(args.connection.keyspace()?, &args.writing, args.idempotency_key.as_deref(), call)
+            .await?;
     if json {
         say!("{}", with_attempts(&answer));
         return Ok(());

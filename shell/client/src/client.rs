@@ -28,6 +28,7 @@ use crate::{
 
 const SESSION_HEADER: HeaderName = HeaderName::from_static("quorate-session");
 const TRACE_HEADER: HeaderName = HeaderName::from_static("traceparent");
+const PHASES_HEADER: HeaderName = HeaderName::from_static("quorate-phases");
 const NAME_HEADER: HeaderName = HeaderName::from_static("quorate-client");
 /// Marks a change of which an earlier attempt may have been applied.
 const REPEATED_HEADER: HeaderName = HeaderName::from_static("quorate-repeated");
@@ -48,6 +49,7 @@ pub struct Client {
     /// Whether calls carry only what their caller sets.
     pub(crate) explicit: bool,
     pub(crate) name: Option<HeaderValue>,
+    pub(crate) wants_phases: bool,
 }
 
 pub(crate) struct ClientState {
@@ -160,7 +162,7 @@ impl Client {
             keys: format!("{AUTOMATIC_KEY_PREFIX}{:024x}", u128::from_be_bytes(random) >> 32),
             keys_used: AtomicU64::new(0),
         };
-        Ok(Client { shared: Arc::new(shared), trace: None, explicit: false, name: None })
+        Ok(Client { shared: Arc::new(shared), trace: None, explicit: false, name: None, wants_phases: false })
     }
 
     /// A handle on a keyspace that uses Raft or Paxos. Nothing is sent.
@@ -247,6 +249,11 @@ impl Client {
         let invalid =
             |_| Error::invalid("the name has control characters", "use letters, digits, '.', '_' and '-'");
         Ok(Client { name: Some(HeaderValue::from_str(name).map_err(invalid)?), ..self.clone() })
+    }
+
+    /// The same client, whose receipts state the time in each phase of a request: [`Receipt::phases_us`].
+    pub fn with_phases(&self) -> Client {
+        Client { wants_phases: true, ..self.clone() }
     }
 
     /// The nodes that were named, in their order. [`Client::current_endpoints`] has those in use.
@@ -414,22 +421,22 @@ impl Client {
         }
     }
 
-    pub(crate) fn name_header(&self) -> Option<(HeaderName, HeaderValue)> {
-        self.name.clone().map(|name| (NAME_HEADER, name))
+    pub(crate) fn chosen_headers(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+        let phases = self.wants_phases.then(|| (PHASES_HEADER, HeaderValue::from_static("true")));
+        self.name.clone().map(|name| (NAME_HEADER, name)).into_iter().chain(phases)
     }
 
     /// Headers of every request: its trace, the session and the client's name.
     pub(crate) fn headers(&self, trace: TraceContext) -> Headers {
-        let name = self.name_header();
         if self.explicit {
-            return name.into_iter().collect();
+            return self.chosen_headers().collect();
         }
         let session = lock(&self.shared.session).to_string();
         let step = trace.step(fastrand::u64(..)).to_string();
         let said = [(TRACE_HEADER, step), (SESSION_HEADER, session)].into_iter();
         said.filter(|(_, text)| !text.is_empty())
             .filter_map(|(name, text)| Some((name, HeaderValue::try_from(text).ok()?)))
-            .chain(name)
+            .chain(self.chosen_headers())
             .collect()
     }
 

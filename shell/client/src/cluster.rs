@@ -14,6 +14,7 @@ use crate::{
         lost_writes::{LostAcknowledged, LostWrites},
         nodes::{NewNode, NodeChange, NodeUpdate, Nodes, NodesInDetail, Promotion, Removal, Replacement},
         plan::{PlanRequest, Prediction},
+        slow::SlowRequests,
         status::{Defragmented, Status},
         timeline::Timeline,
         top::{Busiest, LargestKeys, TOP_WAIT},
@@ -44,6 +45,11 @@ impl Client {
             }
         }
         call
+    }
+
+    /// Reads the slow requests of all nodes, as the responding node gathers them. This needs no majority.
+    pub fn slow_requests(&self) -> ReadCall<SlowRequests> {
+        self.query("/v1/slow")
     }
 
     /// Predicts how the cluster would behave under faults. Nothing is changed.

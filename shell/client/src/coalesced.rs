@@ -20,6 +20,10 @@ const WEAK: [&str; 3] = ["read=causal", "read=bounded", "read=eventual"];
 impl Client {
     pub(crate) fn call_coalesced<'a>(&'a self, outgoing: &'a Outgoing) -> Erased<'a, Result<Answer, Error>> {
         Box::pin(async move {
+            // A shared request may not have asked for phases.
+            if self.wants_phases {
+                return self.call(outgoing).await;
+            }
             let address = outgoing.address();
             let strong = !WEAK.iter().any(|weak| address.contains(weak));
             let (answer, receiver) = oneshot::channel();

@@ -27,7 +27,9 @@ impl Client {
             loop {
                 tokio::time::sleep(interval.max(INTERVAL_MIN)).await;
                 let Some(shared) = shared.upgrade() else { return };
-                Client { shared, trace: None, explicit: true, name: name.clone() }.try_refresh().await;
+                Client { shared, trace: None, explicit: true, name: name.clone(), wants_phases: false }
+                    .try_refresh()
+                    .await;
             }
         });
         self.try_refresh().await;

@@ -143,7 +143,7 @@ impl Client {
 impl BatchedWrite {
     /// The write as a part of a batch.
     fn part(&self) -> BatchRequest {
-        let request = self.outgoing.request_with(self.client.name_header().into_iter().collect());
+        let request = self.outgoing.request_with(self.client.chosen_headers().collect());
         let trace = self.trace.step(fastrand::u64(..)).to_string();
         let headers = request
             .headers

@@ -6,9 +6,16 @@ use std::{
 };
 
 use access::{Api, Credential, Secret};
+use axum::http::HeaderMap;
 use host::admission::{Priority, QueueKey};
 
-use crate::tls::CommonName;
+use crate::{
+    tls::CommonName,
+    trace::{self, Trace},
+};
+
+/// Header that asks for the phases in receipts, with the value `true`.
+const PHASES: &str = "quorate-phases";
 
 /// The client on whose behalf a request is made, or the server itself. Clones are cheap.
 #[derive(Clone, Debug)]
@@ -21,6 +28,8 @@ pub struct Caller {
     priority: Priority,
     /// Whether each read is a separate call of the client, not one of many that a single call makes.
     reads_are_calls: bool,
+    trace: Option<Arc<Trace>>,
+    wants_phases: bool,
 }
 
 /// The facts of a client's connection.
@@ -78,7 +87,15 @@ impl Caller {
     /// The server itself, whose requests are not checked. Tasks of the same name share one flow of the fair queue.
     pub(crate) fn server(task: &str) -> Caller {
         let priority = Priority::default();
-        Caller { name: task.into(), connection: None, login: None, priority, reads_are_calls: false }
+        Caller {
+            name: task.into(),
+            connection: None,
+            login: None,
+            priority,
+            reads_are_calls: false,
+            trace: None,
+            wants_phases: false,
+        }
     }
 
     /// The same client in one call, for which it may have chosen a name and a priority. The ledger counts each read of
@@ -86,7 +103,42 @@ impl Caller {
     pub fn in_call(&self, name: Option<Arc<str>>, priority: Priority) -> Caller {
         let (connection, login) = (self.connection.clone(), self.login.clone());
         let name = name.unwrap_or_else(|| self.name.clone());
-        Caller { name, connection, login, priority, reads_are_calls: true }
+        Caller {
+            name,
+            connection,
+            login,
+            priority,
+            reads_are_calls: true,
+            trace: self.trace.clone(),
+            ..*self
+        }
+    }
+
+    /// Adopts the trace in a call's headers, and their request for phases.
+    pub fn read_headers(&mut self, headers: &HeaderMap) {
+        // Calls have few headers, so comparing their names costs less than hashing two names.
+        for (name, value) in headers {
+            match name.as_str() {
+                trace::PARENT => self.trace = Trace::of(headers, fastrand::u64(..)).map(Arc::new),
+                PHASES => self.wants_phases = value == "true",
+                _ => {}
+            }
+        }
+    }
+
+    /// The same client, whose receipts have phases or lack them.
+    pub fn with_phases(&self, wants_phases: bool) -> Caller {
+        Caller { wants_phases, ..self.clone() }
+    }
+
+    /// Whether the client's receipts have phases.
+    pub fn wants_phases(&self) -> bool {
+        self.wants_phases
+    }
+
+    /// The trace of the client's call.
+    pub fn trace(&self) -> Option<&Arc<Trace>> {
+        self.trace.as_ref()
     }
 
     /// The same client, for further reads of a single call.

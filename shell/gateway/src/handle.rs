@@ -1,20 +1,18 @@
 //! The only way from an API to the node: every request is checked and admitted here, on behalf of its caller.
 
 use std::{
+    borrow::Cow,
     ops::Deref,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use access::{Action, Kind, Need};
-use futures_util::{
-    FutureExt,
-    future::{BoxFuture, Either},
-};
+use access::{Action, Api, Kind, Need};
+use futures_util::{FutureExt, future::BoxFuture};
 use host::{
     admission::QueueKey,
     metrics::Metrics,
-    run::{Members, NodeLink, NodeView, Scrub},
+    run::{Host, Members, NodeLink, NodeView, Scrub},
 };
 use keyspace::{Command, LeaseCommand, Query};
 use node::{NodeStatus, Op, RedisOp, Reply, Request, WatchRequest, backup::ViewOutcome, degrade::Lookup};
@@ -26,11 +24,10 @@ use crate::{
     access::{AccessState, audit::Audit},
     admission::{self, FreeMemory, Paces},
     caller::Caller,
-    gate::{
-        Administration, Clearance, DELETE_ALL_KEYS, Gate, Pass, PermittedWatch, WatchHandle, WatchSet, waits,
-    },
+    gate::{Administration, Clearance, DELETE_ALL_KEYS, Gate, Pass, PermittedWatch, WatchHandle, WatchSet},
     ledger::{CountedRead, Ledger, LedgerReport},
     member::Member,
+    observe::{Observation, Recorders},
     top::{Load, Scans},
     traffic::{CountedRequest, TrafficCounters},
 };
@@ -54,20 +51,6 @@ fn turns(op: &Op) -> u64 {
     }
 }
 
-fn end_count(request: Option<CountedRequest>, problem: Option<&Problem>) {
-    if let Some(request) = request {
-        request.end(problem);
-    }
-}
-
-/// A response that ends the count of its request.
-fn counted<F: Future<Output = Result<Reply, Problem>>>(
-    response: F,
-    request: Option<CountedRequest>,
-) -> impl Future<Output = Result<Reply, Problem>> {
-    response.inspect(move |result| end_count(request, result.as_ref().err()))
-}
-
 /// A running node, with the state of its admission.
 #[derive(Debug)]
 pub(crate) struct RunningNode {
@@ -80,6 +63,7 @@ pub(crate) struct RunningNode {
     pub(crate) traffic: Arc<TrafficCounters>,
     pub(crate) load: Load,
     pub(crate) scans: Arc<Scans>,
+    pub(crate) recorders: Arc<Recorders>,
     gate: Arc<Gate>,
     ledger: Mutex<Ledger>,
     paces: Mutex<Paces>,
@@ -89,14 +73,15 @@ pub(crate) struct RunningNode {
 
 impl RunningNode {
     pub(crate) fn new(
-        link: NodeLink,
-        members: Arc<Members>,
+        host: &Host,
+        recorders: Arc<Recorders>,
         configured: Vec<Member>,
         memory: FreeMemory,
         metrics: Arc<Metrics>,
         access: Arc<AccessState>,
         audit: Arc<Audit>,
     ) -> RunningNode {
+        let (link, members) = (host.link().clone(), host.members().clone());
         RunningNode {
             gate: Arc::new(Gate::new(link.clone(), access.clone(), audit.clone(), metrics.clone())),
             traffic: Arc::new(TrafficCounters::new(link.view().clone(), &metrics)),
@@ -107,6 +92,7 @@ impl RunningNode {
             link,
             members,
             configured,
+            recorders,
             ledger: Mutex::default(),
             paces: Mutex::default(),
             memory,
@@ -137,6 +123,8 @@ pub struct NodeHandle {
     is_paced: bool,
     /// Whether requests count for the `requests_per_s` of the user.
     is_charged: bool,
+    /// The API under which the server's own requests are observed.
+    serves: Option<Api>,
 }
 
 impl Deref for NodeHandle {
@@ -149,7 +137,13 @@ impl Deref for NodeHandle {
 
 impl NodeHandle {
     pub(crate) fn new(node: Arc<RunningNode>, caller: Caller) -> NodeHandle {
-        NodeHandle { pass: Pass::new(node.gate.clone(), caller), node, is_paced: true, is_charged: true }
+        NodeHandle {
+            pass: Pass::new(node.gate.clone(), caller),
+            node,
+            is_paced: true,
+            is_charged: true,
+            serves: None,
+        }
     }
 
     pub(crate) fn running(&self) -> &Arc<RunningNode> {
@@ -173,6 +167,11 @@ impl NodeHandle {
     /// A handle whose requests do not count for the `requests_per_s` of a contract or of the user.
     pub fn unpaced(&self) -> NodeHandle {
         NodeHandle { is_paced: false, is_charged: false, ..self.clone() }
+    }
+
+    /// A handle for the server's requests on which a client of this API waits. They can be listed as slow.
+    pub fn serving(&self, api: Api) -> NodeHandle {
+        NodeHandle { serves: Some(api), ..self.clone() }
     }
 
     /// A handle for an API that merges calls into requests. The API [charges](NodeHandle::charge) each call, and the
@@ -238,7 +237,8 @@ impl NodeHandle {
         time_limit: Duration,
     ) -> Result<(), Problem> {
         let command = Command::Lease(LeaseCommand::StopWaiting { name, lease, token: Some(token) });
-        self.send(Box::new(Request::new(keyspace, Op::Command(command))), 0, time_limit).await.map(drop)
+        let request = Box::new(Request::new(keyspace, Op::Command(command)));
+        self.send(request, 0, time_limit, &mut self.observation(time_limit)).await.map(drop)
     }
 
     /// Counts and audits a denial that an API has decided itself.
@@ -293,30 +293,39 @@ impl NodeHandle {
         self.answer(Box::new(request), bytes, time_limit)
     }
 
-    async fn answer(
-        &self,
-        request: Box<Request>,
-        bytes: usize,
-        time_limit: Duration,
-    ) -> Result<Reply, Problem> {
-        if self.pass.is_plain(&request) {
-            return self.send(request, bytes, time_limit).await;
-        }
-        self.clear_and_send(request, bytes, time_limit).await
+    #[inline]
+    fn observation(&self, time_limit: Duration) -> Observation<'_> {
+        Observation::new(Cow::Borrowed(&self.node.recorders), Cow::Borrowed(self.caller()), time_limit)
     }
 
-    /// Boxed, so that the future of plain requests stays small.
-    fn clear_and_send(
+    async fn answer(
         &self,
         mut request: Box<Request>,
         bytes: usize,
         time_limit: Duration,
-    ) -> BoxFuture<'_, Result<Reply, Problem>> {
+    ) -> Result<Reply, Problem> {
+        let mut observation = self.observation(time_limit);
+        observation.begin(self.caller().api().or(self.serves), &mut request);
+        let mut result = match self.pass.is_plain(&request) {
+            true => self.send(request, bytes, time_limit, &mut observation).await,
+            false => self.clear_and_send(request, bytes, &mut observation).await,
+        };
+        observation.end(result.as_mut().map_err(|problem| &*problem));
+        result
+    }
+
+    /// Boxed, so that the future of plain requests stays small.
+    fn clear_and_send<'a>(
+        &'a self,
+        mut request: Box<Request>,
+        bytes: usize,
+        observation: &'a mut Observation<'_>,
+    ) -> BoxFuture<'a, Result<Reply, Problem>> {
         Box::pin(async move {
-            let deadline = Instant::now() + time_limit;
-            let clearance = self.clear(&mut request, deadline).await?;
-            let time_left = deadline.saturating_duration_since(Instant::now());
-            clearance.attend(self.send(request, bytes, time_left)).await
+            let clearance = self.clear(&mut request, observation.deadline).await;
+            observation.waited();
+            let time_left = observation.deadline.saturating_duration_since(Instant::now());
+            clearance?.attend(self.send(request, bytes, time_left, observation)).await
         })
     }
 
@@ -339,16 +348,15 @@ impl NodeHandle {
         request: Box<Request>,
         bytes: usize,
         time_limit: Duration,
+        observation: &mut Observation<'_>,
     ) -> Result<Reply, Problem> {
         let counted = self.caller().reads_are_calls().then(|| CountedRead::of(&request)).flatten();
-        let deadline = Instant::now() + time_limit;
-        let traffic = self.count(&request);
-        let result = match self.admit(&request, time_limit).await {
-            Ok(key) => self.node.link.answer(request, key, bytes, deadline).await,
-            Err(problem) => Err(problem),
-        };
-        end_count(traffic, result.as_ref().err());
-        let mut reply = result?;
+        let key = self.admit(&request, time_limit, observation).await?;
+        let mut reply = self
+            .node
+            .link
+            .answer_timed(request, key, bytes, observation.deadline, &mut observation.times)
+            .await?;
         if let Some((read, row)) = counted.as_ref().and_then(|counted| counted.answered(&reply.body)) {
             reply.receipt.hint =
                 self.node.ledger().read(self.node.link.now_ms(), self.caller().name(), read, row);
@@ -363,36 +371,33 @@ impl NodeHandle {
         mut request: Box<Request>,
         time_limit: Duration,
     ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
-        let deadline = Instant::now() + time_limit;
-        let clearance = match self.pass.is_plain(&request) {
-            true => None,
-            false => Some(Box::new(self.clear_boxed(&mut request, deadline).await?)),
-        };
-        let traffic = self.count(&request);
-        let key = self.admit(&request, time_limit).await;
-        self.enqueue(request, key, traffic, clearance, deadline)
-    }
-
-    /// Queues a request, or ends its count and its clearance if it was not admitted.
-    fn enqueue(
-        &self,
-        request: Box<Request>,
-        key: Result<QueueKey, Problem>,
-        traffic: Option<CountedRequest>,
-        clearance: Option<Box<Clearance>>,
-        deadline: Instant,
-    ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
-        let response = match key.and_then(|key| self.node.link.submit(request, key, deadline)) {
-            Ok(response) => Ok(counted(response, traffic)),
+        let (recorders, caller) =
+            (Cow::Owned(self.node.recorders.clone()), Cow::Owned(self.caller().clone()));
+        let mut observation = Observation::new(recorders, caller, time_limit);
+        observation.begin(self.caller().api().or(self.serves), &mut request);
+        let mut clearance = None;
+        if !self.pass.is_plain(&request) {
+            let cleared = self.clear_boxed(&mut request, observation.deadline).await;
+            clearance = Some(Box::new(cleared.inspect_err(|problem| observation.end(Err(problem)))?));
+        }
+        let key = self.admit(&request, time_limit, &mut observation).await;
+        match key.and_then(|key| self.node.link.submit(request, key, observation.deadline)) {
+            Ok(response) => Ok(async move {
+                let response = response.wait(&mut observation.times);
+                let mut result = match clearance {
+                    None => response.await,
+                    Some(clearance) => clearance.attend(response).boxed().await,
+                };
+                observation.end(result.as_mut().map_err(|problem| &*problem));
+                result
+            }),
             Err(problem) => {
-                end_count(traffic, Some(&problem));
-                Err(problem)
+                observation.end(Err(&problem));
+                Err(match clearance {
+                    Some(mut clearance) => clearance.failed(problem),
+                    None => problem,
+                })
             }
-        };
-        match (response, clearance) {
-            (response, None) => response.map(Either::Left),
-            (Ok(response), Some(clearance)) => Ok(Either::Right(clearance.attend(response).boxed())),
-            (Err(problem), Some(mut clearance)) => Err(clearance.failed(problem)),
         }
     }
 
@@ -400,11 +405,17 @@ impl NodeHandle {
     fn count(&self, request: &Request) -> Option<CountedRequest> {
         let api = self.caller().api().filter(|_| !matches!(request.op, Op::Catalog(_) | Op::Lost(_)))?;
         self.node.load.count(self, self.caller(), request);
-        Some(self.node.traffic.begin(api, &request.keyspace, waits(&request.op)))
+        Some(self.node.traffic.begin(api, &request.keyspace))
     }
 
     /// Waits for a request's turn, and returns its place in the queue.
-    async fn admit(&self, request: &Request, time_limit: Duration) -> Result<QueueKey, Problem> {
+    async fn admit(
+        &self,
+        request: &Request,
+        time_limit: Duration,
+        observation: &mut Observation<'_>,
+    ) -> Result<QueueKey, Problem> {
+        observation.traffic = self.count(request);
         let key = self.caller().queue_key(&request.keyspace);
         // Keep-alives and locks have a flow of their own, so that other requests never cause the loss of a lease or
         // lock.
@@ -413,6 +424,7 @@ impl NodeHandle {
         let wait = self.wait_for_turns(&request.keyspace, turns, time_limit)?;
         if !wait.is_zero() {
             sleep(wait).await;
+            observation.waited();
         }
         Ok(key)
     }

@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fmt,
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -19,6 +19,8 @@ use tokio::{
 };
 use types::NodeId;
 use wire::{PeerBody, PeerMessage};
+
+use crate::slow::SlowList;
 
 /// Most messages that wait, and most questions that are being answered. Further messages are dropped.
 const WAITING_MAX: usize = 256;
@@ -43,6 +45,8 @@ pub(crate) enum Question {
     Report,
     /// A node answers with the result of its [`TopSource`]. The question is never repeated.
     Top(TopQuestion),
+    /// A node answers with its slow requests. The question is never repeated.
+    Slow,
     /// A node answers with the result of its [`StatusSource`]. The answer is large, so the question is never repeated.
     Status,
     /// A node answers with the result of its [`SubscribersSink`] for this update. The question is never repeated.
@@ -84,6 +88,7 @@ impl PeerInbox {
 pub(crate) struct Peers {
     pub(crate) handle: OnceLock<PeerHandle>,
     pub(crate) top_source: OnceLock<TopSource>,
+    pub(crate) slow: OnceLock<Arc<SlowList>>,
     pub(crate) status_source: OnceLock<StatusSource>,
     pub(crate) subscribers_sink: OnceLock<SubscribersSink>,
     pub(crate) inbox: PeerInbox,
@@ -103,6 +108,7 @@ impl Peers {
         Peers {
             handle: OnceLock::new(),
             top_source: OnceLock::new(),
+            slow: OnceLock::new(),
             status_source: OnceLock::new(),
             subscribers_sink: OnceLock::new(),
             inbox: PeerInbox(sender),

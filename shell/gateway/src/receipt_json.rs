@@ -31,6 +31,7 @@ pub fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
         read_lease,
         pending,
         hint,
+        phases_us,
     } = receipt;
     let mut text = Text(Vec::with_capacity(BYTES));
     text.push("{\"keyspace\":");
@@ -83,6 +84,10 @@ pub fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
     if let Some(hint) = hint {
         text.push(",\"hint\":");
         text.string(hint);
+    }
+    if let Some(phases) = phases_us {
+        text.push(",\"phases_us\":");
+        serde_json::to_writer(&mut text.0, phases).expect("a vector grows");
     }
     text.push("}");
     (text.0.into(), place)
@@ -183,6 +188,7 @@ mod tests {
                     .map(|(left_ms, clock_drift_percent_max)| ReadLease { left_ms, clock_drift_percent_max }),
                 pending: revision,
                 hint,
+                phases_us: shards.map(|time_us| Box::new(types::Phases([time_us; 7]))),
             }
         }
     }

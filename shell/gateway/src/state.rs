@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use host::{
     metrics::Metrics,
     peer::PeerTransport,
-    run::{Host, Members, NodeView},
+    run::{Host, Members, NodeView, Observer},
 };
 use tokio::sync::Semaphore;
 use types::{ClusterId, NodeId, Problem, Timing};
@@ -22,7 +22,9 @@ use crate::{
     credentials::{Credentials, ExpiryCollector},
     handle::{NodeHandle, RunningNode},
     member::Member,
+    observe::{Recorders, Tracer},
     sites::Sites,
+    slow::SlowList,
     streams::{self, FetchBudget, StreamMetrics},
 };
 
@@ -58,6 +60,10 @@ pub struct GatewayOptions {
     pub memory_reserve_bytes: u64,
     /// The settings by which each API admits clients besides the stored users.
     pub access: AccessOptions,
+    /// The duration from which a request is listed as slow.
+    pub slow_request_ms: u64,
+    /// The exporter of spans, if there is a collector.
+    pub tracer: Option<Arc<dyn Tracer>>,
 }
 
 /// State that all APIs share. Clones share it.
@@ -71,6 +77,7 @@ struct Inner {
     credentials: Arc<Credentials>,
     access: Arc<AccessState>,
     audit: Arc<Audit>,
+    recorders: Arc<Recorders>,
     started: Instant,
     metrics: Arc<Metrics>,
     stream_metrics: StreamMetrics,
@@ -89,7 +96,9 @@ impl Gateway {
         access.mark_if_unproven();
         let collector = AccessCollector(Arc::downgrade(&access));
         metrics.register(|registry| registry.register_collector(Box::new(collector)));
+        let slow = access.peers.slow.get_or_init(|| Arc::new(SlowList::new(options.slow_request_ms))).clone();
         Gateway(Arc::new(Inner {
+            recorders: Arc::new(Recorders::new(slow, options.tracer.take())),
             access,
             audit,
             options,
@@ -110,8 +119,8 @@ impl Gateway {
         self.0.access.open(host.link().clone(), host.transport().map(PeerTransport::handle));
         let memory = FreeMemory::watch(self.0.options.memory_reserve_bytes);
         let node = Arc::new(RunningNode::new(
-            host.link().clone(),
-            host.members().clone(),
+            host,
+            self.0.recorders.clone(),
             self.0.options.members.clone(),
             memory,
             self.0.metrics.clone(),
@@ -120,6 +129,16 @@ impl Gateway {
         ));
         assert!(self.0.node.set(node.clone()).is_ok(), "a server starts its node once");
         NodeHandle::new(node, Caller::server(""))
+    }
+
+    /// The receiver of the phases that the host reports by itself.
+    pub fn observer(&self) -> Arc<dyn Observer> {
+        self.0.recorders.clone()
+    }
+
+    /// The duration from which a request is listed as slow.
+    pub fn slow_request_ms(&self) -> u64 {
+        self.0.options.slow_request_ms
     }
 
     /// Compacts the streams of the keyspaces that this node leads, until the future is dropped.

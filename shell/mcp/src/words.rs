@@ -29,6 +29,7 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
         read_lease,
         pending,
         hint,
+        phases_us: _,
     } = serde_json::from_value(receipt.clone()).map_err(|error| format!("this is not a receipt: {error}"))?;
     let mut said = vec![match delivered {
         Guarantee::Linearizable => {

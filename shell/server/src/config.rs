@@ -148,6 +148,9 @@ pub struct ServerConfig {
     /// Whether messages to peers are compressed (LZ4).
     #[serde(default)]
     pub compress: bool,
+    /// Duration from which `quorate slow` lists a request, in milliseconds. With 0, every request is slow.
+    #[serde(default = "slow_request_ms_default")]
+    pub slow_request_ms: u64,
     /// Keyspaces to create when a new cluster first starts.
     #[serde(default = "keyspaces_default")]
     pub keyspaces: Vec<String>,
@@ -194,6 +197,10 @@ fn etcd_keyspace_default() -> String {
     KEYSPACE_DEFAULT.to_owned()
 }
 
+fn slow_request_ms_default() -> u64 {
+    100
+}
+
 fn etcd_progress_ms_default() -> u64 {
     ETCD_PROGRESS_MS_DEFAULT
 }
@@ -220,6 +227,7 @@ impl ServerConfig {
             etcd_tls: None,
             etcd_progress_ms: etcd_progress_ms_default(),
             etcd_member_changes: false,
+            slow_request_ms: slow_request_ms_default(),
             redis: None,
             kafka: None,
             peer_listen: None,

@@ -12,6 +12,7 @@ mod ports;
 mod recover;
 mod run;
 mod shard_counts;
+mod telemetry;
 
 pub use api_http::explain;
 pub use config::{ConfigError, ServerConfig};

@@ -10,7 +10,7 @@ use api_kafka::{KafkaMetrics, KafkaOptions};
 use api_redis::{Arrivals, Channels, RedisOptions};
 use futures_util::future::BoxFuture;
 use gateway::{
-    Gateway, GatewayOptions,
+    Gateway, GatewayOptions, Tracer,
     access::AccessOptions,
     connections::Port,
     credentials::{self, Credentials},
@@ -37,6 +37,7 @@ use crate::{
     error::ServerError,
     ports::{Ports, resolve},
     recover::recover,
+    telemetry::Telemetry,
 };
 
 /// A running server. It may not know a leader yet; `/readyz` reports when it does.
@@ -132,8 +133,10 @@ async fn serve(
     // Every node has these metrics, so that dashboards need not know which nodes serve the API.
     let kafka_metrics = metrics.register(KafkaMetrics::register);
     let access = AccessOptions { setup: config.api_setup(), http_tokens: tokens, redis_password: password };
+    let telemetry = Telemetry::from_environment(config.cluster_id()?, config.node_id());
+    let tracer = telemetry.clone().map(|telemetry| telemetry as Arc<dyn Tracer>);
     let gateway =
-        Gateway::new(gateway_options(&config, tls.is_some(), access)?, metrics.clone(), credentials);
+        Gateway::new(gateway_options(&config, tls.is_some(), access, tracer)?, metrics.clone(), credentials);
 
     let http = ports.http.address();
     warn_of_addresses(&config, http, gateway.is_enforced());
@@ -221,6 +224,9 @@ async fn serve(
     }
     gateway.close_audit_log().await;
     host.stop().await;
+    if let Some(telemetry) = telemetry {
+        telemetry.stop().await;
+    }
     rejection.map_or(Ok(()), Err)
 }
 
@@ -285,6 +291,7 @@ fn gateway_options(
     config: &ServerConfig,
     has_peer_port: bool,
     access: AccessOptions,
+    tracer: Option<Arc<dyn Tracer>>,
 ) -> Result<GatewayOptions, ConfigError> {
     Ok(GatewayOptions {
         node: config.node_id(),
@@ -299,6 +306,8 @@ fn gateway_options(
         disk_free_bytes_min: config.limits.limits().disk_free_bytes_min,
         memory_reserve_bytes: config.limits.memory_reserve_bytes(),
         access,
+        slow_request_ms: config.slow_request_ms,
+        tracer,
     })
 }
 
@@ -325,6 +334,7 @@ fn host_options(
         pending_requests_max: config.limits.limits().pending_requests_max,
         lanes: config.limits.lanes(),
         tick: Duration::from_millis(config.timing.timing().tick_ms),
+        observer: gateway.observer(),
         peers,
     })
 }

@@ -153,6 +153,9 @@ pub struct Receipt {
     /// Advice on how the client could send fewer requests. It is not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    /// Microseconds in each phase of the request. They are not checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phases_us: Option<std::collections::BTreeMap<String, u64>>,
 }
 
 impl Receipt {

@@ -11,6 +11,7 @@ pub(crate) mod participation;
 pub(crate) mod provisional;
 pub mod redis;
 pub(crate) mod space_level;
+mod spans;
 pub(crate) mod superseded;
 pub(crate) mod watch;
 
@@ -25,8 +26,8 @@ use storage::{
     ShrinkResult,
 };
 use types::{
-    Degraded, DiskId, GroupId, Members, NodeId, Problem, Receipt, ReplicaId, Role, Topology, WriteBatch,
-    WriteSeq,
+    Degraded, DiskId, GroupId, Members, NodeId, Phases, Problem, Receipt, ReplicaId, Role, Topology,
+    WriteBatch, WriteSeq,
 };
 use wire::PeerMessage;
 
@@ -34,6 +35,7 @@ pub use self::{
     blocks::BlockResponse,
     config::NodeConfig,
     options::{CLIENT_BYTES_MAX, Options},
+    spans::ForwardedSpan,
 };
 use self::{
     catalog::{CatalogAnswer, CatalogOp},
@@ -329,7 +331,11 @@ pub enum Output {
         token: u64,
         /// The answer.
         result: Result<Reply, Problem>,
+        /// The request's time in the routers of this node and of the leader.
+        phases: Phases,
     },
+    /// Export a span, or drop it.
+    Span(Box<ForwardedSpan>),
     /// Send an event to a watching client.
     Watch {
         /// Token that the driver gave the request.

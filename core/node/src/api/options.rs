@@ -2,7 +2,7 @@
 
 use keyspace::Fence;
 use types::{
-    ErrorCode, LeaseId, Problem, SessionToken,
+    ErrorCode, LeaseId, Problem, SessionToken, SpanIds,
     contract::{Ack, Copies, Read, Reconcile},
 };
 
@@ -33,6 +33,8 @@ pub struct Options {
     /// Whether a query of [`redis::reading`] is refused with `UNSUPPORTED_VERSION` if one of its keys has a deadline or
     /// pages. Only a program reads such keys correctly.
     pub refuses_records: bool,
+    /// The request's span at the client's node, if that node exports it.
+    pub span: Option<Box<SpanIds>>,
 }
 
 /// Longest name of a client or a request, in bytes. The names are stored in the entry of every write that is

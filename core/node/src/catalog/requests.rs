@@ -170,6 +170,11 @@ impl Catalog {
         Submission::new(Origin::Catalog { id }, request, deadline_ms)
     }
 
+    /// The token of a task's client.
+    pub fn token_of(&self, id: u64) -> Option<u64> {
+        self.tasks.get(&id).map(|task| task.token)
+    }
+
     /// Takes the result of a task's request to the meta group. Returns the task's next request, if it needs one.
     pub fn on_answer(
         &mut self,

@@ -16,7 +16,7 @@
 mod space;
 
 use storage::Store;
-use types::{Acks, Degraded, GroupId, Guarantee, NodeId, Now, Problem, ReadLease, Role, SessionToken};
+use types::{Acks, Degraded, GroupId, Guarantee, NodeId, Now, Phase, Problem, ReadLease, Role, SessionToken};
 use wire::{PeerBody, PeerMessage};
 
 use crate::{
@@ -61,6 +61,8 @@ pub(crate) enum Effect {
     Answer { id: u64, body: ReplyBody, facts: Box<ReceiptFacts> },
     /// Refuse a request, if it still waits.
     Refuse { id: u64, problem: Problem },
+    /// Start a phase of a request, if it still waits.
+    Enter { id: u64, phase: Phase },
     /// Route a request again: it had no effect.
     Retry { id: u64 },
     /// Route a request again that may have taken effect, but is safe to repeat.
@@ -147,6 +149,10 @@ impl EngineContext<'_> {
 
     pub fn refuse(&mut self, id: u64, problem: Problem) {
         self.effects.push(Effect::Refuse { id, problem });
+    }
+
+    pub fn enter(&mut self, id: u64, phase: Phase) {
+        self.effects.push(Effect::Enter { id, phase });
     }
 
     pub fn event(&mut self, event: NodeEvent) {

@@ -161,7 +161,7 @@ impl Engines {
         group: GroupId,
         ready: u64,
     ) -> Result<(), Fatal> {
-        if self.raft.written(group, ready) {
+        if self.raft.written(context, group, ready) {
             return Ok(());
         }
         if let Some(fallback) = group.provisional_log_of().and_then(|shard| self.fallbacks.get_mut(&shard)) {

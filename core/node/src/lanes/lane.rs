@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use storage::LentRows;
-use types::{GroupId, Hlc, NodeId, Now, Problem};
+use types::{GroupId, Hlc, NodeId, Now, Phases, Problem};
 use wire::PeerBody;
 
 use super::{LaneInput, Queue, counts_pending};
@@ -145,6 +145,11 @@ impl Lane {
                 types::mark!("answered_on_lane");
                 self.answer_with(id, body, *facts);
             }
+            Effect::Enter { id, phase } => {
+                if !self.own.router.enter(id, phase) {
+                    self.own.passed_on.push(Effect::Enter { id, phase });
+                }
+            }
             effect => {
                 types::mark!("effect_passed_on_by_lane");
                 self.own.passed_on.push(effect);
@@ -215,7 +220,7 @@ impl RequestPath for Lane {
         self.own.raft.forget(id);
     }
 
-    fn reply_to_part(&mut self, _: Origin, _: Result<Reply, Problem>) {
+    fn reply_to_part(&mut self, _: Origin, _: Result<Reply, Problem>, _: Phases) {
         unreachable!("a lane admits only the requests of clients and peers")
     }
 }

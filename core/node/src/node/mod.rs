@@ -122,6 +122,12 @@ impl Node {
         self.engines.raft.set_time_source(source);
     }
 
+    /// States the monotonic time of the next call in microseconds. Without it, the phases of requests are whole
+    /// milliseconds.
+    pub fn refine_time(&mut self, mono_us: u64) {
+        self.router.advance_to_us(mono_us);
+    }
+
     /// Calls the engines, and then carries out their effects.
     fn with_engines<T>(
         &mut self,
@@ -172,6 +178,7 @@ impl Node {
                 Effect::Output(output) => self.outbox.push(output),
                 Effect::Answer { id, body, facts } => self.answer_with(id, body, *facts),
                 Effect::Refuse { id, problem } => self.answer(id, Err(problem)),
+                Effect::Enter { id, phase } => drop(self.router.enter(id, phase)),
                 Effect::Retry { id } => self.router.retry(id, 0),
                 Effect::Repeat { id } => drop(self.router.retry_repeatable(id, 0)),
                 Effect::LeaderKnown { group, leader } => self.router.leave_others(group, leader),

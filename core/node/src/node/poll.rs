@@ -33,6 +33,7 @@ impl Node {
     ) -> Result<(), Fatal> {
         let (own, now) = (now, self.corrected(now));
         self.clock.set_wall(now);
+        self.router.advance_to_us(now.mono_ms.saturating_mul(1_000));
         self.follow_space(now);
         self.follow_and_route(now)?;
         if self.poll_lanes(now, lanes)? {

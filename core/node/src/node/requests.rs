@@ -6,7 +6,7 @@
 //! 4. `reply_to_part` passes the result of an internal request to its origin, which may submit a further request.
 
 use keyspace::Command;
-use types::{Acks, GroupId, Guarantee, Hlc, Now, Problem, topology::ChangeFacts};
+use types::{Acks, GroupId, Guarantee, Hlc, Now, Phase, Phases, Problem, topology::ChangeFacts};
 
 use super::Node;
 use crate::{
@@ -45,7 +45,7 @@ impl Node {
     pub(super) fn submit(&mut self, submission: Submission) {
         let Submission { origin, deadline_ms, .. } = submission;
         if self.standing == Participation::Refused {
-            return self.reply(origin, Err(problems::disk_refused(self.config.node)));
+            return self.reply(origin, Err(problems::disk_refused(self.config.node)), Phases::default());
         }
         let Origin::Client { token } = origin else { return self.admit(submission) };
         if let Some(id) = self.router.wait_ended_by(&submission.request) {
@@ -124,10 +124,10 @@ impl Node {
         } else if let Op::Superseded { after } = &request.op {
             self.answer_superseded(id, &request, after)?;
         } else if self.engines.paxos.log(group).is_some() {
-            self.router.place(id, Place::Proposing(group));
+            self.router.place(id, Place::Proposing(group), Phase::Quorum);
             self.with_engines(now, |engines, context| engines.paxos.take(context, group, id, request));
         } else if self.directory.is_leaderless(&request.keyspace) {
-            self.router.place(id, Place::Leaderless(group));
+            self.router.place(id, Place::Leaderless(group), Phase::Quorum);
             self.with_engines(now, |engines, context| {
                 engines.leaderless.take(context, group, id, request, deadline_ms)
             })?;
@@ -159,7 +159,7 @@ impl Node {
                 self.router.replace(id, *request);
                 self.route_to_raft(now, id, group)?;
             }
-            Step::Accepted => self.router.place(id, Place::Provisional(group)),
+            Step::Accepted => self.router.place(id, Place::Provisional(group), Phase::Quorum),
             Step::Done => {}
         }
         Ok(())
@@ -173,6 +173,7 @@ impl Node {
     }
 
     fn refuse_if_no_leader(&mut self, now: Now, id: u64, group: GroupId) {
+        self.router.enter(id, Phase::Leader);
         let (config, directory, raft) = (&self.config, &self.directory, &self.engines.raft);
         if let Some(problem) = self.router.refuse_without_leader(now, config, directory, raft, id, group) {
             self.answer(id, Err(problem));
@@ -265,12 +266,22 @@ impl RequestPath for Node {
         self.engines.forget(place, id);
     }
 
-    fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>) {
+    fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>, phases: Phases) {
+        let client = match origin {
+            Origin::Acquire { id } => self.router.token_of_acquire(id),
+            Origin::Catalog { id } => self.catalog.token_of(id),
+            Origin::LostTask { token } | Origin::ScriptTask { token } => Some(token),
+            _ => None,
+        };
+        if let Some(token) = client {
+            self.outbox.add_step(token, phases);
+        }
         let (raft, out) = (&mut self.engines.raft, &mut self.outbox);
         match origin {
             Origin::Gather { id, shard } => {
                 if let Some((origin, whole)) = self.router.on_gather_answer(raft, id, shard, result) {
-                    self.reply(origin, whole);
+                    // The last shard has determined the time.
+                    self.reply(origin, whole, phases);
                 }
             }
             Origin::Acquire { id } => {

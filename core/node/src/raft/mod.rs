@@ -46,13 +46,16 @@ use std::{collections::BTreeMap, sync::Arc};
 use keyspace::{Command, codec::encode_command};
 use raft_group::{GroupConfig, GroupOutput, RaftGroup, RecoveredLog};
 use storage::{ReadRows, Store, wal::RecoveredGroup};
-use types::{Applied, GroupId, HardState, LogPosition, NodeId, Now, Problem, Role, limits::VOTE_REFUSAL_MS};
+use types::{
+    Applied, GroupId, HardState, LogPosition, NodeId, Now, Phase, Problem, Role, limits::VOTE_REFUSAL_MS,
+};
 use wire::message::{RaftKind, RaftMessage, SegmentBlock, SnapshotAck, SnapshotChunk};
 
 use crate::{
     api::{
         Fatal, NodeConfig, Op, Request,
         long_jobs::{JobResult, LongJobDone},
+        redis::RedisOp,
     },
     engine::{EngineContext, ReceiptFacts},
     problems,
@@ -111,8 +114,8 @@ pub(crate) struct RoutedRequest {
 /// The next step with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NextStep {
-    /// The engine works on it.
-    Kept,
+    /// The engine works on it, in this phase.
+    Kept(Phase),
     /// The request was answered or refused, or has to wait.
     Done,
     /// The given node leads the group: forward the request to it.
@@ -274,8 +277,14 @@ impl RaftGroups {
             }
             _ => return Ok(NextStep::NoLeader),
         };
+        let phase = match stage {
+            _ if matches!(asked.request.op, Op::Redis(RedisOp::Wait { .. })) => Phase::Wait,
+            Stage::Queued => Phase::Admission,
+            _ if !group.backlog.is_empty() => Phase::Apply,
+            _ => Phase::Quorum,
+        };
         self.requests.insert(context.config.lane_of(group_id), id, ActiveRequest::new(asked, stage));
-        Ok(NextStep::Kept)
+        Ok(NextStep::Kept(phase))
     }
 
     /// Takes a peer's message for a group that runs here.
@@ -325,9 +334,16 @@ impl RaftGroups {
     }
 
     /// The write-ahead log has a group's writes up to this one on disk. Returns whether the group runs here.
-    pub fn written(&mut self, id: GroupId, ready: u64) -> bool {
-        let group = self.groups.get_mut(id);
-        group.map(|group| group.raft.persisted(ready)).is_some()
+    pub fn written(&mut self, context: &mut EngineContext<'_>, id: GroupId, ready: u64) -> bool {
+        let Some(group) = self.groups.get_mut(id) else { return false };
+        let before = group.raft.persisted_index();
+        group.raft.persisted(ready);
+        let after = before.max(group.raft.commit_index());
+        group
+            .proposals
+            .between(after, group.raft.persisted_index())
+            .for_each(|id| context.enter(id, Phase::Quorum));
+        true
     }
 
     /// Keeps the result of a job for its group's next turn.

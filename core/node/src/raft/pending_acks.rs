@@ -3,7 +3,7 @@
 //! Guarantee G-ALL: with `ack = all` a write is answered once every voter has its entry on disk. During a joint
 //! change, these are the voters of both sets. Learners never count.
 
-use types::{Acks, Applied, ErrorCode, Problem, Replica, Role, contract};
+use types::{Acks, Applied, ErrorCode, Phase, Problem, Replica, Role, contract};
 
 use crate::{
     api::ReplyBody,
@@ -92,6 +92,9 @@ impl RaftGroups {
         // An applied entry is on a quorum of its committers, even when this node no longer leads and cannot count.
         let got = if has_waited { got } else { got.max(quorum) };
         if got < required {
+            if !has_waited {
+                context.enter(pending.id, Phase::Quorum);
+            }
             self.requests.place(pending.id, Stage::PendingAck(pending.index));
             group.pending_acks.0.push(pending);
             return;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use keyspace::{Command, LeaseCommand, Terms, entry::encode_entry, restore::Restore};
 use raft_group::{ProposeError, RaftGroup};
 use stream::RuleSet;
-use types::{ClusterVersion, Feature, GroupId, SessionToken};
+use types::{ClusterVersion, Feature, GroupId, Phase, SessionToken};
 
 use super::{
     RaftGroups, early_acks,
@@ -52,6 +52,14 @@ impl Proposals {
     pub fn entered_log(&mut self, requests: &mut Requests, id: u64, index: u64, term: u64) {
         self.in_log.insert((index, term), id);
         requests.place(id, Stage::Proposed(index));
+    }
+
+    /// The writes in the log after one index, and up to another.
+    pub fn between(&self, after: u64, last: u64) -> impl Iterator<Item = u64> {
+        self.in_log
+            .range((after + 1, 0)..)
+            .take_while(move |((index, _), _)| *index <= last)
+            .map(|(_, id)| *id)
     }
 
     /// Removes the commands that have not entered the log.
@@ -214,6 +222,7 @@ impl RaftGroups {
                         group.early.proposed(index, proposed.term, id);
                     }
                     group.proposals.entered_log(&mut self.requests, id, index, proposed.term);
+                    context.enter(id, Phase::Sync);
                 }
             }
             Err(ProposeError::Overloaded) => {

@@ -2,7 +2,7 @@
 //! engine says what to send, write and apply ([`apply`](super::apply)), and requests are answered.
 
 use raft_group::GroupOutput;
-use types::GroupId;
+use types::{GroupId, Phase};
 use wire::PeerBody;
 
 use super::{RaftGroups, group::Group, members};
@@ -104,12 +104,19 @@ impl RaftGroups {
         }
         // The rounds were confirmed before the entries below can change the members.
         let confirmed = (!output.reads.is_empty()).then(|| members::confirmed_by(group.raft.members()));
+        let first_committed = output.committed.first().map(|entry| entry.index);
         group.backlog.exchange(&mut output.committed);
         // Entries come before a snapshot in the same round, never after it.
         if !output.committed.is_empty() {
             progressed = true;
             self.apply(context, group, &output.committed)?;
             output.committed.clear();
+        }
+        if let Some(first) = first_committed.filter(|_| !group.backlog.is_empty()) {
+            group
+                .proposals
+                .between(first - 1, group.raft.commit_index())
+                .for_each(|id| context.enter(id, Phase::Apply));
         }
         if let Some((ready, position)) = output.install.take() {
             group.backlog.clear();

@@ -62,6 +62,11 @@ impl Task {
 }
 
 impl Router {
+    /// The token of the client that requests a lock.
+    pub fn token_of_acquire(&self, id: u64) -> Option<u64> {
+        self.acquires.tasks.get(&id).map(|task| task.token)
+    }
+
     /// Accepts a client's [`Op::Acquire`]. Returns its first step.
     pub fn take_acquire(
         &mut self,

@@ -1,24 +1,26 @@
 //! The end of a waiting request, and what its error says about earlier tries.
 
-use types::{Applied, Problem};
+use types::{Applied, Phases, Problem};
 
 use super::{Router, programs::LogEvidence};
 use crate::{
-    api::Reply,
+    api::{ForwardedSpan, Output, Reply},
     directory::Keyspace,
+    outbox::Outbox,
     problems,
     raft::RaftGroups,
     request::{Origin, Place},
 };
 
 impl Router {
-    /// Ends a request. Returns its last place, its origin and its final result, unless it had ended before. The caller
-    /// must remove the request from the engine at that place.
+    /// Ends a request. Returns its last place, its origin, its final result and its phases, unless it had ended before.
+    /// The caller must remove the request from the engine at that place.
     pub fn finish(
         &mut self,
         id: u64,
         result: Result<Reply, Problem>,
-    ) -> Option<(Place, Origin, Result<Reply, Problem>)> {
+        out: &mut Outbox,
+    ) -> Option<(Place, Origin, Result<Reply, Problem>, Phases)> {
         let waiting = self.remove(id)?;
         let under_key = waiting.is_once();
         let is_applied = waiting.evidence == LogEvidence::Applied;
@@ -28,7 +30,13 @@ impl Router {
             false if under_key && problem.applied == Applied::Unknown => problems::under_key(problem),
             false => problem,
         });
-        Some((waiting.place, waiting.origin, result))
+        let phases = waiting.stopwatch.stop(self.now_us);
+        if let (Origin::Peer(_), Some(parent)) = (waiting.origin, &waiting.request.options.span) {
+            let (keyspace, error) =
+                (waiting.request.keyspace.clone(), result.as_ref().err().map(|problem| problem.code));
+            out.push(Output::Span(Box::new(ForwardedSpan { parent: **parent, keyspace, phases, error })));
+        }
+        Some((waiting.place, waiting.origin, result, phases))
     }
 
     /// Requests that name a keyspace or one of its groups.

@@ -242,6 +242,8 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         fence,
         also_renew,
         refuses_records,
+        // The span is a field of the message.
+        span: _,
         copies: _,
         may_degrade: _,
         reconcile: _,
@@ -281,6 +283,7 @@ fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
         fence,
         also_renew,
         refuses_records: wire.refuses_records,
+        span: None,
         ..Options::default()
     })
 }
@@ -430,6 +433,7 @@ fn decode_receipt(wire: WireReceipt) -> Result<Receipt, DecodeError> {
         siblings: None,
         pending: wire.pending,
         hint: None,
+        phases_us: None,
     })
 }
 

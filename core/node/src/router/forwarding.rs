@@ -2,7 +2,8 @@
 
 use storage::Store;
 use types::{
-    Applied, ErrorCode, FORWARD_SILENCE_MS, GroupId, Guarantee, NodeId, Now, Problem, limits::FRAME_BYTES_MAX,
+    Applied, ErrorCode, FORWARD_SILENCE_MS, GroupId, Guarantee, NodeId, Now, Phase, Phases, Problem,
+    limits::FRAME_BYTES_MAX,
 };
 use wire::{
     PeerBody,
@@ -45,13 +46,14 @@ impl Router {
             attempt: waiting.attempts,
             term: raft.get(group_id).map_or(0, |group| group.raft().term()),
             boot: self.boot,
+            span: waiting.request.options.span.as_deref().map(|span| (*span).into()),
         };
         // A long program is silent for seconds, and each repetition would run as long.
         if waiting.is_repeatable() && !waiting.may_take_long() {
             let patience_ms = FORWARD_SILENCE_MS << (waiting.attempts.saturating_sub(1)).min(5);
             self.forwarded.insert((now.mono_ms + patience_ms, id));
         }
-        self.place(id, Place::Forwarded(group_id, leader));
+        self.place(id, Place::Forwarded(group_id, leader), Phase::Forward);
         self.sent(id, now.mono_ms, forward.term);
         out.send(group_id, leader, PeerBody::Forward(forward));
     }
@@ -77,8 +79,9 @@ impl Router {
             return None;
         }
         let again_ms = now.mono_ms + 2 * config.timing.tick_ms;
-        let decoded =
-            codec::decode_reply(&reply.reply, &mut self.waiting.get_mut(reply.id)?.parts).transpose()?;
+        let waiting = self.waiting.get_mut(reply.id)?;
+        let decoded = codec::decode_reply(&reply.reply, &mut waiting.parts).transpose()?;
+        waiting.stopwatch.include(self.now_us, reply.phases.unwrap_or_default().into());
         let waiting = self.get(reply.id)?;
         match decoded {
             Ok(Err(problem)) if problem.applied == Applied::Unknown && self.awaits_log(reply.id) => None,
@@ -149,7 +152,7 @@ pub(crate) fn admit(
     forward: &Forward,
     out: &mut Outbox,
 ) -> Option<Submission> {
-    let request = match codec::decode_request(&forward.request) {
+    let mut request = match codec::decode_request(&forward.request) {
         Ok(request) => request,
         Err(error) => {
             out.disconnect(from, format!("a forwarded request cannot be decoded: {error}"));
@@ -161,6 +164,7 @@ pub(crate) fn admit(
         out.disconnect(from, "a forwarded request came by another keyspace's group");
         return None;
     }
+    request.options.span = forward.span.map(|span| Box::new(span.into()));
     let is_command = !request.op.is_query();
     let origin = Origin::Peer(ForwardId { from, boot: forward.boot, id: forward.id, term: forward.term });
     match raft.admit_forward(config.node, id, from, forward, is_command)? {
@@ -175,7 +179,7 @@ pub(crate) fn admit(
             })
         }
         Err(problem) => {
-            reply(from, forward.boot, forward.id, &Err(problem), out);
+            reply(from, forward.boot, forward.id, &Err(problem), Phases::default(), out);
             None
         }
     }
@@ -188,7 +192,7 @@ pub(crate) fn refuse_deleted(from: NodeId, id: GroupId, forward: &Forward, out: 
             // A duplicate of the request may have arrived while the group still ran.
             let applied = if request.op.is_query() { Applied::NotApplied } else { Applied::Unknown };
             let problem = problems::keyspace_deleted(&request.keyspace, applied);
-            reply(from, forward.boot, forward.id, &Err(problem), out);
+            reply(from, forward.boot, forward.id, &Err(problem), Phases::default(), out);
         }
         Err(error) => {
             out.disconnect(from, format!("a forwarded request to group {id} cannot be decoded: {error}"));
@@ -197,7 +201,14 @@ pub(crate) fn refuse_deleted(from: NodeId, id: GroupId, forward: &Forward, out: 
 }
 
 /// Sends a peer the result of the request that it forwarded under `boot` and `id`.
-pub(crate) fn reply(to: NodeId, boot: u64, id: u64, result: &Result<Reply, Problem>, out: &mut Outbox) {
+pub(crate) fn reply(
+    to: NodeId,
+    boot: u64,
+    id: u64,
+    result: &Result<Reply, Problem>,
+    phases: Phases,
+    out: &mut Outbox,
+) {
     let mut encoded = codec::encode_reply(result);
     let has_parts = matches!(result, Ok(Reply { body: ReplyBody::Redis(_), .. }));
     let limit = if has_parts { codec::PARTED_BYTES_MAX } else { REPLY_BYTES_MAX };
@@ -210,7 +221,8 @@ pub(crate) fn reply(to: NodeId, boot: u64, id: u64, result: &Result<Reply, Probl
         encoded = codec::encode_reply(&Err(problem));
     }
     let mut send = |encoded: Vec<u8>| {
-        out.send(GroupId::META, to, PeerBody::ForwardReply(ForwardReply { id, boot, reply: encoded.into() }));
+        let reply = ForwardReply { id, boot, reply: encoded.into(), phases: Some(phases.into()) };
+        out.send(GroupId::META, to, PeerBody::ForwardReply(reply));
     };
     if encoded.len() > REPLY_BYTES_MAX && has_parts {
         codec::encode_parts(&encoded).for_each(send);

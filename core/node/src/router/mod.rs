@@ -19,6 +19,7 @@ mod programs;
 mod receipts;
 mod redis_codec;
 pub mod routing;
+mod stopwatch;
 mod table;
 pub mod unknown_keyspaces;
 pub mod waiting;
@@ -34,6 +35,8 @@ pub(crate) struct Router {
     /// Random number of this start of the node. Answers to forwarded requests must repeat it.
     boot: u64,
     ids: RequestIds,
+    /// Monotonic time for the phases of requests.
+    now_us: u64,
     waiting: Tables,
     /// Requests that are neither with an engine nor forwarded.
     unrouted: BTreeSet<u64>,
@@ -59,7 +62,12 @@ impl Router {
 
     /// Takes out the requests that a lane has admitted, as a router that may admit `count` more.
     pub fn lend(&mut self, lane: usize, count: u64) -> Router {
-        Router { ids: self.ids.split_off(count), waiting: self.waiting.lend(lane), ..Router::new(self.boot) }
+        Router {
+            ids: self.ids.split_off(count),
+            waiting: self.waiting.lend(lane),
+            now_us: self.now_us,
+            ..Router::new(self.boot)
+        }
     }
 
     /// Ends a loan.

@@ -43,6 +43,7 @@ impl Replicas<'_> {
             siblings: facts.siblings,
             read_lease: facts.read_lease,
             hint: None,
+            phases_us: None,
         }
     }
 

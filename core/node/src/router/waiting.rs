@@ -5,9 +5,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use types::{GroupId, NodeId};
+use types::{GroupId, NodeId, Phase};
 
-use super::{Router, programs::LogEvidence};
+use super::{Router, programs::LogEvidence, stopwatch::Stopwatch};
 use crate::{
     api::{Op, Request},
     request::{Origin, Place, Submission},
@@ -36,6 +36,7 @@ pub(crate) struct PendingRequest {
     pub evidence: LogEvidence,
     /// The received parts of a long answer to that try, by their numbers.
     pub parts: BTreeMap<u32, Vec<u8>>,
+    pub stopwatch: Stopwatch,
 }
 
 impl PendingRequest {
@@ -78,6 +79,7 @@ impl Router {
             place,
             evidence: LogEvidence::None,
             parts: BTreeMap::new(),
+            stopwatch: Stopwatch::start(self.now_us),
         };
         self.waiting.insert(id, waiting);
         id
@@ -93,9 +95,10 @@ impl Router {
         Some(waiting)
     }
 
-    pub(crate) fn place(&mut self, id: u64, place: Place) {
+    pub(crate) fn place(&mut self, id: u64, place: Place, phase: Phase) {
         if let Some(waiting) = self.waiting.get_mut(id) {
             waiting.place = place;
+            waiting.stopwatch.enter(self.now_us, phase);
             self.unrouted.remove(&id);
         }
     }
@@ -121,6 +124,7 @@ impl Router {
     pub(crate) fn retry(&mut self, id: u64, not_before_ms: u64) {
         if let Some(waiting) = self.waiting.get_mut(id) {
             waiting.place = Place::Unrouted;
+            waiting.stopwatch.enter(self.now_us, Phase::Leader);
             waiting.evidence = LogEvidence::None;
             waiting.parts.clear();
             self.more_to_do |= matches!(waiting.request.op, Op::Redis(_));

@@ -425,7 +425,8 @@ impl Cluster {
                     machine.wal.retain(&needed).expect("the log frees segments");
                     machine.retained = needed;
                 }
-                Output::Reply { token, result } => {
+                Output::Span(_) => unreachable!("no request is traced"),
+                Output::Reply { token, result, .. } => {
                     assert!(machine.answers.insert(token, result).is_none(), "one answer per request");
                 }
                 Output::Watch { token, event } => machine.watched.entry(token).or_default().push(event),

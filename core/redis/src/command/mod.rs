@@ -45,6 +45,7 @@ pub enum ServerCommand {
     Scan,
     Script,
     Select,
+    SlowLog,
     Subscribe,
     Time,
     Unsubscribe,

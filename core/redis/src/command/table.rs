@@ -145,6 +145,8 @@ pub const COMMANDS: &[Command] = &[
     Command::data("sintercard", -3, NONE, sets::sintercard).of("set").counted_at(1),
     Command::data("sinterstore", -3, ALL, sets::sinterstore).of("set").stores(0),
     Command::data("sismember", 3, ONE, sets::sismember).of("set"),
+    Command::server_command("slowlog", -2, "server", ServerCommand::SlowLog)
+        .since(Feature::SecondRedisCommands),
     Command::data("smembers", 2, ONE, sets::smembers).of("set"),
     Command::data("smismember", -3, ONE, sets::smismember).of("set"),
     Command::data("smove", 4, TWO, sets::smove).of("set").writes(),

@@ -177,7 +177,7 @@ fn metadata(headers: &HeaderMap) -> MetadataMap {
     let mut metadata = MetadataMap::new();
     for (name, value) in headers {
         let name = match name.as_str() {
-            name @ ("authorization" | "grpc-timeout") => name,
+            name @ ("authorization" | "grpc-timeout" | gateway::trace::PARENT) => name,
             name if name.starts_with(OWN_PREFIX) => name,
             name => match name.strip_prefix(METADATA_PREFIX) {
                 Some(name) => name,

@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 
 use crate::{
     login::OPEN_PATHS,
-    route::{Parameter, RequestBody, Route, parameters::TRACE_PARENT},
+    route::{
+        Parameter, RequestBody, Route,
+        parameters::{PHASES, SESSION, TRACE_PARENT},
+    },
 };
 use schemas::Schemas;
 
@@ -61,7 +64,9 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     if let Some(description) = route.description {
         operation["description"] = description.into();
     }
-    let own: Vec<Value> = route.parameters.iter().filter(|own| own.place != "path").map(parameter).collect();
+    let phases = route.parameters.iter().any(|own| own.name == SESSION.name).then_some(&PHASES);
+    let own: Vec<Value> =
+        route.parameters.iter().filter(|own| own.place != "path").chain(phases).map(parameter).collect();
     if !own.is_empty() {
         operation["parameters"] = own.into();
     }

@@ -264,6 +264,13 @@ pub(crate) const TRACE_PARENT: Parameter = Parameter::header(
      `traceresponse` names the node's span. Malformed values are ignored.",
 );
 
+/// Every route with a session has this parameter without declaring it.
+pub(crate) const PHASES: Parameter = Parameter::header(
+    "Quorate-Phases",
+    || json!({"type": "string", "example": "true"}),
+    "With `true`, the receipt states the time in each phase of the request. Other values are ignored.",
+);
+
 /// The parameters of most reads in a keyspace.
 pub(crate) const OF_READ: &[Parameter] = &[READ, SESSION, DEADLINE];
 /// The parameters of most writes in a keyspace.

@@ -119,6 +119,15 @@ impl Connection {
     pub fn keyspace(&self) -> Result<Keyspace, Failure> {
         Ok(self.client()?.keyspace(&self.keyspace))
     }
+
+    /// The keyspace, for a command with the flag `--phases`.
+    ///
+    /// # Errors
+    /// If an endpoint is malformed.
+    pub fn timed_keyspace(&self, wants_phases: bool) -> Result<Keyspace, Failure> {
+        let client = self.client()?;
+        Ok(if wants_phases { client.with_phases() } else { client }.keyspace(&self.keyspace))
+    }
 }
 
 /// The endpoint of a local node.

@@ -91,7 +91,7 @@ fn print_field(label: &str, values: impl IntoIterator<Item = String>) {
 }
 
 /// Formats milliseconds since 1970 as in RFC 3339, to the second.
-fn timestamp(time_ms: u64) -> String {
+pub fn timestamp(time_ms: u64) -> String {
     /// The calendar repeats after 400 years.
     const CYCLE_DAYS: u64 = 146_097;
     let (days, second) = (time_ms / 86_400_000, time_ms / 1_000 % 86_400);

@@ -84,8 +84,11 @@ pub struct Change {
     #[command(flatten)]
     pub writing: WriteOptions,
     /// Also print the receipt
-    #[arg(long)]
+    #[arg(long, default_value_if("phases", "true", "true"))]
     pub receipt: bool,
+    /// Like --receipt, with the microseconds that the request spent in each phase
+    #[arg(long)]
+    pub phases: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,
@@ -147,8 +150,11 @@ pub struct Get {
     #[command(flatten)]
     pub reading: ReadOptions,
     /// Also print the receipt, on standard error
-    #[arg(long)]
+    #[arg(long, default_value_if("phases", "true", "true"))]
     pub receipt: bool,
+    /// Like --receipt, with the microseconds that the request spent in each phase
+    #[arg(long)]
+    pub phases: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

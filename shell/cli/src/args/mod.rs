@@ -22,6 +22,7 @@ mod plan;
 mod probe;
 pub mod provisional;
 mod recover;
+pub mod slow;
 pub mod stream;
 mod style;
 mod top;
@@ -289,6 +290,9 @@ Examples:
     /// Show past elections, silent nodes, degraded replicas, full disks, moves and upgrades.
     #[command(display_order = Purpose::Cluster)]
     Events(Events),
+    /// List recent slow requests, and where their time went.
+    #[command(display_order = Purpose::Cluster)]
+    Slow(slow::SlowArgs),
     /// Show, hold or finalize an upgrade to a newer release.
     #[command(display_order = Purpose::Cluster)]
     Upgrade(UpgradeArgs),

@@ -41,8 +41,11 @@ pub struct Txn {
     #[command(flatten)]
     pub writing: WriteOptions,
     /// Also print the receipt
-    #[arg(long)]
+    #[arg(long, default_value_if("phases", "true", "true"))]
     pub receipt: bool,
+    /// Like --receipt, with the microseconds that the request spent in each phase
+    #[arg(long)]
+    pub phases: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

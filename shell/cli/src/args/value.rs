@@ -110,8 +110,11 @@ pub struct ValueReadOptions {
     #[command(flatten)]
     pub reading: ReadOptions,
     /// Also print the receipt, on standard error
-    #[arg(long)]
+    #[arg(long, default_value_if("phases", "true", "true"))]
     pub receipt: bool,
+    /// Like --receipt, with the microseconds that the request spent in each phase
+    #[arg(long)]
+    pub phases: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

@@ -33,6 +33,7 @@ impl AccessState {
                 let source = self.peers.top_source.get()?;
                 source(question).await
             }
+            Question::Slow => serde_json::to_value(self.peers.slow.get()?.report()).ok(),
             Question::Report => serde_json::to_value(self.report()).ok(),
             Question::Subscribers(update) => self.peers.subscribers_sink.get()?(update).map(Value::Bool),
             Question::Status => {

@@ -143,7 +143,7 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
 }
 
 /// The audit log's name of any operation.
-pub(super) fn action(op: &Op) -> &'static str {
+pub(crate) fn action(op: &Op) -> &'static str {
     match administrative_action(op) {
         Some((action, _)) => action,
         None if is_write(op) => "write",

@@ -32,9 +32,10 @@ use futures_util::future::BoxFuture;
 use host::{metrics::Metrics, run::NodeLink};
 use types::{ErrorCode, Problem};
 
-pub(crate) use calls::{DELETE_ALL_KEYS, waits};
+pub(crate) use calls::{DELETE_ALL_KEYS, action, waits};
 pub(crate) use clearance::Clearance;
 pub use limits::ConnectionPermit;
+pub(crate) use needs::first_name;
 pub(crate) use needs::visit_needs;
 pub use watches::{PermittedWatch, WatchHandle, WatchSet};
 

@@ -77,6 +77,21 @@ pub(super) fn collect(request: &Request, most: usize) -> Vec<Need<'static>> {
     needs.into_iter().map(Need::into_owned).collect()
 }
 
+/// The first key, stream, group or transactional ID that a request names. A range counts as its start.
+pub(crate) fn first_name(request: &Request) -> Option<(Kind, Cow<'_, [u8]>)> {
+    let mut first = None;
+    visit(request, None, &mut |demand| match demand {
+        _ if first.is_some() => {}
+        Demand::Need(Need::Named { kind, span, .. }) => {
+            let (Span::One(name) | Span::Prefix(name) | Span::Range(name, _)) = span;
+            first = Some((kind, name));
+        }
+        Demand::Sight(kind, name) => first = Some((kind, Cow::Borrowed(name.as_bytes()))),
+        Demand::Need(_) | Demand::Lease(_) => {}
+    });
+    first
+}
+
 /// Calls `each` with every condition of a request.
 pub(super) fn visit<'a>(request: &'a Request, contract: Option<Contract>, each: &mut dyn FnMut(Demand<'a>)) {
     let Request { keyspace, op, options } = request;
@@ -93,6 +108,7 @@ pub(super) fn visit<'a>(request: &'a Request, contract: Option<Contract>, each: 
         may_degrade: _,
         reconcile: _,
         refuses_records: _,
+        span: _,
     } = options;
     let mut walk = Walk { keyspace, contract, each };
     walk.op(op);

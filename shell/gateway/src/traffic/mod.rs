@@ -7,7 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Instant,
+    time::Duration,
 };
 
 use access::Api;
@@ -73,9 +73,9 @@ impl TrafficCounters {
         TrafficCounters { untimed: 0.into(), failed: 0.into(), latencies: Latencies::default(), by_keyspace }
     }
 
-    pub(crate) fn begin(self: &Arc<Self>, api: Api, keyspace: &str, may_wait: bool) -> CountedRequest {
+    pub(crate) fn begin(self: &Arc<Self>, api: Api, keyspace: &str) -> CountedRequest {
         let keyspace = self.by_keyspace.of(keyspace);
-        CountedRequest { counters: self.clone(), api, keyspace, begun: (!may_wait).then(Instant::now) }
+        CountedRequest { counters: self.clone(), api, keyspace }
     }
 
     pub(crate) fn read(&self) -> Traffic {
@@ -95,14 +95,14 @@ pub(crate) struct CountedRequest {
     counters: Arc<TrafficCounters>,
     api: Api,
     keyspace: Option<Arc<KeyspaceLatencies>>,
-    begun: Option<Instant>,
 }
 
 impl CountedRequest {
-    pub(crate) fn end(self, problem: Option<&Problem>) {
-        let CountedRequest { counters, api, keyspace, begun } = self;
-        if let Some(begun) = begun {
-            let took_us = begun.elapsed().as_micros() as u64;
+    /// A request that may wait for an event has no duration.
+    pub(crate) fn end(self, took: Option<Duration>, problem: Option<&Problem>) {
+        let CountedRequest { counters, api, keyspace } = self;
+        if let Some(took) = took {
+            let took_us = took.as_micros() as u64;
             counters.latencies.add(took_us);
             if let Some(keyspace) = keyspace {
                 keyspace.by_api[api as usize].add(took_us);
@@ -110,7 +110,7 @@ impl CountedRequest {
         } else {
             counters.untimed.fetch_add(1, Ordering::Relaxed);
         }
-        if problem.is_some_and(|problem| is_failure(problem.code, begun.is_none())) {
+        if problem.is_some_and(|problem| is_failure(problem.code, took.is_none())) {
             counters.failed.fetch_add(1, Ordering::Relaxed);
         }
     }

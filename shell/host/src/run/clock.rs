@@ -29,8 +29,18 @@ impl Clock {
 
     /// The readings of both clocks.
     pub fn now(&self) -> Now {
+        self.precise_now().0
+    }
+
+    /// The readings of both clocks, and the same monotonic reading in microseconds.
+    pub(crate) fn precise_now(&self) -> (Now, u64) {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Now { mono_ms: self.mono_ms(), wall_ms: since_epoch.as_millis() as u64 }
+        let mono_us = self.mono_us();
+        (Now { mono_ms: mono_us / 1_000, wall_ms: since_epoch.as_millis() as u64 }, mono_us)
+    }
+
+    pub(crate) fn mono_us(&self) -> u64 {
+        monotonic().saturating_sub(self.start).as_micros() as u64
     }
 
     /// Milliseconds since the start.

@@ -20,7 +20,7 @@ use node::{
 use prost::Message;
 use storage::{GroupState, ScrubJob, ShrinkResult};
 use tokio::sync::{Notify, Semaphore, oneshot};
-use types::{NodeId, Problem, SessionToken};
+use types::{NodeId, Phases, Problem, SessionToken};
 use wire::PeerMessage;
 
 use super::{sharing::Carrier, watch_queue};
@@ -76,12 +76,17 @@ pub(crate) type ScanReply = oneshot::Sender<Result<(Box<SizeScan>, Duration), Pr
 /// Channel for the response to a [`NodeMessage::View`].
 pub(crate) type ViewReply = oneshot::Sender<Result<ViewOutcome, Problem>>;
 
+/// The result of a request, with its phases.
+pub(crate) type TimedResult = (Result<Reply, Problem>, Phases);
+
 /// A client's request, and the channel for its response.
 #[derive(Debug)]
 pub(crate) struct ClientRequest {
     pub(crate) request: Box<Request>,
     pub(crate) deadline_ms: u64,
-    pub(crate) reply: oneshot::Sender<Result<Reply, Problem>>,
+    /// The deadline as the caller stated it.
+    pub(crate) deadline: tokio::time::Instant,
+    pub(crate) reply: oneshot::Sender<TimedResult>,
     /// Set for a request whose confirmation of the leader other requests can share.
     pub(crate) carrier: Option<Carrier>,
 }
@@ -324,7 +329,7 @@ impl Inbox {
                 (request, admission::overloaded(retry_after_ms))
             }
         };
-        let _ = request.reply.send(Err(problem));
+        let _ = request.reply.send((Err(problem), Phases::default()));
     }
 
     /// Closes the inbox. The node's thread ends after the waiting messages.
@@ -421,6 +426,7 @@ mod tests {
         let ask = |client: &str, time_limit| {
             let (reply, answer) = oneshot::channel();
             let request = ClientRequest {
+                deadline: tokio::time::Instant::now(),
                 request: Request::new("a", Op::Query(Query::Get { key: vec![1] })).into(),
                 deadline_ms: 0,
                 reply,
@@ -431,9 +437,8 @@ mod tests {
         };
         let mut late = ask("one", Duration::ZERO);
         let mut shed = ask("one", Duration::from_secs(9));
-        let code = |answer: &mut oneshot::Receiver<Result<Reply, Problem>>| {
-            answer.try_recv().unwrap().unwrap_err().code
-        };
+        let code =
+            |answer: &mut oneshot::Receiver<TimedResult>| answer.try_recv().unwrap().0.unwrap_err().code;
         assert_eq!(code(&mut shed), ErrorCode::Overloaded);
         let mut batch = Vec::new();
         assert!(inbox.wait(Instant::now()));

@@ -19,11 +19,12 @@ use tokio::{
     task::yield_now,
     time::{Instant, timeout, timeout_at},
 };
-use types::{ErrorCode, NodeId, Problem, SessionToken};
+use types::{ErrorCode, NodeId, Phase, Problem, SessionToken};
 
 use super::{
     clock::Clock,
-    inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub},
+    inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub, TimedResult},
+    observer::RequestTimes,
     shared::Shared,
     sharing::{Carrier, Carriers, Role, Share},
     verifying,
@@ -121,11 +122,26 @@ impl NodeLink {
         bytes: usize,
         deadline: Instant,
     ) -> Result<Reply, Problem> {
+        self.answer_timed(request, key, bytes, deadline, &mut RequestTimes::default()).await
+    }
+
+    /// Like [`NodeLink::answer`], and records the request's phases.
+    pub async fn answer_timed(
+        &self,
+        request: Box<Request>,
+        key: QueueKey,
+        bytes: usize,
+        deadline: Instant,
+        times: &mut RequestTimes,
+    ) -> Result<Reply, Problem> {
         let carrier = match self.share(&request) {
             Some(Role::Carrier(carrier)) => Some(carrier),
-            Some(Role::Sharer(share)) => return self.await_share(request, share, key, deadline).await,
+            Some(Role::Sharer(share)) => return self.await_share(request, share, key, deadline, times).await,
             None if is_get(&request) => match self.shared.read(&request, None) {
-                Ok(Some(reply)) => return Ok(reply),
+                Ok(Some(reply)) => {
+                    times.rest = Phase::Apply;
+                    return Ok(reply);
+                }
                 _ => None,
             },
             None => None,
@@ -134,7 +150,7 @@ impl NodeLink {
             0 => None,
             _ => Some(self.flight.enter(bytes, deadline.saturating_duration_since(Instant::now())).await?),
         };
-        self.enqueue(request, carrier, key, deadline)?.await
+        self.enqueue(request, carrier, key, deadline)?.wait(times).await
     }
 
     /// Makes a request the carrier or a sharer of a confirmation of the leader; `None` if it cannot share one.
@@ -154,17 +170,21 @@ impl NodeLink {
         mut share: oneshot::Receiver<Share>,
         key: QueueKey,
         deadline: Instant,
+        times: &mut RequestTimes,
     ) -> Result<Reply, Problem> {
         let now = Instant::now();
         let late = now + SHARE_LATE.min(deadline.saturating_duration_since(now) / 4);
         let share = match timeout_at(late, &mut share).await {
             Ok(share) => share.ok(),
             // Boxed, so that the future of the other requests stays small.
-            Err(_) => return Box::pin(self.race(request, share, key, deadline)).await,
+            Err(_) => return Box::pin(self.race(request, share, key, deadline, times)).await,
         };
         match self.use_share(&request, share).await {
-            Some(reply) => Ok(reply),
-            None => self.enqueue(request, None, key, deadline)?.await,
+            Some(reply) => {
+                times.rest = Phase::Quorum;
+                Ok(reply)
+            }
+            None => self.enqueue(request, None, key, deadline)?.wait(times).await,
         }
     }
 
@@ -175,11 +195,15 @@ impl NodeLink {
         share: oneshot::Receiver<Share>,
         key: QueueKey,
         deadline: Instant,
+        times: &mut RequestTimes,
     ) -> Result<Reply, Problem> {
         let usual = self.enqueue(request.clone(), None, key, deadline)?;
         tokio::select! {
-            result = usual => result,
-            Some(reply) = async { self.use_share(&request, share.await.ok()).await } => Ok(reply),
+            result = usual.wait(times) => result,
+            Some(reply) = async { self.use_share(&request, share.await.ok()).await } => {
+                times.rest = Phase::Quorum;
+                Ok(reply)
+            }
         }
     }
 
@@ -206,13 +230,13 @@ impl NodeLink {
         None
     }
 
-    /// Queues a request behind the earlier requests of its flow, and returns the future of its response.
+    /// Queues a request behind the earlier requests of its flow.
     pub fn submit(
         &self,
         request: Box<Request>,
         key: QueueKey,
         deadline: Instant,
-    ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
+    ) -> Result<PendingResponse, Problem> {
         self.enqueue(request, None, key, deadline)
     }
 
@@ -222,27 +246,13 @@ impl NodeLink {
         carrier: Option<Carrier>,
         key: QueueKey,
         deadline: Instant,
-    ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
+    ) -> Result<PendingResponse, Problem> {
         let time_limit = deadline.saturating_duration_since(Instant::now());
         let (reply, answer) = oneshot::channel();
         let deadline_ms = self.clock.mono_ms() + time_limit.as_millis() as u64;
-        let request = ClientRequest { request, deadline_ms, reply, carrier };
+        let request = ClientRequest { request, deadline_ms, deadline, reply, carrier };
         self.inbox.push_request(key, time_limit, request).map_err(refused)?;
-        Ok(async move {
-            match timeout_at(deadline + GRACE, answer).await {
-                Ok(Ok(result)) => result,
-                Ok(Err(_)) => Err(Problem::unknown(
-                    ErrorCode::Unavailable,
-                    "the node stopped before it answered",
-                    "the request may have been carried out: read the key, on another node, before writing again",
-                )),
-                Err(_) => Err(Problem::unknown(
-                    ErrorCode::DeadlineExceeded,
-                    "the node did not answer before the deadline",
-                    "the request may have been carried out: read the key before writing again",
-                )),
-            }
-        })
+        Ok(PendingResponse { answer, deadline })
     }
 
     /// A token that no other watch has.
@@ -320,6 +330,35 @@ impl NodeLink {
 
     pub(super) fn push(&self, message: NodeMessage) -> Result<(), Problem> {
         self.inbox.push_client(message).map_err(refused)
+    }
+}
+
+/// The response to a queued request.
+#[derive(Debug)]
+pub struct PendingResponse {
+    answer: oneshot::Receiver<TimedResult>,
+    deadline: Instant,
+}
+
+impl PendingResponse {
+    /// Waits for the response, and records the request's phases.
+    pub async fn wait(self, times: &mut RequestTimes) -> Result<Reply, Problem> {
+        match timeout_at(self.deadline + GRACE, self.answer).await {
+            Ok(Ok((result, phases))) => {
+                times.phases = phases;
+                result
+            }
+            Ok(Err(_)) => Err(Problem::unknown(
+                ErrorCode::Unavailable,
+                "the node stopped before it answered",
+                "the request may have been carried out: read the key, on another node, before writing again",
+            )),
+            Err(_) => Err(Problem::unknown(
+                ErrorCode::DeadlineExceeded,
+                "the node did not answer before the deadline",
+                "the request may have been carried out: read the key before writing again",
+            )),
+        }
     }
 }
 

@@ -13,18 +13,19 @@ use node::{
 };
 use storage::ShrinkResult;
 use tokio::sync::{oneshot, watch};
-use types::{Contract, GroupId, NodeId, Now, Problem, Topology};
+use types::{Contract, GroupId, NodeId, Now, Phases, Topology};
 use wire::PeerMessage;
 
 use super::{
     clock::{AgreedClock, Clock},
     degradation::Degradation,
     event_log::log_event,
-    inbox::{ClientRequest, Inbox, NodeMessage},
+    inbox::{ClientRequest, Inbox, NodeMessage, TimedResult},
     job_threads::JobQueues,
     lanes::LaneThreads,
     leadership::Leadership,
     log_thread::LogJob,
+    observer::Observer,
     sharing::Sharers,
     store_thread::StoreJob,
     verifying::Verifications,
@@ -61,6 +62,7 @@ pub(crate) struct Parts {
     pub(crate) lanes: Option<LaneThreads>,
     pub(crate) clock: Clock,
     pub(crate) tick: Duration,
+    pub(crate) observer: Arc<dyn Observer>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) log: mpsc::Sender<LogJob>,
     pub(crate) store: mpsc::Sender<StoreJob>,
@@ -90,7 +92,7 @@ pub(crate) struct Parts {
 /// The node, and the clients that wait for it.
 pub(super) struct Rounds {
     parts: Parts,
-    waiting: BTreeMap<u64, oneshot::Sender<Result<Reply, Problem>>>,
+    waiting: BTreeMap<u64, (oneshot::Sender<TimedResult>, tokio::time::Instant)>,
     /// Requests that wait for their carrier, by its token. Strong reads have their group.
     sharers: BTreeMap<u64, (Option<GroupId>, Sharers)>,
     /// Proofs of this round, with the reads that wait for them.
@@ -143,8 +145,15 @@ impl Rounds {
             self.parts.inbox.note_concurrent_requests();
         }
         self.tick()?;
-        let now = self.parts.clock.now();
+        let (now, now_us) = self.parts.clock.precise_now();
+        self.parts.node.refine_time(now_us);
         self.poll(now)?;
+        let mut took_us = None;
+        for output in &mut self.outputs {
+            output.add_poll_time(|| {
+                *took_us.get_or_insert_with(|| self.parts.clock.mono_us().saturating_sub(now_us))
+            });
+        }
         self.tell_facts()?;
         self.tell_leaderless(now);
         self.parts.recorder.sample(now, &self.parts.node);
@@ -215,7 +224,9 @@ impl Rounds {
     }
 
     fn handle(&mut self, input: Input) -> Result<(), Fatal> {
-        self.parts.node.handle(self.parts.clock.now(), input)
+        let (now, now_us) = self.parts.clock.precise_now();
+        self.parts.node.refine_time(now_us);
+        self.parts.node.handle(now, input)
     }
 
     fn take(&mut self, message: NodeMessage) -> Result<(), Fatal> {
@@ -228,14 +239,17 @@ impl Rounds {
             }
             NodeMessage::Peer(from, message, _) => self.handle(Input::Peer { from, message }),
             // The client has disconnected, so the cluster need not do the work.
-            NodeMessage::Client(ClientRequest { reply, .. }) if reply.is_closed() => Ok(()),
-            NodeMessage::Client(ClientRequest { mut request, deadline_ms, reply, carrier }) => {
+            NodeMessage::Client(ClientRequest { reply, deadline, .. }) if reply.is_closed() => {
+                self.parts.observer.on_abandoned(deadline, Phases::default());
+                Ok(())
+            }
+            NodeMessage::Client(ClientRequest { mut request, deadline_ms, deadline, reply, carrier }) => {
                 self.last_token += 1;
                 let token = self.last_token;
                 if let Some(sharers) = carrier.and_then(|carrier| carrier.close(&mut request)) {
                     self.sharers.insert(token, (self.parts.node.group_of_read(&request), sharers));
                 }
-                self.waiting.insert(token, reply);
+                self.waiting.insert(token, (reply, deadline));
                 self.handle(Input::Client { token, request: *request, deadline_ms })
             }
             NodeMessage::Watch { token, request, events } => {
@@ -324,8 +338,9 @@ impl Rounds {
                 Output::Reclaim(job) => drop(self.parts.store.send(StoreJob::Reclaim(job))),
                 Output::Shrink(job) => drop(self.parts.store.send(StoreJob::Shrink(job))),
                 Output::LongJob(job) => self.parts.jobs.push(job),
-                Output::Reply { token, result } => {
-                    let reply = self.waiting.remove(&token).expect("a client is answered once");
+                Output::Span(span) => self.parts.observer.on_forwarded(*span),
+                Output::Reply { token, result, phases } => {
+                    let (reply, deadline) = self.waiting.remove(&token).expect("a client is answered once");
                     match (self.sharers.remove(&token), &result) {
                         (Some((Some(group), sharers)), Ok(reply)) => {
                             let proof = ReadProof::of(group, &reply.receipt);
@@ -334,7 +349,9 @@ impl Rounds {
                         (Some((None, sharers)), Ok(reply)) => sharers.send_renewals(reply),
                         (None, _) | (_, Err(_)) => {}
                     }
-                    let _ = reply.send(result);
+                    if reply.send((result, phases)).is_err() {
+                        self.parts.observer.on_abandoned(deadline, phases);
+                    }
                 }
                 Output::Watch { token, event } => self.watches.send(token, event),
                 Output::Disconnect { peer, reason } => {

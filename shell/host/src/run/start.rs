@@ -14,7 +14,7 @@ use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use super::{
     Clock, Members, NodeLink, NodeView, block_thread, clock::AgreedClock, inbox::Inbox,
-    job_threads::JobQueues, lanes, log_thread, node_thread, rounds, stop, store_thread,
+    job_threads::JobQueues, lanes, log_thread, node_thread, observer::Observer, rounds, stop, store_thread,
 };
 use crate::{
     liveness::Liveness,
@@ -48,6 +48,8 @@ pub struct HostOptions {
     pub lanes: usize,
     /// Interval of the node's timer.
     pub tick: Duration,
+    /// Receives the phases of requests without a waiting client.
+    pub observer: Arc<dyn Observer>,
     /// `None` in a single-node cluster.
     pub peers: Option<PeerNetwork>,
 }
@@ -137,6 +139,7 @@ impl Host {
             lanes: lanes::LaneThreads::start(options.lanes, &metrics.lanes),
             clock,
             tick: options.tick,
+            observer: options.observer,
             inbox: inbox.clone(),
             log,
             store,

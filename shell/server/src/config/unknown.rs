@@ -26,6 +26,7 @@ const SERVER: &[&str] = &[
     "kafka",
     "peer_listen",
     "compress",
+    "slow_request_ms",
     "keyspaces",
     "members",
     "join",

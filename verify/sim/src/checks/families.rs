@@ -159,6 +159,8 @@ families! {
         receipt_is_true,
         /// The receipt reports at least as many acknowledgements as the contract and the request demand.
         receipt_is_enough,
+        /// The phases of a request add up to no more than the time that the request spent at its node.
+        phases_fit_the_request,
         /// Every request gets one response.
         one_reply,
         /// No receipt contradicts the history of the clients' requests and responses.

@@ -116,6 +116,15 @@ fn check_against(receipt: &Receipt, keyspace: &str, truth: &ResponseFacts) -> Re
     }
 }
 
+/// Checks that no time of a request counts twice, even if the leader's clock runs faster.
+pub fn check_phases(token: u64, phases: types::Phases, took_ms: u64) -> Result<(), Violation> {
+    if phases.total_us() <= took_ms * 1_000 {
+        return Ok(());
+    }
+    let message = format!("request {token} took {took_ms} ms, and has more microseconds in {phases:?}");
+    Err(Violation::safety("phases_fit_the_request", message))
+}
+
 #[cfg(test)]
 mod tests {
     use types::{Acks, Degraded, GroupId, ReadLease};
@@ -143,6 +152,7 @@ mod tests {
             read_lease: None,
             pending: None,
             hint: None,
+            phases_us: None,
         }
     }
 
@@ -170,6 +180,7 @@ mod tests {
             read_lease: Some(ReadLease { left_ms: 700, clock_drift_percent_max: 10 }),
             pending: None,
             hint: Some("watch it".into()),
+            phases_us: Some(Box::default()),
         };
         let text = serde_json::to_string(&full).expect("a receipt is plain data");
         let taken: check::Receipt = serde_json::from_str(&text).expect("every field is known");

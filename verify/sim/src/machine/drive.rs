@@ -10,7 +10,7 @@ use super::{inputs::InputSummary, summaries::EventSummary};
 use crate::{
     checks::{
         invariants::{CheckOutcome, is_left_out},
-        promises,
+        promises, receipts,
     },
     clients::{
         degrade::DegradeClients, increments::IncrementClients, leaderless::LeaderlessClients,
@@ -155,6 +155,9 @@ impl World {
         let Some(process) = &mut host.process else { return Ok(()) };
         self.times.on_clock(node, host.boot, process.node.corrected(now).wall_ms);
         self.trace.line(self.now_us, format_args!("node {node} <- {}", InputSummary(&input)));
+        if let Input::Client { token, .. } = &input {
+            process.arrivals_ms.insert(*token, now.mono_ms);
+        }
         process.node.handle(now, input).map_err(fatal)?;
         if !process.poll_due {
             process.poll_due = true;
@@ -193,7 +196,7 @@ impl World {
                 }
                 output => output,
             };
-            if let (Some(group), Output::Reply { token, result: Ok(reply) }) = (silent, &output) {
+            if let (Some(group), Output::Reply { token, result: Ok(reply), .. }) = (silent, &output) {
                 let shard = self.answering_shard(*token);
                 self.oracle
                     .check_silent(node, group, shard, reply)
@@ -260,7 +263,14 @@ impl World {
                 process.retain(first_needed.clone())?;
                 self.hosts[node.0 as usize].durable.retain(&first_needed);
             }
-            Output::Reply { token, result } => {
+            Output::Span(_) => unreachable!("no request is traced"),
+            Output::Reply { token, result, phases } => {
+                if let Some(arrival_ms) = process.arrivals_ms.remove(&token) {
+                    let took_ms = self.now(node).mono_ms - arrival_ms;
+                    receipts::check_phases(token, phases, took_ms)
+                        .unless_left_out()
+                        .map_err(StopReason::Broken)?;
+                }
                 self.on_reply(node, token, result).map_err(StopReason::Broken)?
             }
             Output::Watch { token, event } if self.book.owns(token) => self.book.on_watch(token, event),

@@ -29,6 +29,8 @@ pub struct Process {
     space_reported: Option<(u64, bool)>,
     /// The running long jobs. They end in any order.
     pub long_jobs: Vec<LongJob>,
+    /// The monotonic time at which each unanswered request arrived, by its token.
+    pub arrivals_ms: BTreeMap<u64, u64>,
     /// Whether a poll is scheduled.
     pub poll_due: bool,
 }
@@ -120,6 +122,7 @@ impl Process {
             retain: None,
             space_reported: None,
             long_jobs: Vec::new(),
+            arrivals_ms: BTreeMap::new(),
             poll_due: false,
         }
     }

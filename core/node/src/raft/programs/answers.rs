@@ -3,7 +3,7 @@
 use keyspace::{Outcome, TxnOutcome, program};
 use redis::ProgramResult;
 use storage::{ReadRows, StoreError};
-use types::{Acks, Entry, ErrorCode, Guarantee, LogPosition, Problem, Role};
+use types::{Acks, Entry, ErrorCode, Guarantee, LogPosition, Phase, Problem, Role};
 
 use crate::{
     api::{Op, ReplyBody, redis::RedisAnswer},
@@ -151,6 +151,7 @@ impl RaftGroups {
                     None if leads => {
                         group.programs.queue.push_back(id);
                         self.requests.place(id, Stage::Queued);
+                        context.enter(id, Phase::Admission);
                     }
                     None => self.retry(context, id),
                 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use redis::Context;
 use storage::ReadRows;
+use types::Phase;
 
 use super::{
     Programs,
@@ -97,6 +98,7 @@ impl RaftGroups {
         let (wanted, cpu_ms) = (Arc::new(()), context.config.limits.script_cpu_ms);
         let token = Arc::downgrade(&wanted);
         group.programs.has_job = true;
+        context.enter(started.id, Phase::Apply);
         group.programs.counts.long_programs += 1;
         group.programs.long =
             Some(Box::new(LongProgram { started: started.clone(), _wanted: wanted, basis, run: None }));

@@ -12,7 +12,7 @@ use raft_group::ProposeError;
 use redis::{Context, Program, ProgramLimits, ProgramOutcome, ProgramResult};
 use storage::{ReadRows, StoreError};
 use types::{
-    ClusterVersion, Feature, LogPosition, Problem,
+    ClusterVersion, Feature, LogPosition, Phase, Problem,
     limits::{OLD_PROGRAM_CHANGES_MAX, PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX},
 };
 
@@ -266,6 +266,7 @@ impl RaftGroups {
                 }
                 for (index, id) in (proposed.first_index..).zip(batch.changed) {
                     group.proposals.entered_log(&mut self.requests, id, index, proposed.term);
+                    context.enter(id, Phase::Sync);
                 }
             }
             Some(Err(error)) => {
@@ -286,6 +287,7 @@ impl RaftGroups {
             types::planted!(super::planted::answer_early(self, context, group, id));
             if let Some(ActiveRequest { request, from_peer, stage, .. }) = self.requests.get_mut(id) {
                 *stage = Stage::Reading;
+                context.enter(id, Phase::Quorum);
                 group.take_read(context, id, from_peer.map(|peer| peer.from), request);
             }
         }

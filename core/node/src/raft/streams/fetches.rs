@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use storage::{ReadRows, StoreError};
 use stream::limits::FETCHES_WAITING_MAX;
-use types::{GroupId, Guarantee};
+use types::{GroupId, Guarantee, Phase};
 
 use crate::{
     api::{Op, ReplyBody},
@@ -99,7 +99,7 @@ impl RaftGroups {
             BlockedFetch { until_ms: context.now.mono_ms + wait_ms.min(left_ms), ..BlockedFetch::default() },
         );
         self.requests.insert(context.config.lane_of(group), id, ActiveRequest::new(asked, Stage::Fetching));
-        NextStep::Kept
+        NextStep::Kept(if wait_ms > 0 { Phase::Wait } else { Phase::Apply })
     }
 
     /// Answers the fetches that have their records, or have waited long enough.

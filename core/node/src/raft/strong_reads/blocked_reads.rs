@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use keyspace::{Query, QueryAnswer, lease::lock_changes};
 use storage::{ReadRows, StoreError};
-use types::{Acks, ErrorCode, Problem, Role, limits::LOCK_WAITS_MAX};
+use types::{Acks, ErrorCode, Phase, Problem, Role, limits::LOCK_WAITS_MAX};
 
 use crate::{
     api::{Op, ReplyBody},
@@ -54,6 +54,7 @@ impl RaftGroups {
         types::mark!("lock_waiter_parked");
         group.reads.blocked.ids.insert(id);
         self.requests.place(id, Stage::Blocked);
+        context.enter(id, Phase::Wait);
         Ok(())
     }
 

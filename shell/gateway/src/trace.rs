@@ -2,15 +2,18 @@
 //! sends `traceparent`, every line that this node logs for the request has the trace's id, and the response has the
 //! node's own span in `traceresponse`. A malformed header counts as not sent, as the recommendation requires.
 
-use std::fmt;
+use std::{
+    fmt,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use tracing::{Span, info_span};
 
 /// Header with the trace and the parent span of a request.
-pub(super) const PARENT: HeaderName = HeaderName::from_static("traceparent");
+pub const PARENT: &str = "traceparent";
 /// Header with the span that this node created for the request.
-pub(super) const RESPONSE: HeaderName = HeaderName::from_static("traceresponse");
+pub const RESPONSE: HeaderName = HeaderName::from_static("traceresponse");
 
 /// Length of the header in version 00. Later versions may have more after another `-`.
 const PARENT_BYTES: usize = 55;
@@ -18,22 +21,25 @@ const PARENT_BYTES: usize = 55;
 const SAMPLED: u8 = 1;
 
 /// This node's span in a trace.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Trace {
-    id: u128,
+#[derive(Debug)]
+pub struct Trace {
+    pub(crate) id: u128,
+    /// The client's span.
+    pub(crate) parent: u64,
     step: u64,
-    sampled: bool,
+    pub(crate) sampled: bool,
+    is_step_taken: AtomicBool,
 }
 
 impl Trace {
     /// A new span in the request's trace, if the request has one. `random` becomes the span's id.
-    pub(super) fn of(headers: &HeaderMap, random: u64) -> Option<Trace> {
+    pub(crate) fn of(headers: &HeaderMap, random: u64) -> Option<Trace> {
         let mut values = headers.get_all(PARENT).iter();
         let (Some(value), None) = (values.next(), values.next()) else { return None };
         let text = value.to_str().ok()?;
         let (head, rest) = text.split_at_checked(PARENT_BYTES)?;
-        let parts: Vec<&str> = head.split('-').collect();
-        let [version, id, parent, flags] = parts[..] else { return None };
+        let mut parts = head.split('-');
+        let [version, id, parent, flags] = [parts.next()?, parts.next()?, parts.next()?, parts.next()?];
         let is_whole = match version {
             "00" => rest.is_empty(),
             "ff" => false,
@@ -45,13 +51,18 @@ impl Trace {
             return None;
         }
         let id = u128::from_str_radix(id, 16).ok().filter(|id| *id > 0)?;
-        u64::from_str_radix(parent, 16).ok().filter(|parent| *parent > 0)?;
+        let parent = u64::from_str_radix(parent, 16).ok().filter(|parent| *parent > 0)?;
         let sampled = u8::from_str_radix(flags, 16).ok()? & SAMPLED > 0;
-        Some(Trace { id, step: random.max(1), sampled })
+        Some(Trace { id, parent, step: random.max(1), sampled, is_step_taken: AtomicBool::new(false) })
+    }
+
+    /// The ID of this node's span, for the first request of a call.
+    pub(crate) fn take_step(&self) -> Option<u64> {
+        (!self.is_step_taken.swap(true, Ordering::Relaxed)).then_some(self.step)
     }
 
     /// The logging span for everything that this node logs for the request.
-    pub(super) fn span(self) -> Span {
+    pub fn span(&self) -> Span {
         info_span!(
             "request",
             trace = format_args!("{:032x}", self.id),
@@ -60,7 +71,7 @@ impl Trace {
     }
 
     /// The header for the response.
-    pub(super) fn response(self) -> HeaderValue {
+    pub fn response(&self) -> HeaderValue {
         HeaderValue::try_from(self.to_string()).expect("digits may be in a header")
     }
 }

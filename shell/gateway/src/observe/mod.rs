@@ -1,0 +1,219 @@
+//! The one place where a client's request ends. Its duration and phases go to the counters, the receipt, the list of
+//! slow requests and the exporter of spans.
+//!
+//! A fast request needs no allocation and no lock here, unless it is traced or asks for its phases.
+
+mod spans;
+mod subject;
+
+use std::{
+    borrow::Cow,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use access::Api;
+use host::{
+    log_limit::LogLimit,
+    run::{Observer, RequestTimes},
+};
+use node::{Op, Reply, Request, api::ForwardedSpan, shared_keep_alives};
+use tokio::time::Instant;
+use types::{ErrorCode, Phase, Phases, Problem, SpanIds};
+
+pub use spans::{RequestSpan, Tracer};
+
+use crate::{
+    caller::Caller,
+    gate::waits,
+    slow::{SlowList, SlowRequest},
+    traffic::CountedRequest,
+};
+use subject::Subject;
+
+/// The error of a request whose client left before the response.
+const CANCELLED: &str = "CANCELLED";
+
+/// The receivers of all observations.
+#[derive(Debug)]
+pub(crate) struct Recorders {
+    pub(crate) slow: Arc<SlowList>,
+    tracer: Option<Arc<dyn Tracer>>,
+    logged: LogLimit,
+}
+
+impl Recorders {
+    pub(crate) fn new(slow: Arc<SlowList>, tracer: Option<Arc<dyn Tracer>>) -> Recorders {
+        Recorders { slow, tracer, logged: LogLimit::default() }
+    }
+}
+
+impl Observer for Recorders {
+    fn on_abandoned(&self, deadline: Instant, phases: Phases) {
+        self.slow.complete(deadline, phases);
+    }
+
+    fn on_forwarded(&self, ForwardedSpan { parent, keyspace, phases, error }: ForwardedSpan) {
+        let Some(tracer) = &self.tracer else { return };
+        tracer.export(RequestSpan {
+            ids: SpanIds { span: fastrand::u64(1..), ..parent },
+            parent: Some(parent.span),
+            call: None,
+            keyspace,
+            user: None,
+            took_us: phases.total_us(),
+            phases,
+            error: error.map(ErrorCode::name),
+        });
+    }
+}
+
+/// A request between its arrival at the gateway and its response. Dropping it before its end counts as a cancellation.
+pub(crate) struct Observation<'a> {
+    recorders: Cow<'a, Arc<Recorders>>,
+    caller: Cow<'a, Caller>,
+    /// `None` for the server's own work, and after the end.
+    api: Option<Api>,
+    begun: Instant,
+    pub(crate) deadline: Instant,
+    /// Time before the request went to the node, if it had to wait.
+    admission_us: u64,
+    pub(crate) times: RequestTimes,
+    subject: Subject,
+    /// Set if the request is exported.
+    span: Option<Box<SpanIds>>,
+    /// Whether the client has asked to wait, so that the duration says nothing about the cluster.
+    may_wait: bool,
+    /// Set for a client's request for data, which the gate has allowed.
+    pub(crate) traffic: Option<CountedRequest>,
+}
+
+impl<'a> Observation<'a> {
+    /// Starts the clock. Nothing is recorded without [`Observation::begin`].
+    #[inline]
+    pub(crate) fn new(
+        recorders: Cow<'a, Arc<Recorders>>,
+        caller: Cow<'a, Caller>,
+        time_limit: Duration,
+    ) -> Observation<'a> {
+        let begun = Instant::now();
+        Observation {
+            recorders,
+            caller,
+            api: None,
+            begun,
+            deadline: begun + time_limit,
+            admission_us: 0,
+            times: RequestTimes::default(),
+            subject: Subject::EMPTY,
+            span: None,
+            may_wait: false,
+            traffic: None,
+        }
+    }
+
+    /// Notes a request of this API, and adds its span if it is sampled.
+    pub(crate) fn begin(&mut self, api: Option<Api>, request: &mut Request) {
+        if api.is_none() {
+            return;
+        }
+        (self.api, self.may_wait) = (api, waits(&request.op) || matches!(request.op, Op::Copies(_)));
+        self.subject.set(request);
+        if matches!(request.op, Op::Catalog(_)) {
+            // After its steps, a change waits until this node follows it.
+            self.times.rest = Phase::Apply;
+        }
+        let Some(tracer) = &self.recorders.tracer else { return };
+        let given = self.caller.trace();
+        let trace = given.map_or_else(|| fastrand::u128(1..), |given| given.id);
+        if tracer.samples(trace, given.map(|given| (given.parent, given.sampled))) {
+            let span = given.and_then(|given| given.take_step()).unwrap_or_else(|| fastrand::u64(1..));
+            self.span = Some(Box::new(SpanIds { trace, span }));
+            // Keep-alives share one request to the leader only if they have no options.
+            if shared_keep_alives::lease_of(request).is_none() {
+                request.options.span = self.span.clone();
+            }
+        }
+    }
+
+    /// Counts all time so far as admission.
+    pub(crate) fn waited(&mut self) {
+        self.admission_us = self.begun.elapsed().as_micros() as u64;
+    }
+
+    /// Records the request's end.
+    pub(crate) fn end(&mut self, result: Result<&mut Reply, &Problem>) {
+        let Some(api) = self.api.take() else { return };
+        let (took, problem) = (self.begun.elapsed(), result.as_ref().err().copied());
+        if let Some(traffic) = self.traffic.take() {
+            traffic.end((!self.may_wait).then_some(took), problem);
+        }
+        if !(self.caller.wants_phases() || self.span.is_some() || self.is_slow(took)) {
+            return;
+        }
+        let RequestTimes { mut phases, rest } = self.times;
+        phases.add_us(Phase::Admission, self.admission_us);
+        phases.fill(rest, took.as_micros() as u64);
+        self.record(api, took, phases, problem.map(|problem| problem.code.name()));
+        if let (Ok(reply), true) = (result, self.caller.wants_phases()) {
+            reply.receipt.phases_us = Some(Box::new(phases));
+        }
+    }
+
+    fn is_slow(&self, took: Duration) -> bool {
+        took >= self.recorders.slow.threshold && !self.may_wait
+    }
+
+    #[cold]
+    fn record(&self, api: Api, took: Duration, phases: Phases, error: Option<&'static str>) {
+        let (Recorders { slow, tracer, logged, .. }, given) = (&**self.recorders, self.caller.trace());
+        let (operation, user, took_us) =
+            (self.subject.operation, self.caller.user(), took.as_micros() as u64);
+        if let (Some(tracer), Some(&ids)) = (tracer, self.span.as_deref()) {
+            let (parent, call) = (given.map(|given| given.parent), Some((api, operation)));
+            let keyspace = self.subject.keyspace();
+            tracer.export(RequestSpan { ids, parent, call, keyspace, user, took_us, phases, error });
+        }
+        if !self.is_slow(took) {
+            return;
+        }
+        let keyspace = self.subject.keyspace();
+        if let Some(omitted) = logged.admit(std::time::Instant::now()) {
+            let cause = phases.longest().map(Phase::name);
+            tracing::info!(
+                operation,
+                ?keyspace,
+                ?took,
+                cause,
+                omitted,
+                "a request was slow; see `quorate slow`"
+            );
+        }
+        let trace = given.map(|given| given.id).or(self.span.as_ref().map(|ids| ids.trace));
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        slow.push(SlowRequest {
+            number: 0,
+            time_ms: now.saturating_sub(took).as_millis() as u64,
+            took_us,
+            api,
+            user: user.map(str::to_owned),
+            address: self.caller.address(),
+            operation: operation.to_owned(),
+            keyspace,
+            name: self.subject.name(),
+            trace: trace.map(|id| format!("{id:032x}")),
+            error: error.map(str::to_owned),
+            phases,
+            awaits_phases: (error == Some(CANCELLED)).then_some(self.deadline),
+        });
+    }
+}
+
+impl Drop for Observation<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(api) = self.api {
+            self.record(api, self.begun.elapsed(), Phases::default(), Some(CANCELLED));
+        }
+    }
+}
