@@ -80,6 +80,8 @@ class Receipt:
     pending: int | None = None
     """Number of the session's provisional writes that have no outcome yet, and that the response does not include."""
     stream: StreamPosition | None = None
+    phases_us: Mapping[str, int] | None = None
+    """Microseconds that the request spent in each phase, for a client with `phases=True`."""
 
     @classmethod
     def parse(cls, said: Mapping[str, Any]) -> Receipt:
@@ -105,5 +107,6 @@ class Receipt:
             siblings=said.get("siblings"),
             hint=said.get("hint"),
             pending=said.get("pending"),
+            phases_us=said.get("phases_us"),
             stream=stream and StreamPosition(*(stream.get(field.name) for field in fields(StreamPosition))),
         )

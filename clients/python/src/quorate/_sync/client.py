@@ -23,6 +23,7 @@ from .._request import Answer, Request, Resend, as_json, automatic_key, quoted_k
 from .._results import KeyspaceInfo
 from .._runtime import Repeater, pause
 from .._session import Session
+from .._trace import trace_header
 from .._transport import CONNECTION_ERRORS, Deadline, lost, unsent
 from .access import Access
 from .bulkheads import Bulkheads
@@ -42,7 +43,7 @@ class Client:
     `deadline_s` is the time limit of one call with all its attempts. All threads of the process may share a client.
     Without `credentials`, the client uses those that the environment names: see `Credentials.from_env`.
     Without `endpoints`, it uses `QUORATE_ENDPOINTS`, or else `127.0.0.1:7400`. `breaker` turns circuit breakers on, and
-    `bulkhead` limits the concurrent calls.
+    `bulkhead` limits the concurrent calls. With `phases`, receipts state where the time of a request went.
     """
 
     def __init__(
@@ -55,12 +56,14 @@ class Client:
         credentials: Credentials | None = None,
         breaker: BreakerPolicy | None = None,
         bulkhead: BulkheadPolicy | None = None,
+        phases: bool = False,
     ) -> None:
         self.endpoints = named_endpoints(endpoints)
         self.leaderless = LeaderlessKeyspaces()
         self.deadline_s = deadline_s
         self.session = session if session is not None else Session()
         self._retry = retry or RetryPolicy()
+        self._phases = phases
         self._dice = random.Random()
         self._budget = RetryBudget()
         self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)), breaker)
@@ -162,6 +165,9 @@ class Client:
         if key is None and request.keyed:
             key = automatic_key()
         headers = {name: value for name, value in request.headers.items() if value is not None}
+        headers.update(trace_header())
+        if self._phases:
+            headers["quorate-phases"] = "true"
         if key is not None:
             headers["idempotency-key"] = quoted_key(key)
         with self._lock:
