@@ -212,6 +212,12 @@ step_large_ui() {
     process_in_venv console/console --only large
 }
 
+step slow "phases, slow requests, and spans with a working, dead and hanging collector" \
+    quorate openssl python-client kafka-libraries opentelemetry
+step_slow() {
+    process_in_venv slow_requests
+}
+
 step lab "the lab's commands and routes, and the replay of its timeline" quorate faketime
 step_lab() {
     process lab

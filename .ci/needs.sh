@@ -35,6 +35,7 @@ declare -A pypi=(
     [kafka-libraries]="-r verify/process/kafka_clients/requirements.txt"
     [mypy]="mypy==2.4.1"
     [openapi-generator]="openapi-generator-cli==7.26.0"
+    [opentelemetry]="opentelemetry-sdk==1.46.2 opentelemetry-proto==1.46.2"
     [playwright]="playwright==1.66.1"
     [pytest]="pytest==9.2.0"
     [python-client]="-e clients/python"

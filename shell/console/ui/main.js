@@ -15,6 +15,7 @@ const PAGES = {
   keys: 'key',
   streams: 'stream',
   locks: 'lock',
+  slow: 'clock',
   top: 'bars',
   attention: 'warn',
   access: 'user',

@@ -264,6 +264,7 @@ ROWS = [
     row("GET /v1/events", MONITOR),
     row("GET /v1/top", MONITOR),
     row("GET /v1/top/largest", MONITOR, filters=True),
+    row("GET /v1/slow", MONITOR),
     row("POST /v1/plan", MONITOR),
     row("GET /v1/ledger", ROOT),
     row("GET /v1/nodes", USER),
