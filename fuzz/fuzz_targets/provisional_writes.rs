@@ -15,7 +15,7 @@ fuzz_target!(|data: &[u8]| {
         assert_eq!(Write::decode(&write.encode()), Ok(write));
     }
     if let Ok(command) = decode_command(&[&[FORMAT_VERSION, kind::PROVISIONAL], data].concat()) {
-        _ = (command.validate(), command.shard(3));
+        _ = (command.validate(), command.shard(types::Sharding::xxh3(3)));
         assert_eq!(decode_command(&encode_command(&command)), Ok(command));
     }
     if let Ok(outcome) = decode_outcome(&[&[FORMAT_VERSION, kind::OUTCOME_PROVISIONAL], data].concat()) {

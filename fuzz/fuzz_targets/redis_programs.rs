@@ -52,7 +52,7 @@ fn run(shard: &mut Pending, commands: Vec<Vec<Bytes>>) {
         rows: &rows,
         group: GROUP,
         shard: 0,
-        shards: 1,
+        sharding: types::Sharding::ONE,
         wall_ms: 1_700_000_000_000 + index,
         clock_ms: index,
         seed: index,

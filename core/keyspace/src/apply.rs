@@ -9,7 +9,7 @@
 
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows, rows::row_hash};
 use types::{
-    GroupId, LogPosition, Members, Now,
+    GroupId, LogPosition, Members, Now, Sharding,
     contract::Values,
     limits::{is_page_key, is_reserved_key},
 };
@@ -107,7 +107,7 @@ pub fn apply(
             outcome_bytes_max: None,
             quota_bytes: terms.quota_bytes,
             fence: terms.fence.as_ref(),
-            shards: terms.shards.unwrap_or(1),
+            sharding: terms.sharding.unwrap_or(Sharding::ONE),
             values: terms.values.unwrap_or(Values::Register),
             at_least: terms.at_least,
             once: terms.once.as_ref(),
@@ -172,8 +172,8 @@ pub(crate) struct Bounds<'a> {
     pub quota_bytes: Option<u64>,
     /// See [`crate::Terms::fence`].
     pub fence: Option<&'a Fence>,
-    /// See [`crate::Terms::shards`].
-    pub shards: u32,
+    /// See [`crate::Terms::sharding`].
+    pub sharding: Sharding,
     /// See [`crate::Terms::values`].
     pub values: Values,
     /// See [`crate::Terms::at_least`].

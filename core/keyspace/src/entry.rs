@@ -5,9 +5,9 @@
 
 use prost::Message;
 use stream::RuleSet;
-use types::contract::Values;
+use types::contract::{KeyHash, Values};
 use types::limits::{AUTOMATIC_KEY_PREFIX, IDEMPOTENCY_KEY_BYTES_MAX};
-use types::{ErrorCode, GroupId, NodeId, Now, Problem, SessionToken};
+use types::{ErrorCode, GroupId, NodeId, Now, Problem, SessionToken, Sharding};
 use values::codec::{kind_number, kind_of_number};
 
 use crate::codec::{COMMAND, DecodeError, decode_command, encode, encode_command, kind, open, strict};
@@ -95,8 +95,8 @@ pub struct Terms {
     pub early: Option<EarlyAck>,
     /// Run the command only while this token is that of the lock's holder.
     pub fence: Option<Fence>,
-    /// Number of shards of the keyspace, if the command depends on it; `None` means one.
-    pub shards: Option<u32>,
+    /// The keyspace's shards and hash, if the command depends on them; `None` means one shard.
+    pub sharding: Option<Sharding>,
     /// Kind of the keyspace's values, for [`Command::Operate`]; `None` means registers.
     pub values: Option<Values>,
     /// Minimum of the keyspace's counters. Written from cluster version 3 on.
@@ -143,7 +143,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
         quota_bytes,
         early,
         fence,
-        shards,
+        sharding,
         values,
         at_least,
         now,
@@ -168,7 +168,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
         request_id: early.request_id.clone(),
     });
     let fence = fence.as_ref().map(|fence| FenceBody { name: fence.name.clone(), token: fence.token });
-    let (quota_bytes, shards) = (*quota_bytes, *shards);
+    let quota_bytes = *quota_bytes;
     let values = values.map(|values| kind_number(values).into());
     encode(
         kind::ENTRY,
@@ -179,7 +179,8 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
             quota_bytes,
             early,
             fence,
-            shards,
+            shards: sharding.map(|sharding| sharding.shards),
+            hashes_slots: sharding.is_some_and(|sharding| sharding.hash == KeyHash::Slots),
             values,
             at_least: *at_least,
             now,
@@ -213,14 +214,19 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
     });
     let fence = body.fence.map(|fence| Fence { name: fence.name, token: fence.token });
     let values = body.values.map(decode_kind).transpose()?;
-    let (seen, shards) = (decode_seen(&body.seen)?, body.shards);
+    let seen = decode_seen(&body.seen)?;
+    let sharding = match (body.shards, body.hashes_slots) {
+        (Some(shards), true) => Some(Sharding { shards, hash: KeyHash::Slots }),
+        (None, true) => return Err(malformed("it names a hash without a number of shards")),
+        (shards, false) => shards.map(Sharding::xxh3),
+    };
     let terms = Terms {
         once,
         seen,
         quota_bytes: body.quota_bytes,
         early,
         fence,
-        shards,
+        sharding,
         values,
         at_least: body.at_least,
         now: body.now.map(|NowBody { mono_ms, wall_ms }| Now { mono_ms, wall_ms }),

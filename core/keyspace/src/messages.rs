@@ -59,6 +59,8 @@ pub struct EntryBody {
     pub fence: Option<FenceBody>,
     #[prost(uint32, optional, tag = "8")]
     pub shards: Option<u32>,
+    #[prost(bool, tag = "25")]
+    pub hashes_slots: bool,
     #[prost(uint32, optional, tag = "12")]
     pub values: Option<u32>,
     #[prost(uint64, optional, tag = "13")]

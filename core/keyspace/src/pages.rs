@@ -62,7 +62,7 @@ mod tests {
             let of_shard = |shard: u32, start: &[u8]| -> Page {
                 let mut found = keys
                     .iter()
-                    .filter(|key| key.as_slice() >= start && types::shard_of(key, shards) == shard);
+                    .filter(|key| key.as_slice() >= start && types::Sharding::xxh3(shards).shard_of(key) == shard);
                 let items = found.by_ref().take(shard_limit(limit, shards) as usize).cloned().map(item).collect();
                 (items, found.next().cloned())
             };

@@ -1,6 +1,6 @@
 //! The shards of a keyspace that an operation involves.
 
-use types::{Problem, shard_of};
+use types::{Problem, Sharding};
 
 use crate::command::{Command, KeyRange, Query};
 use crate::lease::same_shard;
@@ -24,26 +24,27 @@ impl Command {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a transaction whose keys are in several shards, or that has ranges.
-    pub fn shard(&self, shards: u32) -> Result<u32, Problem> {
+    pub fn shard(&self, sharding: Sharding) -> Result<u32, Problem> {
+        let shards = sharding.shards;
         match self {
             Command::Put { key, lease: Some(lease), .. } => {
-                let shard = shard_of(key, shards);
+                let shard = sharding.shard_of(key);
                 same_shard(*lease, shard, shards)?;
                 Ok(shard)
             }
             Command::Put { key, .. } | Command::Delete { key, .. } | Command::Operate { key, .. } => {
-                Ok(shard_of(key, shards))
+                Ok(sharding.shard_of(key))
             }
-            Command::Lease(command) => command.shard(shards),
+            Command::Lease(command) => command.shard(sharding),
             // A transaction without keys changes nothing, in any shard.
-            Command::Txn(txn) => Ok(txn.shard(shards)?.unwrap_or(0)),
+            Command::Txn(txn) => Ok(txn.shard(sharding)?.unwrap_or(0)),
             &Command::Compact { shard, .. } | &Command::CompactBefore { shard, .. } => {
                 checked_shard(shard, shards)
             }
-            Command::Provisional(command) => command.shard(shards),
+            Command::Provisional(command) => command.shard(sharding),
             Command::Stream(_) | Command::StreamTxn { .. } => shard_of_streams(shards),
             Command::Reclaim { .. } | Command::Program(_) | Command::ReclaimPages { .. } => Ok(0),
-            Command::Rewind(rewind) => rewind.checked_shard(shards),
+            Command::Rewind(rewind) => rewind.checked_shard(sharding),
             &Command::Restore { shard, .. } => checked_shard(Some(shard), shards),
         }
     }
@@ -54,18 +55,19 @@ impl Query {
     ///
     /// # Errors
     /// As for [`Command::shard`].
-    pub fn placement(&self, shards: u32) -> Result<Placement, Problem> {
+    pub fn placement(&self, sharding: Sharding) -> Result<Placement, Problem> {
+        let shards = sharding.shards;
         match self {
-            Query::Get { key } | Query::Value { key, .. } => Ok(Placement::One(shard_of(key, shards))),
+            Query::Get { key } | Query::Value { key, .. } => Ok(Placement::One(sharding.shard_of(key))),
             Query::Range { .. } if shards == 1 => Ok(Placement::One(0)),
             Query::Range { .. } => Ok(Placement::All),
             Query::Count { .. } if shards == 1 => Ok(Placement::One(0)),
             Query::Count { range, .. } => Err(not_of_one(range, shards, "a count")),
             Query::Stream(_) => shard_of_streams(shards).map(Placement::One),
-            Query::Lease(query) => query.placement(shards),
+            Query::Lease(query) => query.placement(sharding),
             Query::Rewind(query) => query.checked_shard(shards).map(Placement::One),
-            Query::Txn(txn) => Ok(txn.shard(shards)?.map_or(Placement::Any, Placement::One)),
-            Query::At { query, .. } => match query.placement(shards)? {
+            Query::Txn(txn) => Ok(txn.shard(sharding)?.map_or(Placement::Any, Placement::One)),
+            Query::At { query, .. } => match query.placement(sharding)? {
                 Placement::All => Err(invalid(
                     format!(
                         "the keyspace has {shards} shards, each with revisions of its own: no revision applies to all of them"
@@ -98,11 +100,11 @@ pub fn checked_shard(shard: Option<u32>, shards: u32) -> Result<u32, Problem> {
 }
 
 impl Txn {
-    fn shard(&self, shards: u32) -> Result<Option<u32>, Problem> {
-        if shards == 1 {
+    fn shard(&self, sharding: Sharding) -> Result<Option<u32>, Problem> {
+        if sharding.shards == 1 {
             return Ok(Some(0));
         }
-        let mut found = ShardFinder { shards, first: None };
+        let mut found = ShardFinder { sharding, first: None };
         found.txn(self)?;
         Ok(found.first.map(|(shard, _)| shard))
     }
@@ -110,7 +112,7 @@ impl Txn {
 
 /// The shard of all keys so far, and one of these keys.
 struct ShardFinder<'a> {
-    shards: u32,
+    sharding: Sharding,
     first: Option<(u32, &'a [u8])>,
 }
 
@@ -120,7 +122,7 @@ impl<'a> ShardFinder<'a> {
         txn.then.iter().chain(&txn.otherwise).try_for_each(|op| match op {
             TxnOp::Put { key, lease: PutLease::Given(Some(lease)), .. } => {
                 self.key(key)?;
-                same_shard(*lease, shard_of(key, self.shards), self.shards)
+                same_shard(*lease, self.sharding.shard_of(key), self.sharding.shards)
             }
             TxnOp::Put { key, .. } | TxnOp::Increment { key, .. } | TxnOp::Get { key } => self.key(key),
             TxnOp::Range { range, .. } => self.range(range),
@@ -137,7 +139,7 @@ impl<'a> ShardFinder<'a> {
     }
 
     fn key(&mut self, key: &'a [u8]) -> Result<(), Problem> {
-        let shard = shard_of(key, self.shards);
+        let shard = self.sharding.shard_of(key);
         match self.first {
             Some((first, with)) if first != shard => Err(invalid(
                 format!(
@@ -161,7 +163,7 @@ impl<'a> ShardFinder<'a> {
         if range.end.as_ref().and_then(|end| end.strip_suffix(&[0])) == Some(&range.start[..]) {
             return self.key(&range.start);
         }
-        Err(not_of_one(range, self.shards, "a transaction"))
+        Err(not_of_one(range, self.sharding.shards, "a transaction"))
     }
 }
 

@@ -52,6 +52,7 @@ fn info(command: &Command) -> Reply {
     };
     let flags = [
         Some(flag),
+        (command.group == "pubsub").then_some("pubsub"),
         command.blocks.then_some("blocking"),
         command.has_movable_keys().then_some("movablekeys"),
     ];

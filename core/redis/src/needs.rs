@@ -28,10 +28,14 @@ impl Command {
             Server::FlushAll | Server::FlushDb => all_keys(keyspace).into(),
             // It appends an entry to the keyspace's log.
             Server::Wait => vec![Need::AnyOf(Action::Write, keyspace.into(), NameKind::Keys)],
-            Server::Publish => vec![Need::Channels(Action::Write, Span::One(arguments[1][..].into()))],
-            Server::Subscribe => arguments[1..].iter().map(|name| channel_need(name)).collect(),
+            Server::Publish | Server::SPublish => {
+                vec![Need::Channels(Action::Write, Span::One(arguments[1][..].into()))]
+            }
+            Server::Subscribe | Server::SSubscribe => {
+                arguments[1..].iter().map(|name| channel_need(name)).collect()
+            }
             Server::PSubscribe => arguments[1..].iter().map(|pattern| pattern_need(pattern)).collect(),
-            Server::PubSub if is(&arguments[1], "numsub") => {
+            Server::PubSub if is(&arguments[1], "numsub") || is(&arguments[1], "shardnumsub") => {
                 arguments[2..].iter().map(|name| channel_need(name)).collect()
             }
             // Stored scripts belong to the whole cluster.
@@ -42,6 +46,8 @@ impl Command {
             Server::Script => vec![Need::AnyOf(Action::Read, keyspace.into(), NameKind::Keys)],
             Server::SlowLog if is(&arguments[1], "reset") => vec![Need::Cluster(Action::Operate)],
             Server::SlowLog => vec![Need::Cluster(Action::Monitor)],
+            // A cluster client needs the slots before any other command.
+            Server::Cluster => Vec::new(),
             // Their replies are filtered.
             Server::Info | Server::PubSub | Server::Select => Vec::new(),
             // The permissions depend on the queued commands, or on the changed user.
@@ -49,6 +55,7 @@ impl Command {
             // They concern only the client's own connection, or return constants.
             Server::Auth
             | Server::Client
+            | Server::ClusterMode
             | Server::Command
             | Server::Config
             | Server::Discard
@@ -60,6 +67,7 @@ impl Command {
             | Server::Quorate
             | Server::Reset
             | Server::Role
+            | Server::SUnsubscribe
             | Server::Time
             | Server::Unsubscribe
             | Server::Unwatch => Vec::new(),

@@ -4,18 +4,12 @@ use bytes::Bytes;
 
 use crate::Failure;
 
-/// Redis' reason for the commands of Redis Cluster. Tools compare the whole error before they continue.
-const NO_CLUSTER: &str = "This instance has cluster support disabled";
 /// Most bytes of a name, and of the arguments, that an error repeats.
 const QUOTED_BYTES_MAX: usize = 128;
 
 /// Unsupported commands in lower case, each with the reason.
 const REFUSED: &[(&str, &str)] = &[
     ("fcall fcall_ro", "functions are not supported; use EVAL or EVALSHA"),
-    (
-        "ssubscribe sunsubscribe spublish",
-        "channels belong to the whole cluster, not to shards; use SUBSCRIBE and PUBLISH",
-    ),
     ("waitaof", "every write is synced to disks before its response; WAIT returns the number of disks"),
     ("pfadd pfcount pfmerge pfdebug pfselftest", "HyperLogLog is not supported"),
     (
@@ -30,7 +24,6 @@ const REFUSED: &[(&str, &str)] = &[
         "bgrewriteaof bgsave lastsave save",
         "there is nothing to save: acknowledged writes are on the disks of a majority",
     ),
-    ("asking cluster readonly readwrite", NO_CLUSTER),
     (
         "failover psync replconf replicaof slaveof sync",
         "the cluster manages replication itself, and any node accepts any command; see `quorate status`",
@@ -53,7 +46,6 @@ pub fn unknown_command(name: &[u8], arguments: &[Bytes]) -> Failure {
     let start = |text: &[u8], bytes: usize| text[..text.len().min(bytes)].escape_ascii().to_string();
     let shown = start(name, QUOTED_BYTES_MAX);
     Failure::new(match why_refused(name) {
-        Some(NO_CLUSTER) => format!("ERR {NO_CLUSTER}"),
         Some(why) => format!("ERR quorate: {} is not supported: {why}", shown.to_uppercase()),
         None => {
             let mut quoted = String::new();

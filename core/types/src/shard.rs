@@ -2,18 +2,60 @@
 //!
 //! A hash spreads the keys, so that shards have similar load whatever the keys look like. If a key has a **tag**, a
 //! part in braces as in `{order-17}/lines/3`, only the tag is hashed. So keys with the same tag are in the same
-//! shard, and one transaction can change them (as in Redis Cluster, "hash tags"). The hash and the rule are part of
+//! shard, and one transaction can change them (as in Redis Cluster, "hash tags"). The hashes and the rule are part of
 //! the format of a cluster's data: they never change.
 
+use crc::{CRC_16_XMODEM, Crc};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The shard of a key, from 0 to `shards - 1`. `shards` is at least 1.
-pub fn shard_of(key: &[u8], shards: u32) -> u32 {
-    if shards == 1 {
-        return 0;
+use crate::contract::KeyHash;
+
+/// Number of slots in Redis Cluster.
+pub const SLOTS: u16 = 16_384;
+
+/// The rule that maps the keys of a keyspace to its shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sharding {
+    /// Number of shards, at least 1.
+    pub shards: u32,
+    /// The hash of keys.
+    pub hash: KeyHash,
+}
+
+impl Sharding {
+    /// The rule of a keyspace with one shard.
+    pub const ONE: Sharding = Sharding::xxh3(1);
+
+    /// This number of shards, with the default hash.
+    pub const fn xxh3(shards: u32) -> Sharding {
+        Sharding { shards, hash: KeyHash::Xxh3 }
     }
-    // Multiply and shift (Lemire 2019, "Fast random integer generation in an interval").
-    ((u128::from(xxh3_64(hashed_part(key))) * u128::from(shards)) >> 64) as u32
+
+    /// The shard of a key, from 0 to `shards - 1`.
+    pub fn shard_of(self, key: &[u8]) -> u32 {
+        match self.hash {
+            _ if self.shards == 1 => 0,
+            // Multiply and shift (Lemire 2019, "Fast random integer generation in an interval").
+            KeyHash::Xxh3 => ((u128::from(xxh3_64(hashed_part(key))) * u128::from(self.shards)) >> 64) as u32,
+            KeyHash::Slots => self.shard_of_slot(slot_of(key)),
+        }
+    }
+
+    /// Whether all keys of a slot are in the same shard.
+    pub fn has_slots(self) -> bool {
+        self.shards == 1 || self.hash == KeyHash::Slots
+    }
+
+    /// The shard of a slot, in a keyspace that [has slots](Sharding::has_slots).
+    pub fn shard_of_slot(self, slot: u16) -> u32 {
+        (u64::from(slot) * u64::from(self.shards) / u64::from(SLOTS)) as u32
+    }
+}
+
+/// The slot of a key in Redis Cluster.
+pub fn slot_of(key: &[u8]) -> u16 {
+    static CRC16: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
+    CRC16.checksum(hashed_part(key)) % SLOTS
 }
 
 /// Whether all keys that begin with this name are in the same shard, because the name has a tag.
@@ -51,10 +93,20 @@ mod tests {
     /// These numbers never change, since they determine where data is stored.
     #[test]
     fn places_are_fixed() {
-        let placed = |key: &str| [1, 2, 3, 16, 64].map(|shards| shard_of(key.as_bytes(), shards));
+        let placed =
+            |key: &str| [1, 2, 3, 16, 64].map(|shards| Sharding::xxh3(shards).shard_of(key.as_bytes()));
         assert_eq!(placed("greeting"), [0, 0, 0, 1, 7]);
         assert_eq!(placed("{order-17}/total"), [0, 0, 0, 2, 8]);
         assert_eq!(placed(""), [0, 0, 0, 2, 11]);
+    }
+
+    #[test]
+    fn slots_are_those_of_redis_cluster() {
+        let slots = ["123456789", "foo", "a{foo}b", ""].map(|key| slot_of(key.as_bytes()));
+        assert_eq!(slots, [0x31c3, 12_182, 12_182, 0]);
+        let three = Sharding { shards: 3, hash: KeyHash::Slots };
+        assert_eq!([0, 5_461, 5_462, SLOTS - 1].map(|slot| three.shard_of_slot(slot)), [0, 0, 1, 2]);
+        assert_eq!(three.shard_of(b"foo"), 2);
     }
 
     #[test]
@@ -62,7 +114,7 @@ mod tests {
         for shards in [2_u32, 3, 7, 16, 64] {
             let mut keys = vec![0_u32; shards as usize];
             for number in 0..64_000 {
-                keys[shard_of(format!("user/{number}").as_bytes(), shards) as usize] += 1;
+                keys[Sharding::xxh3(shards).shard_of(format!("user/{number}").as_bytes()) as usize] += 1;
             }
             let (least, most) = (keys.iter().min().unwrap(), keys.iter().max().unwrap());
             assert!(least * 5 > most * 4, "{shards} shards: {least} to {most} keys");

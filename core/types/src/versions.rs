@@ -111,6 +111,9 @@ features! {
     9 SecondRedisCommands: "Redis API: bit commands in programs",
         else "they run as conditional transactions, and are rejected in scripts";
     9 RedisDatabases: "Redis API: databases that the first write creates", else "these databases reject writes";
+    9 Slots: "contracts with `hash = slots`, and counts of the keys in several shards", else "rejected";
+    9 RedisCluster: "Redis API: sharded channels, and the addresses of the cluster ports",
+        else "sharded channels are rejected, and each cluster port claims all slots";
     9 SubscriberCounts: "Redis API: counts of the cluster's subscribers", else "each node counts its own subscribers";
     9 TopQuestions: "`quorate top` for the whole cluster", else "it shows the part of one node";
     9 ShownRecords: "Redis API: pages for all large collections, and deadlines that the other APIs see as leases",

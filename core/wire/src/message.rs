@@ -168,6 +168,9 @@ pub struct ChannelMessage {
     /// The published message.
     #[prost(bytes = "bytes", tag = "2")]
     pub message: bytes::Bytes,
+    /// Whether the channel is a sharded channel. Those have their own names.
+    #[prost(bool, tag = "3")]
+    pub is_sharded: bool,
 }
 
 /// A request to a replica, from a node without one.

@@ -16,7 +16,7 @@ use tokio::{sync::Semaphore, time::Instant};
 use types::{ClusterVersion, ErrorCode, Feature, Problem, SessionToken};
 
 use super::{
-    channels::Channels, clients::Clients, connection::ReadAheadMemory, cursors::Cursors,
+    channels::Channels, clients::Clients, cluster::Masters, connection::ReadAheadMemory, cursors::Cursors,
     optimistic::Expiries, scripts::ScriptCache, turns::Places,
 };
 
@@ -51,6 +51,8 @@ pub(super) struct KeyspaceSession<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct RedisApi {
     shared: Arc<SharedState>,
+    /// Set for a client of the cluster port.
+    masters: Option<Arc<Masters>>,
     caller: Caller,
     /// Kept from the first request on, since each new handle changes counters that all threads share.
     node: OnceLock<NodeHandle>,
@@ -119,13 +121,13 @@ impl SharedState {
 }
 
 impl RedisApi {
-    pub(super) fn new(shared: Arc<SharedState>, caller: Caller) -> RedisApi {
-        RedisApi { shared, caller, node: OnceLock::new() }
+    pub(super) fn new(shared: Arc<SharedState>, masters: Option<Arc<Masters>>, caller: Caller) -> RedisApi {
+        RedisApi { shared, masters, caller, node: OnceLock::new() }
     }
 
     /// The same API for another login.
     pub(super) fn on_behalf_of(&self, caller: Caller) -> RedisApi {
-        RedisApi::new(self.shared.clone(), caller)
+        RedisApi::new(self.shared.clone(), self.masters.clone(), caller)
     }
 
     pub(super) fn caller(&self) -> &Caller {
@@ -191,7 +193,17 @@ impl RedisApi {
     }
 
     pub(super) fn address(&self) -> SocketAddr {
-        self.shared.address
+        self.masters().map_or(self.shared.address, Masters::listen_address)
+    }
+
+    /// The nodes of the cluster, for a client of the cluster port.
+    pub(super) fn masters(&self) -> Option<&Masters> {
+        self.masters.as_deref()
+    }
+
+    /// Redis' word for the protocol of the client's port.
+    pub(super) fn mode(&self) -> &'static str {
+        if self.masters.is_some() { "cluster" } else { "standalone" }
     }
 
     pub(super) fn run_id(&self) -> &str {

@@ -50,8 +50,8 @@ pub(super) struct ClientDetails {
     pub(super) user: String,
     pub(super) database: u32,
     pub(super) protocol: Protocol,
-    /// Numbers of subscribed channels and patterns.
-    pub(super) subscriptions: (usize, usize),
+    /// Numbers of subscribed channels, patterns and sharded channels.
+    pub(super) subscriptions: [usize; 3],
     /// Name and arrival of the last command.
     pub(super) last_command: Option<(&'static str, Instant)>,
     /// Ends the wait of a blocking command.
@@ -108,7 +108,7 @@ impl ClientDetails {
     }
 
     fn is_subscriber(&self) -> bool {
-        self.subscriptions != (0, 0)
+        self.subscriptions != [0; 3]
     }
 }
 
@@ -124,7 +124,7 @@ impl Client {
             (false, false) => "N",
         };
         format!(
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub=0 \
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} \
              multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
              cmd={command} redir=-1 resp={} \
              lib-name={} lib-ver={} user={}\n",
@@ -135,8 +135,9 @@ impl Client {
             self.began.elapsed().as_secs(),
             active.elapsed().as_secs(),
             details.database,
-            details.subscriptions.0,
-            details.subscriptions.1,
+            details.subscriptions[0],
+            details.subscriptions[1],
+            details.subscriptions[2],
             if details.protocol == Protocol::Three { 3 } else { 2 },
             String::from_utf8_lossy(&details.library_name),
             String::from_utf8_lossy(&details.library_version),

@@ -16,6 +16,14 @@ const ALL_CURSORS_MAX: usize = 4 * CURSORS_MAX;
 /// Distance between consecutive cursors of a node. Some clients support only 53 bits.
 const NODES: u64 = 64;
 
+/// The rest of a scan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ScanPosition {
+    /// The remaining shards, of which the last is being read. `None` stands for all shards at once.
+    pub(super) shards: Vec<Option<u32>>,
+    pub(super) next_key: Vec<u8>,
+}
+
 /// The cursors of a node.
 #[derive(Debug)]
 pub(super) struct Cursors(Mutex<Inner>);
@@ -33,7 +41,7 @@ struct Inner {
 struct Cursor {
     number: u64,
     keyspace: String,
-    next_key: Vec<u8>,
+    position: ScanPosition,
 }
 
 impl Inner {
@@ -56,7 +64,7 @@ impl Cursors {
     }
 
     /// Creates a cursor for a position.
-    pub(super) fn begin(&self, user: &str, keyspace: &str, next_key: Vec<u8>) -> u64 {
+    pub(super) fn begin(&self, user: &str, keyspace: &str, position: ScanPosition) -> u64 {
         let mut inner = self.lock();
         if inner.by_user.get(user).is_some_and(|cursors| cursors.len() == CURSORS_MAX) {
             inner.forget_oldest(user);
@@ -68,17 +76,17 @@ impl Cursors {
         let number = inner.next;
         inner.next += NODES;
         inner.count += 1;
-        let cursor = Cursor { number, keyspace: keyspace.to_owned(), next_key };
+        let cursor = Cursor { number, keyspace: keyspace.to_owned(), position };
         inner.by_user.entry(user.to_owned()).or_default().push_back(cursor);
         number
     }
 
     /// The position of a cursor; `None` if the cursor is of another node, user or keyspace, or was forgotten.
-    pub(super) fn find(&self, user: &str, keyspace: &str, number: u64) -> Option<Vec<u8>> {
+    pub(super) fn find(&self, user: &str, keyspace: &str, number: u64) -> Option<ScanPosition> {
         let inner = self.lock();
         let cursors = inner.by_user.get(user)?;
         let cursor = &cursors[cursors.binary_search_by_key(&number, |cursor| cursor.number).ok()?];
-        (cursor.keyspace == keyspace).then(|| cursor.next_key.clone())
+        (cursor.keyspace == keyspace).then(|| cursor.position.clone())
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
@@ -90,16 +98,20 @@ impl Cursors {
 mod tests {
     use super::*;
 
+    fn at(key: &[u8]) -> ScanPosition {
+        ScanPosition { shards: vec![None], next_key: key.to_vec() }
+    }
+
     #[test]
     fn the_newest_cursors_are_known_here_alone() {
         let (cursors, other) = (Cursors::new(NodeId(0)), Cursors::new(NodeId(1)));
-        let first = cursors.begin("ann", "a", b"k".to_vec());
+        let first = cursors.begin("ann", "a", at(b"k"));
         assert!(first < 1 << 53);
-        assert_eq!(cursors.find("ann", "a", first), Some(b"k".to_vec()));
+        assert_eq!(cursors.find("ann", "a", first), Some(at(b"k")));
         assert_eq!(cursors.find("ann", "b", first), None);
-        let others = other.begin("ann", "a", b"x".to_vec());
+        let others = other.begin("ann", "a", at(b"x"));
         assert_eq!(cursors.find("ann", "a", others), None);
-        let newer: Vec<u64> = (0..CURSORS_MAX).map(|_| cursors.begin("ann", "a", vec![])).collect();
+        let newer: Vec<u64> = (0..CURSORS_MAX).map(|_| cursors.begin("ann", "a", at(b""))).collect();
         assert_eq!(cursors.find("ann", "a", first), None);
         assert!(newer.iter().all(|cursor| cursors.find("ann", "a", *cursor).is_some()));
     }
@@ -107,12 +119,12 @@ mod tests {
     #[test]
     fn other_users_neither_continue_nor_displace_a_scan() {
         let cursors = Cursors::new(NodeId(0));
-        let own = cursors.begin("ann", "a", b"k".to_vec());
+        let own = cursors.begin("ann", "a", at(b"k"));
         for number in 0..2 * ALL_CURSORS_MAX {
-            cursors.begin(&format!("user{}", number % 5), "a", vec![]);
+            cursors.begin(&format!("user{}", number % 5), "a", at(b""));
         }
         assert_eq!(cursors.find("user0", "a", own), None);
-        assert_eq!(cursors.find("ann", "a", own), Some(b"k".to_vec()));
+        assert_eq!(cursors.find("ann", "a", own), Some(at(b"k")));
         assert_eq!(cursors.lock().by_user.values().map(VecDeque::len).sum::<usize>(), ALL_CURSORS_MAX);
     }
 }

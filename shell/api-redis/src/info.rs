@@ -60,7 +60,7 @@ pub(super) fn config(api: &RedisApi, arguments: &[Bytes]) -> Answer {
     let known = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
-        ("cluster-enabled", "no"),
+        ("cluster-enabled", if api.masters().is_some() { "yes" } else { "no" }),
         ("databases", &databases),
         ("maxmemory", "0"),
         ("maxmemory-policy", "noeviction"),
@@ -152,8 +152,8 @@ impl RedisApi {
                 "Server",
                 vec![
                     ("redis_version", VERSION.to_owned()),
-                    ("redis_mode", "standalone".to_owned()),
-                    ("server_mode", "standalone".to_owned()),
+                    ("redis_mode", self.mode().to_owned()),
+                    ("server_mode", self.mode().to_owned()),
                     ("quorate_version", env!("CARGO_PKG_VERSION").to_owned()),
                     ("quorate_node", state.node_id().to_string()),
                     ("os", std::env::consts::OS.to_owned()),
@@ -199,7 +199,7 @@ impl RedisApi {
                     ("master_repl_offset", "0".to_owned()),
                 ],
             ),
-            ("Cluster", vec![("cluster_enabled", "0".to_owned())]),
+            ("Cluster", vec![("cluster_enabled", u8::from(self.masters().is_some()).to_string())]),
         ];
         for (name, fields) in sections {
             if is_wanted(name) {
@@ -226,7 +226,9 @@ impl RedisApi {
         if is_exact {
             self.gateway().view().map_err(|problem| Failure::from(&problem))?;
         }
-        for (number, keyspace) in self.databases() {
+        for (number, keyspace) in
+            self.databases().iter().take(if self.masters().is_some() { 1 } else { usize::MAX })
+        {
             let is_raft = self
                 .database_contract(keyspace)
                 .is_some_and(|contract| contract.replication == Replication::Raft);

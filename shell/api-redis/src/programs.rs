@@ -9,7 +9,7 @@ use keyspace::{Command, Expect, Outcome};
 use node::{Op, RedisAnswer, RedisOp, ReplyBody, Ticket};
 use redis::{Content, ParsedCommand, Program, ProgramResult, Protocol, Reply, refused};
 use tokio::time::Instant;
-use types::{ErrorCode, Problem, Receipt, shard_of};
+use types::{ErrorCode, Problem, Receipt, Sharding};
 
 use super::{
     RedisApi,
@@ -30,14 +30,14 @@ impl RedisApi {
         &self,
         session: KeyspaceSession<'_>,
         protocol: Protocol,
-        shards: u32,
+        sharding: Sharding,
         commands: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
         let (mut done, mut one_by_one_until) = (CommandResults::default(), 0);
         while let rest @ [_, ..] = &commands[done.replies.len()..] {
             let part =
-                if done.replies.len() < one_by_one_until { &rest[..1] } else { in_one_shard(rest, shards) };
+                if done.replies.len() < one_by_one_until { &rest[..1] } else { in_one_shard(rest, sharding) };
             let session = KeyspaceSession { token: done.session(session.token), ..session };
             match resend_while_queued(|| self.run_part(session, protocol, part)).await {
                 Ok(results) => done.append(results),
@@ -185,8 +185,11 @@ fn program(commands: &[ParsedCommand], protocol: Protocol) -> Program {
 }
 
 /// The leading commands whose first keys are in the same shard. A command without a key belongs to the first shard.
-fn in_one_shard(commands: &[ParsedCommand], shards: u32) -> &[ParsedCommand] {
+fn in_one_shard(commands: &[ParsedCommand], sharding: Sharding) -> &[ParsedCommand] {
     let shard =
-        |one: &ParsedCommand| one.keys().find(|key| !key.is_empty()).map_or(0, |key| shard_of(key, shards));
-    commands.chunk_by(|one, next| shards <= 1 || shard(one) == shard(next)).next().unwrap_or(commands)
+        |one: &ParsedCommand| one.keys().find(|key| !key.is_empty()).map_or(0, |key| sharding.shard_of(key));
+    commands
+        .chunk_by(|one, next| sharding.shards <= 1 || shard(one) == shard(next))
+        .next()
+        .unwrap_or(commands)
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redis::{Execution, Fallback, Grouping, KeyspaceSetup, ParsedCommand, Protocol};
+use redis::{Execution, Failure, Fallback, Grouping, KeyspaceSetup, ParsedCommand, Protocol};
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, Feature, Problem, versions};
 
@@ -50,7 +50,7 @@ impl RedisApi {
     ) -> CommandResults {
         let setup = self.setup(session.keyspace);
         if setup.choose(Grouping::Pipeline, commands) == (Execution::Program, commands.len()) {
-            return self.run_pipeline(session, protocol, setup.contract.shards, commands, turns).await;
+            return self.run_pipeline(session, protocol, setup.contract.sharding(), commands, turns).await;
         }
         // Boxed, so that the future of a connection stays small.
         Box::pin(self.run_in_parts(session, protocol, commands, turns)).await
@@ -72,13 +72,13 @@ impl RedisApi {
             let (session, setup) =
                 (KeyspaceSession { keyspace, token: done.session(session) }, self.setup(keyspace));
             let (execution, count) = setup.choose(Grouping::Pipeline, rest);
-            let (part, shards) = (&rest[..count], setup.contract.shards);
+            let (part, sharding) = (&rest[..count], setup.contract.sharding());
             let results = match execution {
                 Execution::Leaderless => {
                     self.run_leaderless(keyspace, &setup.contract, part, session.token).await
                 }
                 Execution::Program | Execution::Unsupported => {
-                    self.run_pipeline(session, protocol, shards, part, turns).await
+                    self.run_pipeline(session, protocol, sharding, part, turns).await
                 }
                 Execution::Conditional => self.run_optimistically(keyspace, part, session.token, turns).await,
             };
@@ -86,7 +86,7 @@ impl RedisApi {
             if !results.replies.is_empty() {
                 done.append(results);
             } else if setup.has_programs() {
-                done.append(self.run_pipeline(session, protocol, shards, &part[..1], turns).await);
+                done.append(self.run_pipeline(session, protocol, sharding, &part[..1], turns).await);
             } else if let Err(problem) = self.catch_up(keyspace).await {
                 done.append(failed(rest, &problem));
             }
@@ -174,6 +174,18 @@ impl RedisApi {
         })
         .await;
         wait_until(FINALIZATION_WAIT, || view.cluster_version() >= needed).await;
+    }
+
+    /// Refuses `subject` unless the cluster's version has the feature.
+    pub(super) async fn require(
+        &self,
+        keyspace: &str,
+        subject: &str,
+        feature: Feature,
+    ) -> Result<(), Failure> {
+        self.await_version(keyspace, feature.since()).await;
+        versions::require(subject, feature.since(), self.setup(keyspace).cluster_version)
+            .map_err(|problem| Failure::from(&problem))
     }
 
     /// Waits for the version of programs, after a replica has shown that other nodes use them.

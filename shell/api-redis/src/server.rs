@@ -4,28 +4,51 @@ use std::sync::Arc;
 
 use access::Api;
 use gateway::{
-    Caller, Gateway,
+    Caller, ClusterPort, Gateway,
     access::SentCredential,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
 };
 use tokio::io::AsyncWriteExt;
 use types::ErrorCode;
 
-use super::{Channels, RedisApi, RedisOptions, api::SharedState, connection};
+use super::{Channels, RedisApi, RedisOptions, api::SharedState, cluster::Masters, connection};
 
 /// Error like that of Redis' protected mode. Clients know its code.
 const DENIED: &[u8] =
     b"-DENIED the Redis API requires neither a password nor a certificate, and therefore serves only local clients; \
     set `password_file` in the table [redis] of the server's configuration, or connect from there\r\n";
 
-/// Serves the Redis API on this port.
-pub fn serve(port: Port, gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> Server {
-    let address = port.address();
-    Server::start(port, |_| Redis(Arc::new(SharedState::new(gateway, address, options, channels))))
+/// The Redis API of a node. Its ports share their scripts, clients and limits.
+#[derive(Debug)]
+pub struct RedisService {
+    gateway: Gateway,
+    shared: Arc<SharedState>,
+}
+
+impl RedisService {
+    /// Serves plain clients on this port.
+    pub fn serve(
+        port: Port,
+        gateway: Gateway,
+        options: RedisOptions,
+        channels: Arc<Channels>,
+    ) -> (RedisService, Server) {
+        let shared = Arc::new(SharedState::new(gateway.clone(), port.address(), options, channels));
+        let server = Server::start(port, |_| Redis(shared.clone(), None));
+        (RedisService { gateway, shared }, server)
+    }
+
+    /// Serves the clients of Redis Cluster on a further port. The node must run.
+    pub fn serve_cluster(&self, port: Port, announced: ClusterPort) -> Server {
+        let masters = Arc::new(Masters::new(self.gateway.clone(), port.address(), announced));
+        let mut server = Server::start(port, |_| Redis(self.shared.clone(), Some(masters.clone())));
+        server.run_while(Box::pin(async move { masters.follow_peers().await }));
+        server
+    }
 }
 
 #[derive(Clone)]
-struct Redis(Arc<SharedState>);
+struct Redis(Arc<SharedState>, Option<Arc<Masters>>);
 
 impl Protocol for Redis {
     const API: Api = Api::Redis;
@@ -34,7 +57,7 @@ impl Protocol for Redis {
     const WRITE_TIMEOUT_MS: u32 = 0;
 
     async fn speak(self, mut stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
-        let api = RedisApi::new(self.0, client.caller());
+        let api = RedisApi::new(self.0, self.1, client.caller());
         let served = if Box::pin(has_no_way_in(api.gateway(), api.caller())).await {
             match stream.write_all(DENIED).await {
                 Ok(()) => stream.flush().await,

@@ -10,7 +10,7 @@ use access::Need;
 use bytes::Bytes;
 use redis::{Answer, Command, Failure, ParsedCommand, Protocol, Reply, ServerCommand, VERSION, describe};
 use tokio::task::coop::consume_budget;
-use types::{Problem, Receipt, SessionToken};
+use types::{Feature, Problem, Receipt, SessionToken};
 
 use super::{
     RedisApi,
@@ -122,6 +122,13 @@ impl Session {
         Ok(())
     }
 
+    /// See [`RedisApi::route`].
+    pub(super) fn route(&self, command: &Command, arguments: &[Bytes]) -> Result<(), Failure> {
+        let earlier_key =
+            || self.transaction.any_key().filter(|_| self.transaction.is_open() || command.name == "watch");
+        self.api.route(self.keyspace(), command, arguments, earlier_key)
+    }
+
     /// Receipt of the last command on keys.
     pub(super) fn last_receipt(&self) -> Option<&Receipt> {
         self.receipt.as_ref()
@@ -190,6 +197,9 @@ impl Session {
         drop(needs);
         permitted.map_err(|problem| Failure::from(&problem))?;
         let session = self.in_keyspace();
+        if let ServerCommand::SPublish | ServerCommand::SSubscribe = server_command {
+            self.api.require(session.keyspace, "a sharded channel", Feature::RedisCluster).await?;
+        }
         if uses_database(command) {
             let parsed = [ParsedCommand::new(command, arguments.to_vec())];
             let opened = self.api.open_database(session.keyspace, &parsed).await;
@@ -205,6 +215,8 @@ impl Session {
                 _ => Err(Failure::SYNTAX),
             },
             ServerCommand::Client => self.entry.command(&self.api, arguments),
+            ServerCommand::Cluster => Box::pin(self.api.cluster(session.keyspace, arguments)).await,
+            ServerCommand::ClusterMode => Ok(Reply::OK),
             ServerCommand::Command => describe(arguments),
             ServerCommand::Config => info::config(&self.api, arguments),
             ServerCommand::DbSize => Ok(Reply::Int(self.api.count(session).await? as i64)),
@@ -216,12 +228,14 @@ impl Session {
                 self.keep(receipt);
                 answer
             }
-            ServerCommand::FlushAll => {
+            ServerCommand::FlushAll if self.api.masters().is_none() => {
                 let api = &self.api;
                 let keyspaces = Box::pin(api.existing_keyspaces(|need| api.may(need))).await;
                 self.api.flush(&keyspaces.map_err(|problem| Failure::from(&problem))?, session.token).await
             }
-            ServerCommand::FlushDb => self.api.flush(&[session.keyspace], session.token).await,
+            ServerCommand::FlushAll | ServerCommand::FlushDb => {
+                self.api.flush(&[session.keyspace], session.token).await
+            }
             ServerCommand::Function => info::function(arguments),
             ServerCommand::Hello => self.hello(&arguments[1..]).await,
             ServerCommand::Info => self.api.info(session, arguments).await,
@@ -229,14 +243,20 @@ impl Session {
             ServerCommand::Multi => self.transaction.open(),
             ServerCommand::PSubscribe => self.subscribe(SubscriptionKind::Pattern, command, arguments),
             ServerCommand::PUnsubscribe => self.listener.remove(SubscriptionKind::Pattern, &arguments[1..]),
-            ServerCommand::PubSub => self.api.channels().show(arguments, |need| self.api.may(need)),
-            ServerCommand::Publish => {
+            ServerCommand::PubSub => {
+                self.api.channels().show(arguments, self.api.masters().is_some(), |need| self.api.may(need))
+            }
+            ServerCommand::Publish | ServerCommand::SPublish => {
                 self.api.gateway().check_memory().map_err(|problem| Failure::from(&problem))?;
                 self.api.charge(arguments).await.map_err(|problem| Failure::from(&problem))?;
                 // Yields after many commands, so that other tasks get their turns, such as the connections to other
                 // nodes.
                 consume_budget().await;
-                self.api.channels().publish(&arguments[1], &arguments[2])
+                self.api.channels().send(
+                    &arguments[1],
+                    &arguments[2],
+                    server_command == ServerCommand::SPublish,
+                )
             }
             ServerCommand::Quit => {
                 self.ends = true;
@@ -253,6 +273,8 @@ impl Session {
             ServerCommand::Role => {
                 Ok(Reply::Array(vec![Reply::text("master"), Reply::Int(0), Reply::Array(vec![])]))
             }
+            ServerCommand::SSubscribe => self.subscribe(SubscriptionKind::Sharded, command, arguments),
+            ServerCommand::SUnsubscribe => self.listener.remove(SubscriptionKind::Sharded, &arguments[1..]),
             ServerCommand::Scan => self.api.scan(session, arguments).await,
             ServerCommand::Script => Box::pin(self.api.script(session.keyspace, arguments)).await,
             ServerCommand::Select => self.select(&arguments[1]),
@@ -329,7 +351,7 @@ impl Session {
             ("version", Reply::text(VERSION)),
             ("proto", Reply::Int(if protocol == Protocol::Three { 3 } else { 2 })),
             ("id", Reply::Int(self.entry.id() as i64)),
-            ("mode", Reply::text("standalone")),
+            ("mode", Reply::text(self.api.mode())),
             ("role", Reply::text("master")),
             ("modules", Reply::Array(vec![])),
         ];
@@ -341,6 +363,9 @@ impl Session {
         let text = std::str::from_utf8(number).ok();
         let number: Option<i64> = text.and_then(|text| text.parse().ok());
         let number = number.ok_or(Failure::known("ERR value is not an integer or out of range"))?;
+        if number != 0 && self.api.masters().is_some() {
+            return Err(Failure::known("ERR SELECT is not allowed in cluster mode"));
+        }
         match u32::try_from(number).ok().filter(|number| databases.contains_key(number)) {
             Some(number) => {
                 (self.database, self.has_left_database) = (number, false);

@@ -60,6 +60,12 @@ impl Transaction {
         self.queue.is_some()
     }
 
+    /// One of the watched or queued keys.
+    pub(super) fn any_key(&self) -> Option<&Bytes> {
+        let queued = self.queue.iter().flat_map(|queue| queue.batch.commands().iter().rev());
+        self.watched.revisions.keys().chain(queued.flat_map(ParsedCommand::keys)).find(|key| !key.is_empty())
+    }
+
     /// `MULTI`.
     pub(super) fn open(&mut self) -> Answer {
         if self.is_open() {

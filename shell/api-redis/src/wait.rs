@@ -28,8 +28,8 @@ impl RedisApi {
             return self.wait_leaderless(keyspace, session, wanted, longest).await;
         }
         let began = Instant::now();
-        let shards = self.shards(keyspace, session, began + TIME_LIMIT).await;
-        if shards.map_err(|problem| Failure::from(&problem))? > 1 {
+        let sharding = self.sharding(keyspace, session, began + TIME_LIMIT).await;
+        if sharding.map_err(|problem| Failure::from(&problem))?.shards > 1 {
             return Err(Failure::known(
                 "ERR quorate: WAIT supports only keyspaces with one shard; QUORATE RECEIPT shows the durability of a write",
             ));

@@ -1,30 +1,41 @@
 //! Commands on all keys of a keyspace. They read pages, each small enough not to delay other requests for long.
 
+use std::time::Duration;
+
 use access::{Action, Kind, Need};
 use bytes::Bytes;
-use gateway::unexpected;
+use gateway::{Scope, unexpected};
 use keyspace::{
     Item, KeyRange, Keys, Query, QueryAnswer, Txn, TxnOp, count_limit, prefix_range, program::may_be_deadline,
 };
-use node::{Op, ReplyBody};
-use redis::{Answer, Content, Failure, ParsedCommand, Protocol, Reply, all_keys, find, glob, is_head};
+use node::{Op, Options, ReplyBody};
+use redis::{
+    Answer, Content, Failure, OLD_CHANGED_KEYS_MAX, ParsedCommand, Protocol, Reply, all_keys, find, glob,
+    is_head,
+};
 use tokio::time::Instant;
 use types::{
-    ErrorCode, Problem, SessionToken,
+    ErrorCode, Feature, Problem, SessionToken,
     limits::{COUNT_KEYS_MAX, RANGE_ITEMS_MAX},
 };
 
 use super::{
     RedisApi,
-    api::{KeyspaceSession, TIME_LIMIT, scope},
+    api::{KeyspaceSession, TIME_LIMIT, request, scope},
+    cursors::ScanPosition,
 };
 
 /// Largest response to `KEYS`, in bytes.
 const KEYS_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum number of value bytes that one step of `FLUSHDB` deletes: half of a transaction's limit.
 const FLUSH_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Maximum size of the keys that such a step names.
+const FLUSH_KEY_BYTES_MAX: usize = 512 * 1024;
 /// Number of keys in a step of `SCAN` by default, as in Redis.
 const SCAN_COUNT_DEFAULT: u32 = 10;
+/// Time for which a scan at the cluster port still covers a shard that its node has led. The client may have scanned the
+/// next leader before the change.
+const SCAN_FORMER_SHARDS_FOR: Duration = Duration::from_secs(600);
 
 /// One page of keys.
 struct Page {
@@ -35,23 +46,50 @@ struct Page {
 }
 
 impl RedisApi {
-    /// `KEYS pattern`: all matching keys, at one revision.
+    /// The shards that a listing reads in turn. `None` stands for all shards at once.
+    async fn listed_shards(&self, keyspace: &str, led_within: Duration) -> Result<Vec<Option<u32>>, Failure> {
+        let own = self.own_shards(keyspace, led_within).await?;
+        Ok(own.map_or(vec![None], |shards| shards.into_iter().map(Some).collect()))
+    }
+
+    /// The shards that a count or a deletion visits.
+    async fn visited_shards(&self, keyspace: &str) -> Result<Vec<Option<u32>>, Failure> {
+        Ok(match self.own_shards(keyspace, Duration::ZERO).await? {
+            Some(own) => own.into_iter().map(Some).collect(),
+            None => self.each_shard(keyspace),
+        })
+    }
+
+    /// All shards. A single shard is not named, since this node may not know the keyspace's contract yet.
+    fn each_shard(&self, keyspace: &str) -> Vec<Option<u32>> {
+        match self.setup(keyspace).contract.shards {
+            1 => vec![None],
+            shards => (0..shards).map(Some).collect(),
+        }
+    }
+
+    /// `KEYS pattern`: all matching keys. With one shard, they are those of one revision.
     pub(super) async fn keys(&self, session: KeyspaceSession<'_>, pattern: &[u8]) -> Answer {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        let mut range = prefix_range(glob::prefix(pattern));
-        let mut revision = None;
-        loop {
-            let page = self.page(session, &range, RANGE_ITEMS_MAX, true, revision).await?;
-            for item in page.items.into_iter().filter(|item| glob::matches(pattern, &item.key)) {
-                bytes += item.key.len();
-                found.push(Reply::Bulk(item.key.into()));
+        for shard in self.listed_shards(session.keyspace, Duration::ZERO).await? {
+            let mut range = prefix_range(glob::prefix(pattern));
+            let mut revision = None;
+            loop {
+                let page = self.page(session, shard, &range, RANGE_ITEMS_MAX, true, revision).await?;
+                for item in page.items.into_iter().filter(|item| glob::matches(pattern, &item.key)) {
+                    bytes += item.key.len();
+                    found.push(Reply::Bulk(item.key.into()));
+                }
+                if bytes > KEYS_BYTES_MAX {
+                    return Err(Failure::known(
+                        "ERR quorate: the response would have too many keys; use SCAN",
+                    ));
+                }
+                let Some(next) = page.next else { break };
+                (range.start, revision) = (next, page.revision);
             }
-            if bytes > KEYS_BYTES_MAX {
-                return Err(Failure::known("ERR quorate: the response would have too many keys; use SCAN"));
-            }
-            let Some(next) = page.next else { return Ok(Reply::Array(found)) };
-            (range.start, revision) = (next, page.revision);
         }
+        Ok(Reply::Array(found))
     }
 
     /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`, in the order of the keys.
@@ -80,15 +118,21 @@ impl RedisApi {
             return Err(Failure::known("ERR quorate: all keys of a leaderless keyspace have the same type"));
         }
         let mut range = prefix_range(glob::prefix(pattern));
-        if cursor != 0 {
+        let ScanPosition { mut shards, next_key } = if cursor == 0 {
+            let shards = self.listed_shards(session.keyspace, SCAN_FORMER_SHARDS_FOR).await?;
+            ScanPosition { shards, next_key: Vec::new() }
+        } else {
             let next = self.cursors().find(self.user_name(), session.keyspace, cursor);
-            let next = next.ok_or(Failure::known(
+            next.ok_or(Failure::known(
                 "ERR invalid cursor: it is from another node, user or database, or has expired after 4096 newer \
                  cursors; start again with 0",
-            ))?;
-            range.start = range.start.max(next);
-        }
-        let page = self.page(session, &range, count, kind.is_none(), None).await?;
+            ))?
+        };
+        let Some(shard) = shards.pop() else {
+            return Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(Vec::new())]));
+        };
+        range.start = range.start.max(next_key);
+        let page = self.page(session, shard, &range, count, kind.is_none(), None).await?;
         let mut items = page.items;
         items.retain(|item| glob::matches(pattern, &item.key));
         let keys = match kind {
@@ -96,8 +140,13 @@ impl RedisApi {
             None => items.into_iter().map(|item| item.key.into()).collect(),
         };
         let found = keys.into_iter().map(Reply::Bulk).collect();
-        let cursor =
-            page.next.map_or(0, |next| self.cursors().begin(self.user_name(), session.keyspace, next));
+        shards.extend(page.next.is_some().then_some(shard));
+        let rest = ScanPosition { shards, next_key: page.next.unwrap_or_default() };
+        let cursor = if rest.shards.is_empty() {
+            0
+        } else {
+            self.cursors().begin(self.user_name(), session.keyspace, rest)
+        };
         Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
     }
 
@@ -132,11 +181,31 @@ impl RedisApi {
 
     /// Number of keys.
     pub(super) async fn count(&self, session: KeyspaceSession<'_>) -> Result<u64, Failure> {
+        let shards = self.visited_shards(session.keyspace).await?;
+        Ok(self.count_each(session, &shards).await?.iter().sum())
+    }
+
+    async fn count_each(
+        &self,
+        session: KeyspaceSession<'_>,
+        shards: &[Option<u32>],
+    ) -> Result<Vec<u64>, Failure> {
+        if self.setup(session.keyspace).contract.shards > 1 {
+            self.require(session.keyspace, "a count in several shards", Feature::Slots).await?;
+        }
+        let mut counts = Vec::new();
+        for shard in shards {
+            counts.push(self.count_shard(session, *shard).await?);
+        }
+        Ok(counts)
+    }
+
+    async fn count_shard(&self, session: KeyspaceSession<'_>, shard: Option<u32>) -> Result<u64, Failure> {
         let (mut range, mut total, mut revision) = (KeyRange::default(), 0, None);
         let limit = self.gateway().view().map_or(COUNT_KEYS_MAX, |node| count_limit(node.cluster_version()));
         loop {
             let query = Query::Count { range: range.clone(), limit };
-            match self.question(session, query, revision).await? {
+            match self.question(session, shard, query, revision).await? {
                 QueryAnswer::Count { count, next, revision: at } => {
                     total += count;
                     let Some(next) = next else { return Ok(total) };
@@ -151,7 +220,7 @@ impl RedisApi {
     pub(super) async fn tally(&self, session: KeyspaceSession<'_>) -> Result<(usize, usize), Failure> {
         let (mut range, mut keys, mut expires) = (KeyRange::default(), 0, 0);
         loop {
-            let page = self.page(session, &range, RANGE_ITEMS_MAX, true, None).await?;
+            let page = self.page(session, None, &range, RANGE_ITEMS_MAX, true, None).await?;
             keys += page.items.len();
             expires += page
                 .items
@@ -175,17 +244,24 @@ impl RedisApi {
 
     /// `RANDOMKEY`: every key has the same probability.
     pub(super) async fn random_key(&self, session: KeyspaceSession<'_>) -> Answer {
-        let keys = self.count(session).await?;
+        let shards = self.each_shard(session.keyspace);
+        let counts = self.count_each(session, &shards).await?;
+        let keys: u64 = counts.iter().sum();
         if keys == 0 {
             return Ok(Reply::Null);
         }
         let mut before = getrandom::u64().unwrap_or_default() % keys;
-        let mut range = KeyRange::default();
+        let mut at = 0;
+        while before >= counts[at] {
+            before -= counts[at];
+            at += 1;
+        }
+        let (shard, mut range) = (shards[at], KeyRange::default());
         while before > 0 {
             let limit = before.min(u64::from(COUNT_KEYS_MAX)) as u32;
             let query = Query::Count { range: range.clone(), limit };
             let QueryAnswer::Count { count, next: Some(next), .. } =
-                self.question(session, query, None).await?
+                self.question(session, shard, query, None).await?
             else {
                 // Keys were deleted meanwhile, so the first key is used instead.
                 range = KeyRange::default();
@@ -193,7 +269,7 @@ impl RedisApi {
             };
             (range.start, before) = (next, before.saturating_sub(count));
         }
-        let page = self.page(session, &range, 1, true, None).await?;
+        let page = self.page(session, shard, &range, 1, true, None).await?;
         Ok(Reply::maybe(page.items.into_iter().next().map(|item| item.key.into())))
     }
 
@@ -205,7 +281,13 @@ impl RedisApi {
         }
         let node = self.node().map_err(|problem| Failure::from(&problem))?;
         for &keyspace in keyspaces {
-            let steps = Box::pin(self.delete_all(keyspace, session));
+            let shards = self.visited_shards(keyspace).await?;
+            let steps = Box::pin(async move {
+                for shard in shards {
+                    self.delete_all(keyspace, shard, session).await?;
+                }
+                Ok(())
+            });
             node.delete_all_keys(keyspace, steps).await.map_err(|problem| Failure::from(&problem))?;
         }
         Ok(Reply::OK)
@@ -217,24 +299,38 @@ impl RedisApi {
     }
 
     /// Deletes in steps, each of which is atomic.
-    async fn delete_all(&self, keyspace: &str, session: &SessionToken) -> Result<(), Problem> {
+    async fn delete_all(
+        &self,
+        keyspace: &str,
+        shard: Option<u32>,
+        session: &SessionToken,
+    ) -> Result<(), Problem> {
         let (node, step) = (self.node()?, || scope(keyspace, session, Instant::now() + TIME_LIMIT));
+        let options = Options { session: session.clone(), shard, ..Options::default() };
+        // With several shards, a transaction must name each of its keys.
+        let names_keys = self.setup(keyspace).contract.shards > 1;
+        let limit = if names_keys && !self.is_new() { OLD_CHANGED_KEYS_MAX as u32 } else { RANGE_ITEMS_MAX };
         loop {
             // This read never degrades: an old replica without keys does not prove that the keyspace is empty.
-            let query = Query::Range { range: KeyRange::default(), limit: RANGE_ITEMS_MAX, keys_only: true };
-            let (QueryAnswer::Range { items, .. }, _) = node.query(step(), query).await? else {
+            let query = Query::Range { range: KeyRange::default(), limit, keys_only: true };
+            let of_shard = Scope::new(keyspace, TIME_LIMIT).with(options.clone());
+            let (QueryAnswer::Range { items, .. }, _) = node.query(of_shard, query).await? else {
                 return Err(unexpected());
             };
-            let mut bytes = 0;
+            let (mut bytes, mut key_bytes) = (0, 0);
             let fits = |item: &&Item| {
                 bytes += item.value_bytes;
-                bytes <= FLUSH_BYTES_MAX
+                key_bytes += if names_keys { item.key.len() } else { 0 };
+                bytes <= FLUSH_BYTES_MAX && key_bytes <= FLUSH_KEY_BYTES_MAX
             };
             let some = items.iter().take_while(fits).count().max(1);
             let Some(last) = items.get(some - 1) else { return Ok(()) };
             let end = [last.key.as_slice(), &[0]].concat();
-            let delete = TxnOp::delete(Keys::Range(KeyRange { start: Vec::new(), end: Some(end) }));
-            let txn = Txn { then: vec![delete], ..Txn::default() };
+            let then = match names_keys {
+                true => items.into_iter().take(some).map(|item| TxnOp::delete(Keys::One(item.key))).collect(),
+                false => vec![TxnOp::delete(Keys::Range(KeyRange { start: Vec::new(), end: Some(end) }))],
+            };
+            let txn = Txn { then, ..Txn::default() };
             let (deleted, _) = node.txn(step(), txn).await?;
             deleted.map_err(|outcome| redis::refused(&outcome).unwrap_or_else(unexpected))?;
         }
@@ -243,13 +339,14 @@ impl RedisApi {
     async fn page(
         &self,
         session: KeyspaceSession<'_>,
+        shard: Option<u32>,
         range: &KeyRange,
         limit: u32,
         keys_only: bool,
         revision: Option<u64>,
     ) -> Result<Page, Failure> {
         let query = Query::Range { range: range.clone(), limit, keys_only };
-        match self.question(session, query, revision).await? {
+        match self.question(session, shard, query, revision).await? {
             QueryAnswer::Range { revision, items, next } => {
                 Ok(Page { items, next, revision: Some(revision).filter(|revision| *revision > 0) })
             }
@@ -260,16 +357,19 @@ impl RedisApi {
     async fn question(
         &self,
         session: KeyspaceSession<'_>,
+        shard: Option<u32>,
         query: Query,
         at: Option<u64>,
     ) -> Result<QueryAnswer, Failure> {
         self.pace().await?;
-        let query = match at {
+        let query = match at.filter(|_| self.setup(session.keyspace).contract.shards == 1) {
             Some(revision) => Query::At { revision, query: Box::new(query) },
             None => query,
         };
-        let deadline = Instant::now() + TIME_LIMIT;
-        let answered = self.ask_degradable(session.keyspace, Op::Query(query), session.token, deadline).await;
+        let mut request = request(session.keyspace, Op::Query(query), session.token);
+        (request.options.shard, request.options.may_degrade) = (shard, self.may_degrade());
+        let answered =
+            self.node().map_err(|problem| Failure::from(&problem))?.request(request, TIME_LIMIT).await;
         let node::Reply { mut body, receipt } = answered.map_err(|problem| Failure::from(&problem))?;
         // A read at a revision needs a majority, so the next page must not name one.
         if receipt.degraded.is_some()

@@ -139,10 +139,22 @@ impl Server {
         Server { api: title(speaker.api), stop, tasks: start_accepting(port, speaker, stopped) }
     }
 
+    /// Runs a task of the API. The API stops when that task ends, and the task ends when the API stops.
+    pub fn run_while(&mut self, task: BoxFuture<'static, ()>) {
+        let (stop, mut stopped) = (self.stop.clone(), Stopped(Some(self.stop.subscribe())));
+        self.tasks.spawn(async move {
+            tokio::select! {
+                () = task => stop.send_modify(|is_stopped| *is_stopped = true),
+                () = stopped.wait() => {}
+            }
+        });
+    }
+
     /// Accepts no more connections, waits for running requests, then closes the remaining connections.
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
-        if timeout(STOP_TIMEOUT, self.tasks.join_next()).await.is_err() {
+        let all_ended = async { while self.tasks.join_next().await.is_some() {} };
+        if timeout(STOP_TIMEOUT, all_ended).await.is_err() {
             tracing::info!("some requests to the {} API did not end in time and are aborted", self.api);
         }
         self.tasks.shutdown().await;

@@ -11,6 +11,7 @@ mod admission;
 mod backups;
 mod caller;
 mod checkpoint;
+mod cluster_ports;
 mod collections;
 pub mod connections;
 pub mod credentials;
@@ -67,7 +68,7 @@ pub use host::{
 pub use join_token::{JoinToken, JoinTokenError};
 pub use mismatch::unexpected;
 pub use observe::{RequestSpan, Tracer};
-pub use peers::{PeerInbox, StatusSource, SubscribersSink};
+pub use peers::{ClusterPort, PeerInbox, StatusSource, SubscribersSink};
 pub use slow_reports::SlowReports;
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
 pub use timeline::Timelines;

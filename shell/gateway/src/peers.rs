@@ -47,6 +47,8 @@ pub(crate) enum Question {
     Top(TopQuestion),
     /// A node answers with its slow requests. The question is never repeated.
     Slow,
+    /// A node answers with its [`ClusterPort`], or with null.
+    ClusterPort,
     /// A node answers with the result of its [`StatusSource`]. The answer is large, so the question is never repeated.
     Status,
     /// A node answers with the result of its [`SubscribersSink`] for this update. The question is never repeated.
@@ -73,6 +75,17 @@ pub type StatusSource = Box<dyn Fn() -> BoxFuture<'static, Option<Value>> + Send
 /// result is `None` if it cannot read the update.
 pub type SubscribersSink = Box<dyn Fn(Value) -> Option<bool> + Send + Sync>;
 
+/// A node's port for the clients of Redis Cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterPort {
+    /// The host at which clients reach the port; empty if the node does not know it.
+    pub host: String,
+    /// The port's number.
+    pub port: u16,
+    /// The keyspace that the port serves.
+    pub keyspace: String,
+}
+
 /// Takes the questions and answers of other nodes.
 #[derive(Clone, Debug)]
 pub struct PeerInbox(mpsc::Sender<(NodeId, Bytes)>);
@@ -92,6 +105,7 @@ pub(crate) struct Peers {
     pub(crate) status_source: OnceLock<StatusSource>,
     pub(crate) subscribers_sink: OnceLock<SubscribersSink>,
     pub(crate) inbox: PeerInbox,
+    pub(crate) cluster_port: watch::Sender<Option<ClusterPort>>,
     arrivals: tokio::sync::Mutex<mpsc::Receiver<(NodeId, Bytes)>>,
     open: Mutex<HashMap<u64, watch::Sender<Answers>>>,
 }
@@ -112,6 +126,7 @@ impl Peers {
             status_source: OnceLock::new(),
             subscribers_sink: OnceLock::new(),
             inbox: PeerInbox(sender),
+            cluster_port: watch::Sender::default(),
             arrivals: arrivals.into(),
             open: Mutex::default(),
         }

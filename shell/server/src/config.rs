@@ -367,7 +367,7 @@ impl ServerConfig {
         // `required` without an authority only causes a warning, because release 0.1.0 started with it.
         self.check_client_authorities(ClientCertificates::Optional)?;
         if let Some(redis) = &self.redis {
-            redis.keyspaces()?;
+            redis.check()?;
         }
         if let Some(kafka) = &self.kafka {
             self.check_kafka(kafka)?;

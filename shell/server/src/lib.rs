@@ -8,6 +8,7 @@ pub mod error;
 pub mod log;
 mod log_targets;
 pub mod offline;
+pub mod optional_port;
 mod ports;
 mod recover;
 mod run;

@@ -19,22 +19,33 @@ pub(crate) struct Ports {
     pub http: Port,
     pub etcd: Option<Port>,
     pub redis: Option<Port>,
+    pub redis_cluster: Option<Port>,
     pub kafka: Option<Port>,
 }
 
 impl Ports {
     /// Reads the certificates of each API, and binds its port.
     pub async fn bind(config: &ServerConfig) -> Result<Ports, ServerError> {
-        let optional = [config.etcd.is_some(), config.redis.is_some(), config.kafka.is_some()];
+        let has_cluster_port = config.redis.as_ref().is_some_and(|redis| redis.cluster_listen.is_some());
+        let optional =
+            [config.etcd.is_some(), has_cluster_port, config.redis.is_some(), config.kafka.is_some()];
         let apis = 1 + optional.into_iter().filter(|is_on| *is_on).count();
         let budget = DescriptorBudget::of_process(apis, config.http_connections_max);
         let http = bind(&config.http, &config.http_tls, HTTP_1, &budget).await?;
-        let mut ports = Ports { http, etcd: None, redis: None, kafka: None };
+        let mut ports = Ports { http, etcd: None, redis: None, redis_cluster: None, kafka: None };
         if let Some(address) = &config.etcd {
             ports.etcd = Some(bind(address, &config.etcd_tls, HTTP_2_AND_1, &budget).await?);
         }
         if let Some(redis) = &config.redis {
-            ports.redis = Some(bind(&redis.listen, &redis.tls, NO_PROTOCOLS, &budget).await?);
+            let plain = ports.redis.insert(bind(&redis.listen, &redis.tls, NO_PROTOCOLS, &budget).await?);
+            if let Some(address) = &redis.cluster_listen {
+                match listen(address, plain.tls().clone(), &budget).await {
+                    Err(error) if redis.cluster_optional => {
+                        tracing::warn!(%error, "the Redis Cluster port is off")
+                    }
+                    port => ports.redis_cluster = Some(port?),
+                }
+            }
         }
         if let Some(kafka) = &config.kafka {
             ports.kafka = Some(bind(&kafka.listen, &kafka.tls, NO_PROTOCOLS, &budget).await?);
@@ -42,6 +53,7 @@ impl Ports {
         Ok(ports)
     }
 
+    /// The ports with certificates of their own. The Redis Cluster port shares those of the plain port.
     pub fn all(&self) -> impl Iterator<Item = &Port> {
         [Some(&self.http), self.etcd.as_ref(), self.redis.as_ref(), self.kafka.as_ref()].into_iter().flatten()
     }
@@ -54,6 +66,10 @@ async fn bind(
     budget: &DescriptorBudget,
 ) -> Result<Port, ServerError> {
     let tls = certificates.as_ref().map(|files| DoorTls::load(files, protocols)).transpose()?;
+    listen(address, tls, budget).await
+}
+
+async fn listen(address: &str, tls: Option<DoorTls>, budget: &DescriptorBudget) -> Result<Port, ServerError> {
     let resolved = resolve(address).await?;
     let listener = TcpListener::bind(resolved).await.map_err(|source| ServerError::bind(resolved, source))?;
     Port::new(listener, tls, budget.slots())

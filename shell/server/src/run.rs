@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, tim
 
 use api_http::{ConsoleFiles, HttpOptions};
 use api_kafka::{KafkaMetrics, KafkaOptions};
-use api_redis::{Arrivals, Channels, RedisOptions};
+use api_redis::{Arrivals, Channels, RedisOptions, RedisService};
 use futures_util::future::BoxFuture;
 use gateway::{
     Gateway, GatewayOptions, Tracer,
@@ -150,6 +150,7 @@ async fn serve(
         apis.push(api_etcd::serve(port, gateway.clone(), config.etcd_keyspace.clone(), progress_every));
     }
     let channels = Arc::new(Channels::default());
+    let mut redis_service = None;
     if let Some((port, redis)) = ports.redis.zip(config.redis.as_ref()) {
         let options = RedisOptions {
             databases: redis.keyspaces()?,
@@ -158,7 +159,9 @@ async fn serve(
             allows_scripts: redis.scripts,
             expires_by_leases: redis.expiry_leases,
         };
-        apis.push(api_redis::serve(port, gateway.clone(), options, channels.clone()));
+        let (service, server) = RedisService::serve(port, gateway.clone(), options, channels.clone());
+        redis_service = Some((service, redis));
+        apis.push(server);
     }
 
     let recovered = {
@@ -190,7 +193,16 @@ async fn serve(
     background.spawn(gateway.clone().compact_streams(node.clone()));
     let own = config.own_addresses([Some(http), etcd, kafka], peer_address.as_deref());
     background.spawn(gateway.clone().record_addresses(node.clone(), own));
-    // Kafka's clients wait at the port until the node runs.
+    // The clients of Redis Cluster and of Kafka wait at their ports until the node runs.
+    if let Some((port, (service, redis))) = ports.redis_cluster.zip(redis_service) {
+        let address = port.address();
+        let mut server =
+            service.serve_cluster(port, redis.cluster_port(address.port(), peer_address.as_deref())?);
+        if redis.cluster_optional {
+            server.run_while(crate::optional_port::claimed(address));
+        }
+        apis.push(server);
+    }
     if let Some((port, config)) = ports.kafka.zip(config.kafka.clone()) {
         apis.push(api_kafka::serve(
             port,
@@ -370,6 +382,7 @@ pub fn check(config: &ServerConfig) -> BoxFuture<'_, Result<(), ServerError>> {
             ("http", Some(config.http.as_str())),
             ("etcd", config.etcd.as_deref()),
             ("redis.listen", redis.map(|redis| redis.listen.as_str())),
+            ("redis.cluster_listen", redis.and_then(|redis| redis.cluster_listen.as_deref())),
             ("kafka.listen", config.kafka.as_ref().map(|kafka| kafka.listen.as_str())),
             ("peer_listen", peer),
         ];

@@ -44,6 +44,8 @@ impl Apis {
                 redis.keyspaces().unwrap_or_default().into_iter().take(1).chain(self.redis_databases.clone());
             redis.databases = Some(all.map(|(number, name)| (number.to_string(), name)).collect());
         }
+        redis.cluster_listen = ports.redis_cluster(node).map(|address| address.to_string());
+        redis.cluster_optional = true;
         config.redis = Some(redis);
         config.kafka =
             ports.kafka(node).map(|listen| KafkaDoor { listen: listen.to_string(), ..self.kafka.clone() });

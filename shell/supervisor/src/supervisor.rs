@@ -227,6 +227,7 @@ impl NodeTask {
         let mut patience = RestartPolicy::default();
         let mut restarts = 0;
         loop {
+            self.ports.request_release(self.node).await;
             let started = Instant::now();
             let (ended, was_ready) = match self.run_once(restarts).await {
                 Ok(Some(end)) => end,

@@ -2,13 +2,12 @@
 
 use storage::{ReadRows, StoreError};
 use types::{
-    ErrorCode, GroupId, LeaseId, Problem, has_tag,
+    ErrorCode, GroupId, LeaseId, Problem, Sharding, has_tag,
     lease::LEASE_ID_MAX,
     limits::{
         KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, LEASES_MAX,
         LOCK_NAME_BYTES_MAX, RANGE_ITEMS_MAX, VALUE_BYTES_MAX, is_reserved_key,
     },
-    shard_of,
 };
 
 use super::{Fence, LeaseCommand, LeaseOutcome, LeaseQuery};
@@ -135,16 +134,17 @@ impl LeaseCommand {
     }
 
     /// The shard that applies the command.
-    pub(crate) fn shard(&self, shards: u32) -> Result<u32, Problem> {
+    pub(crate) fn shard(&self, sharding: Sharding) -> Result<u32, Problem> {
+        let shards = sharding.shards;
         match self {
             LeaseCommand::Grant { id: Some(id), .. }
             | LeaseCommand::GrantToKeys { id, .. }
             | LeaseCommand::Revoke { id }
             | LeaseCommand::RevokeWithin { id, .. }
             | LeaseCommand::Expire { id, .. } => Ok(id.shard(shards)),
-            LeaseCommand::Grant { id: None, beside, .. } => Ok(shard_of(beside, shards)),
+            LeaseCommand::Grant { id: None, beside, .. } => Ok(sharding.shard_of(beside)),
             LeaseCommand::Enter { name, lease, .. } | LeaseCommand::StopWaiting { name, lease, .. } => {
-                let shard = lock_shard(name, shards)?;
+                let shard = lock_shard(name, sharding)?;
                 same_shard(*lease, shard, shards)?;
                 Ok(shard)
             }
@@ -179,7 +179,8 @@ impl LeaseQuery {
     }
 
     /// The shards that answer the query.
-    pub(crate) fn placement(&self, shards: u32) -> Result<Placement, Problem> {
+    pub(crate) fn placement(&self, sharding: Sharding) -> Result<Placement, Problem> {
+        let shards = sharding.shards;
         match self {
             LeaseQuery::KeepAlive { id } | LeaseQuery::Show { id } => Ok(Placement::One(id.shard(shards))),
             LeaseQuery::List { shard, .. } if *shard < shards => Ok(Placement::One(*shard)),
@@ -187,7 +188,7 @@ impl LeaseQuery {
                 format!("shard {shard} does not exist: the keyspace has {shards} shards, numbered from 0"),
                 "use the number of an existing shard",
             )),
-            LeaseQuery::Lock { name, .. } => Ok(Placement::One(lock_shard(name, shards)?)),
+            LeaseQuery::Lock { name, .. } => Ok(Placement::One(lock_shard(name, sharding)?)),
         }
     }
 }
@@ -197,9 +198,9 @@ impl Fence {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`.
-    pub fn check_shard(&self, shard: u32, shards: u32) -> Result<(), Problem> {
+    pub fn check_shard(&self, shard: u32, sharding: Sharding) -> Result<(), Problem> {
         validate_lock_name(&self.name)?;
-        if lock_shard(&self.name, shards)? == shard {
+        if lock_shard(&self.name, sharding)? == shard {
             return Ok(());
         }
         Err(invalid(
@@ -248,9 +249,10 @@ fn validate_lock_name(name: &[u8]) -> Result<(), Problem> {
 }
 
 /// The shard of a lock's keys, which are all in the same one.
-fn lock_shard(name: &[u8], shards: u32) -> Result<u32, Problem> {
+fn lock_shard(name: &[u8], sharding: Sharding) -> Result<u32, Problem> {
+    let shards = sharding.shards;
     if shards == 1 || has_tag(name) {
-        return Ok(shard_of(name, shards));
+        return Ok(sharding.shard_of(name));
     }
     Err(invalid(
         format!("the lock {} has no tag, and the keyspace has {shards} shards", name.escape_ascii()),

@@ -1,7 +1,7 @@
 //! Applies changes of leases and locks, and answers queries about them.
 
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
-use types::{GroupId, LeaseId, limits::RANGE_ITEMS_MAX, shard_of};
+use types::{GroupId, LeaseId, limits::RANGE_ITEMS_MAX};
 
 use super::records::{Records, changed, keys, leases, record, refuse};
 use super::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockWait, lock_key, queue};
@@ -24,9 +24,9 @@ pub(crate) fn run(
     let revision = next_revision(rows, group, state, &command)?;
     let outcome = match command {
         LeaseCommand::Grant { id, ttl_ms, beside } => {
-            let shard = shard_of(&beside, bounds.shards);
+            let shard = bounds.sharding.shard_of(&beside);
             let number = bounds.ids_from.saturating_add(bounds.position.index);
-            match id.or_else(|| LeaseId::granted(number, shard, bounds.shards)) {
+            match id.or_else(|| LeaseId::granted(number, shard, bounds.sharding.shards)) {
                 None => LeaseOutcome::Full { revision: state.revision, id: None },
                 Some(id) => grant(rows, group, state, id, begun(ttl_ms, None))?,
             }

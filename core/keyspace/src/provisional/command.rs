@@ -1,6 +1,6 @@
 //! Commands about provisional writes, differences and reservations, and their results.
 
-use types::{Problem, contract::Reconcile, limits::PROVISIONAL_KEY_BYTES_MAX, shard_of};
+use types::{Problem, Sharding, contract::Reconcile, limits::PROVISIONAL_KEY_BYTES_MAX};
 
 use super::{Decision, Holder, ProvisionalId, RestoreStep, Write};
 use crate::{
@@ -136,19 +136,19 @@ impl ProvisionalCommand {
         }
     }
 
-    pub(crate) fn shard(&self, shards: u32) -> Result<u32, Problem> {
+    pub(crate) fn shard(&self, sharding: Sharding) -> Result<u32, Problem> {
         let shard = match self {
             ProvisionalCommand::Open { shard } | ProvisionalCommand::Acknowledge { shard, .. } => *shard,
             ProvisionalCommand::Reconcile { write, .. } => write.id.shard,
             ProvisionalCommand::Decide { id, .. } | ProvisionalCommand::Undo { id } => id.shard,
             ProvisionalCommand::Reserve { key, .. }
             | ProvisionalCommand::Spend { key, .. }
-            | ProvisionalCommand::Release { key } => shard_of(key, shards),
+            | ProvisionalCommand::Release { key } => sharding.shard_of(key),
             ProvisionalCommand::Restore { shard, step } => {
-                step.check_shard(*shard, shards).map(|()| *shard)?
+                step.check_shard(*shard, sharding).map(|()| *shard)?
             }
         };
-        checked_shard(Some(shard), shards)
+        checked_shard(Some(shard), sharding.shards)
     }
 
     pub(crate) fn validate(&self) -> Result<(), Problem> {

@@ -3,11 +3,10 @@
 use prost::{Message, Oneof};
 use storage::StoreError;
 use types::{
-    LeaseId, NodeId, Problem,
+    LeaseId, NodeId, Problem, Sharding,
     contract::Reconcile,
     limits::{LEASED_KEY_BYTES_MAX, VALUE_BYTES_MAX},
     rows::ProvisionalRow,
-    shard_of,
 };
 
 use super::{
@@ -280,8 +279,8 @@ impl RestoreStep {
     }
 
     /// Rejects records that belong to another shard.
-    pub(super) fn check_shard(&self, shard: u32, shards: u32) -> Result<(), Problem> {
-        let has_key = |key: &[u8]| shard_of(key, shards) == shard;
+    pub(super) fn check_shard(&self, shard: u32, sharding: Sharding) -> Result<(), Problem> {
+        let has_key = |key: &[u8]| sharding.shard_of(key) == shard;
         let has_write = |write: &Write| write.id.shard == shard && has_key(write.key());
         let is_here = match self {
             RestoreStep::Start { .. } | RestoreStep::Writers(_) | RestoreStep::Return => true,

@@ -14,9 +14,8 @@ pub(crate) use run::run;
 use prost::Message;
 use storage::{ReadRows, StoreError};
 use types::{
-    GroupId, Problem,
+    GroupId, Problem, Sharding,
     lease::{EXPIRY_BITS, EXPIRY_PREFIX, OLD_EXPIRY_PREFIX},
-    shard_of,
 };
 
 use crate::command::KeyRange;
@@ -157,9 +156,9 @@ impl Rewind {
         self.keys.iter().try_for_each(|key| validate_key(key))
     }
 
-    pub(crate) fn checked_shard(&self, shards: u32) -> Result<u32, Problem> {
-        let shard = checked_shard(Some(self.shard), shards)?;
-        match self.keys.iter().find(|key| shard_of(key, shards) != shard) {
+    pub(crate) fn checked_shard(&self, sharding: Sharding) -> Result<u32, Problem> {
+        let shard = checked_shard(Some(self.shard), sharding.shards)?;
+        match self.keys.iter().find(|key| sharding.shard_of(key) != shard) {
             Some(key) => Err(invalid(
                 format!("the key {} is not in shard {shard}", key.escape_ascii()),
                 "send the keys that the differences of this shard list",

@@ -133,11 +133,13 @@ proptest! {
         answer in answers(),
         fence in option::of((bytes(), any::<u64>())),
         shards in option::of(any::<u32>()),
+        hash in proptest::sample::select(types::contract::KeyHash::ALL),
     ) {
         let command = Command::Lease(command);
         prop_assert_eq!(decode_command(&encode_command(&command)).unwrap(), command.clone());
         let fence = fence.map(|(name, token)| Fence { name, token });
-        let terms = Terms { fence, shards, ..Terms::default() };
+        let sharding = shards.map(|shards| types::Sharding { shards, hash });
+        let terms = Terms { fence, sharding, ..Terms::default() };
         let entry = decode_entry(&encode_entry(&terms, &command)).unwrap();
         prop_assert_eq!((entry.terms, entry.command), (terms, command));
         let query = Query::Lease(query);

@@ -5,7 +5,7 @@ use keyspace::{
     provisional::{Decision, Difference, ProvisionalId, Reservation, ReservationPage, Write},
 };
 use serde::Serialize;
-use types::{Degraded, NodeId, Problem, shard_of};
+use types::{Degraded, NodeId, Problem, Sharding};
 use values::Answer;
 
 /// Response to a write that was accepted provisionally.
@@ -67,15 +67,15 @@ pub enum Lookup {
 
 impl Lookup {
     /// The shard that answers the lookup.
-    pub(crate) fn shard(&self, shards: u32) -> Result<u32, Problem> {
+    pub(crate) fn shard(&self, sharding: Sharding) -> Result<u32, Problem> {
         match self {
             Lookup::Write(ProvisionalId { shard, .. })
             | Lookup::Pending { shard, .. }
             | Lookup::Decisions { shard, .. }
             | Lookup::ReservationsOf { shard, .. }
-            | Lookup::Differences { shard, .. } => checked_shard(Some(*shard), shards),
+            | Lookup::Differences { shard, .. } => checked_shard(Some(*shard), sharding.shards),
             Lookup::Reservations { key } => {
-                Query::Get { key: key.clone() }.validate().map(|()| shard_of(key, shards))
+                Query::Get { key: key.clone() }.validate().map(|()| sharding.shard_of(key))
             }
         }
     }

@@ -21,7 +21,7 @@ use keyspace::Placement;
 pub use redis::TimeSource;
 use redis::{Program, ProgramOutcome, ProgramResult, Script, Scripts, Wait};
 use serde::Serialize;
-use types::{ErrorCode, Problem, shard_of};
+use types::{ErrorCode, Problem, Sharding};
 
 /// Time limit of one [`RedisOp::Wait`], in milliseconds.
 pub const WAIT_MS: u64 = 5_000;
@@ -177,17 +177,20 @@ impl RedisOp {
     }
 
     /// The shard of the operation's keys.
-    pub(crate) fn placement(&self, shards: u32) -> Result<Placement, Problem> {
+    pub(crate) fn placement(&self, sharding: Sharding) -> Result<Placement, Problem> {
         match self {
-            _ if shards == 1 => Ok(Placement::One(0)),
-            RedisOp::Run { program, .. } => common_shard(program.keys(), shards),
-            RedisOp::Wait { wait, .. } | RedisOp::Leave { wait, .. } => common_shard(wait.keys(), shards),
+            _ if sharding.shards == 1 => Ok(Placement::One(0)),
+            RedisOp::Run { program, .. } => common_shard(program.keys(), sharding),
+            RedisOp::Wait { wait, .. } | RedisOp::Leave { wait, .. } => common_shard(wait.keys(), sharding),
         }
     }
 }
 
-fn common_shard(keys: impl IntoIterator<Item: AsRef<[u8]>>, shards: u32) -> Result<Placement, Problem> {
-    let mut of_keys = keys.into_iter().map(|key| shard_of(key.as_ref(), shards));
+fn common_shard(
+    keys: impl IntoIterator<Item: AsRef<[u8]>>,
+    sharding: Sharding,
+) -> Result<Placement, Problem> {
+    let mut of_keys = keys.into_iter().map(|key| sharding.shard_of(key.as_ref()));
     let first = of_keys.next().unwrap_or(0);
     let Some(other) = of_keys.find(|shard| *shard != first) else { return Ok(Placement::One(first)) };
     Err(Problem::not_applied(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use keyspace::{KeyRange, Keys, Query, checked_shard, history};
-use types::{ErrorCode, Problem, Receipt, SessionToken, limits::WATCH_BUFFER_BYTES_MAX, shard_of};
+use types::{ErrorCode, Problem, Receipt, SessionToken, Sharding, limits::WATCH_BUFFER_BYTES_MAX};
 
 /// A client's request to watch keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,10 +96,10 @@ impl WatchRequest {
         }
     }
 
-    pub(crate) fn shard(&self, shards: u32) -> Result<u32, Problem> {
+    pub(crate) fn shard(&self, sharding: Sharding) -> Result<u32, Problem> {
         match &self.keys {
-            Keys::One(key) if self.shard.is_none() => Ok(shard_of(key, shards)),
-            _ => checked_shard(self.shard, shards),
+            Keys::One(key) if self.shard.is_none() => Ok(sharding.shard_of(key)),
+            _ => checked_shard(self.shard, sharding.shards),
         }
     }
 }

@@ -9,7 +9,6 @@ use types::{
     ErrorCode, GroupId, Problem,
     clock::VersionVector,
     limits::{TXN_OPS_MAX, TXN_READ_BYTES_MAX},
-    shard_of,
 };
 
 use super::{
@@ -67,7 +66,7 @@ impl LeaderlessGroups {
         let asks: Vec<_> = ops
             .iter()
             .map(|op| {
-                let group = first_shard.shard(shard_of(key_of(op), contract.shards));
+                let group = first_shard.shard(contract.sharding().shard_of(key_of(op)));
                 if let Op::Command(command) = op {
                     refuse_newer(command, context.cluster_version)?;
                 }

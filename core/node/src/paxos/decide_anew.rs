@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use paxos::{Operation, REPEAT_MS, Reply};
 use rand_core::RngCore;
 use storage::ReadRows;
-use types::{GroupId, NodeId, shard::shard_of};
+use types::{GroupId, NodeId, Sharding};
 
 use super::{PaxosGroups, acceptors};
 use crate::{api::Fatal, engine::EngineContext};
@@ -271,7 +271,9 @@ impl PaxosGroups {
             let is_handover = matches!(running.purpose, Purpose::Handover { .. });
             let began =
                 self.topologies.get(&group).and_then(|known| known.generation_began).filter(|_| is_handover);
-            for key in keys.into_iter().filter(|key| shard_of(key, share.count) == share.number) {
+            for key in
+                keys.into_iter().filter(|key| Sharding::xxh3(share.count).shard_of(key) == share.number)
+            {
                 let register = context.store.meta(group, &key)?;
                 let is_recent = register.zip(began).is_some_and(|(row, (_, index))| row.mod_revision > index);
                 let id = self.anew.next_id();

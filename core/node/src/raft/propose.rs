@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use keyspace::{Command, LeaseCommand, Terms, entry::encode_entry, restore::Restore};
 use raft_group::{ProposeError, RaftGroup};
 use stream::RuleSet;
-use types::{ClusterVersion, Feature, GroupId, Phase, SessionToken};
+use types::{ClusterVersion, Feature, GroupId, Phase, SessionToken, Sharding};
 
 use super::{
     RaftGroups, early_acks,
@@ -171,7 +171,7 @@ impl RaftGroups {
                 quota_bytes: quota_of(context, group),
                 early: early_acks::early(context, request),
                 fence: request.options.fence.clone(),
-                shards: shards_of(context, group, command),
+                sharding: sharding_of(context, group, command),
                 values: typed.map(|contract| contract.values),
                 at_least: typed.and_then(|contract| contract.at_least),
                 now: needs_wall_clock.then_some(context.now),
@@ -277,11 +277,11 @@ pub(super) fn quota_of(context: &EngineContext<'_>, group: &Group) -> Option<u64
     Some(contract.quota_bytes? / u64::from(contract.shards))
 }
 
-/// Number of shards of the keyspace, for a command that depends on it.
-fn shards_of(context: &EngineContext<'_>, group: &Group, command: &Command) -> Option<u32> {
+/// The keyspace's shards and hash, for a command that depends on them.
+fn sharding_of(context: &EngineContext<'_>, group: &Group, command: &Command) -> Option<Sharding> {
     let chooses = matches!(command, Command::Lease(LeaseCommand::Grant { id: None, .. }));
-    let shards = context.directory.get(group.name()).filter(|_| chooses)?.contract.shards;
-    (shards > 1).then_some(shards)
+    let sharding = context.directory.get(group.name()).filter(|_| chooses)?.contract.sharding();
+    (sharding.shards > 1).then_some(sharding)
 }
 
 /// Number above which a command chooses IDs, so that a client of a deleted keyspace cannot act on those of its

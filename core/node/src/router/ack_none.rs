@@ -30,7 +30,7 @@ pub(crate) fn early_facts(
     if value_kinds::refuse_other_kind(directory, request).is_some() {
         return None;
     }
-    let group = keyspace.group.shard(command.shard(keyspace.contract.shards).ok()?);
+    let group = keyspace.group.shard(command.shard(keyspace.contract.sharding()).ok()?);
     if may_degrade(request) && is_degraded(group) {
         return None;
     }

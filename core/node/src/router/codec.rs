@@ -232,7 +232,7 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         return None;
     }
     // The ignored options mean nothing to a leader: keyspaces that merge copies have none, and a leader is never
-    // degraded.
+    // degraded. The message names the shard.
     let Options {
         ack,
         read,
@@ -245,6 +245,7 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
         // The span is a field of the message.
         span: _,
         copies: _,
+        shard: _,
         may_degrade: _,
         reconcile: _,
     } = options;

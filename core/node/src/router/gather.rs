@@ -39,7 +39,7 @@ impl Router {
         let Op::Query(Query::Range { range, limit, keys_only }) = &request.op else { return false };
         let Some(keyspace) = directory.get(&request.keyspace) else { return false };
         let shards = keyspace.contract.shards;
-        if shards == 1 || !matches!(origin, Origin::Client { .. }) {
+        if shards == 1 || request.options.shard.is_some() || !matches!(origin, Origin::Client { .. }) {
             return false;
         }
         let groups: Vec<GroupId> = keyspace.groups().collect();

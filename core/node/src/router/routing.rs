@@ -1,7 +1,7 @@
 //! The group of a request, and the terms on which an engine gets the request.
 
-use keyspace::Placement;
-use types::{GroupId, Problem};
+use keyspace::{Placement, Query};
+use types::{GroupId, Problem, Sharding};
 
 use super::{programs, waiting::PendingRequest};
 use crate::{
@@ -88,16 +88,19 @@ pub(crate) fn group_of(
     if let Some(group) = known {
         return Some(Ok(group));
     }
-    let shards = keyspace.contract.shards;
+    let sharding @ Sharding { shards, .. } = keyspace.contract.sharding();
     let shard = match &request.op {
+        Op::Query(Query::Range { .. } | Query::Count { .. }) if request.options.shard.is_some() => {
+            keyspace::checked_shard(request.options.shard, shards)
+        }
         op @ (Op::Command(_) | Op::Once(..) | Op::Query(_) | Op::Redis(_)) => {
-            placement(op, shards)?.map(|at| match at {
+            placement(op, sharding)?.map(|at| match at {
                 Placement::One(shard) => shard,
                 Placement::Any => 0,
                 Placement::All => unreachable!("it was taken apart when it came"),
             })
         }
-        Op::Provisional(lookup) => lookup.shard(shards),
+        Op::Provisional(lookup) => lookup.shard(sharding),
         Op::Fetch(_) => keyspace::shard_of_streams(shards),
         Op::Superseded { .. } => Ok(0),
         Op::Copies(_) if shards > 1 => Err(cannot(
@@ -111,7 +114,7 @@ pub(crate) fn group_of(
         }
     };
     let fenced = |shard| match &request.options.fence {
-        Some(fence) => fence.check_shard(shard, shards).map(|()| shard),
+        Some(fence) => fence.check_shard(shard, sharding).map(|()| shard),
         None => Ok(shard),
     };
     Some(shard.and_then(fenced).map(|shard| keyspace.group.shard(shard)))
@@ -120,7 +123,7 @@ pub(crate) fn group_of(
 /// The group of a command or query that concerns one shard. The request need not be valid.
 pub(crate) fn only_group_of(directory: &Directory, request: &Request) -> Option<GroupId> {
     let keyspace = directory.get(&request.keyspace)?;
-    match placement(&request.op, keyspace.contract.shards)? {
+    match placement(&request.op, keyspace.contract.sharding())? {
         Ok(Placement::One(shard)) => Some(keyspace.group.shard(shard)),
         Ok(Placement::Any | Placement::All) | Err(_) => None,
     }
@@ -129,19 +132,23 @@ pub(crate) fn only_group_of(directory: &Directory, request: &Request) -> Option<
 /// Whether a request that a peer forwarded belongs to this group. True if this node does not know the keyspace.
 pub(super) fn may_come_by(directory: &Directory, request: &Request, group: GroupId) -> bool {
     let Some(keyspace) = directory.get(&request.keyspace) else { return true };
-    match placement(&request.op, keyspace.contract.shards) {
+    match placement(&request.op, keyspace.contract.sharding()) {
         Some(Ok(Placement::One(shard))) => keyspace.group.shard(shard) == group,
         Some(Ok(Placement::Any | Placement::All)) => keyspace.groups().any(|of_shard| of_shard == group),
+        // The sender has selected one shard.
+        _ if matches!(request.op, Op::Query(Query::Count { .. })) => {
+            keyspace.groups().any(|of_shard| of_shard == group)
+        }
         Some(Err(_)) | None => false,
     }
 }
 
 /// The shards that a command or a query concerns; `None` for other operations.
-fn placement(op: &Op, shards: u32) -> Option<Result<Placement, Problem>> {
+fn placement(op: &Op, sharding: Sharding) -> Option<Result<Placement, Problem>> {
     match op {
-        Op::Command(command) | Op::Once(_, command) => Some(command.shard(shards).map(Placement::One)),
-        Op::Query(query) => Some(query.placement(shards)),
-        Op::Redis(op) => Some(op.placement(shards)),
+        Op::Command(command) | Op::Once(_, command) => Some(command.shard(sharding).map(Placement::One)),
+        Op::Query(query) => Some(query.placement(sharding)),
+        Op::Redis(op) => Some(op.placement(sharding)),
         _ => None,
     }
 }

@@ -66,7 +66,7 @@ impl Watches {
             Replication::Paxos => return Err(paxos::cannot(unordered, "read the key again")),
             Replication::Leaderless => return Err(leaderless::cannot(unordered, "read the key again")),
         }
-        let group = keyspace.group.shard(request.shard(keyspace.contract.shards)?);
+        let group = keyspace.group.shard(request.shard(keyspace.contract.sharding())?);
         if raft.get(group).is_some_and(|group| group.differs().is_some()) {
             return Err(problems::replica_differs(name, config.node));
         }

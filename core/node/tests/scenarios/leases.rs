@@ -384,9 +384,9 @@ fn leases_locks_and_fences_are_of_one_shard() {
     else {
         panic!("no lease")
     };
-    let elsewhere = (0..)
-        .map(|number| format!("key{number}"))
-        .find(|key| types::shard_of(key.as_bytes(), 5) != types::shard_of(b"{a}", 5));
+    let elsewhere = (0..).map(|number| format!("key{number}")).find(|key| {
+        types::Sharding::xxh3(5).shard_of(key.as_bytes()) != types::Sharding::xxh3(5).shard_of(b"{a}")
+    });
     let refused = call(&mut cluster, NodeId(1), "wide", put_leased(&elsewhere.expect("there is one"), id));
     assert_eq!(refused.expect_err("it is in another shard").code, ErrorCode::InvalidArgument);
 }

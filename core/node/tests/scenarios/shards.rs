@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome};
 use node::{CatalogOp, Input, Op, ReplyBody, Request};
 use types::{
-    Contract, ErrorCode, Limits, NodeId,
+    Contract, ErrorCode, Limits, NodeId, Sharding,
     contract::{OnPartition, Replication},
-    shard_of,
 };
 
 use super::keyspaces::call;
@@ -49,7 +48,8 @@ fn every_key_is_in_its_shard_on_every_node() {
         let groups = cluster.machines[&node].node.keyspace_groups("wide").expect("it exists");
         assert_eq!(groups.len(), SHARDS as usize);
         for (shard, group) in (0..).zip(groups) {
-            let here = (0..40).filter(|number| shard_of(format!("key{number}").as_bytes(), SHARDS) == shard);
+            let here = (0..40)
+                .filter(|number| Sharding::xxh3(SHARDS).shard_of(format!("key{number}").as_bytes()) == shard);
             assert_eq!(cluster.machines[&node].node.group_state(group).keys, here.count() as u64);
         }
     }
@@ -90,9 +90,9 @@ fn a_transaction_is_of_one_shard() {
         panic!("{done:?}")
     };
     assert!(succeeded);
-    let other = (0..)
-        .map(|number| format!("x{number}"))
-        .find(|key| shard_of(key.as_bytes(), SHARDS) != shard_of(b"x0", SHARDS));
+    let other = (0..).map(|number| format!("x{number}")).find(|key| {
+        Sharding::xxh3(SHARDS).shard_of(key.as_bytes()) != Sharding::xxh3(SHARDS).shard_of(b"x0")
+    });
     let refused = call(&mut cluster, NodeId(2), "wide", txn(&["x0", &other.expect("keys are spread")]));
     let refused = refused.expect_err("they are in two shards");
     assert_eq!(refused.code, ErrorCode::InvalidArgument);
@@ -125,7 +125,7 @@ fn a_request_wakes_only_its_shard_and_needs_no_tick() {
     for mut cluster in [sharded(), sharded().with_lanes(false), degrading, paxos] {
         cluster.run_ms(3_000);
         let groups = cluster.machines[&NodeId(0)].node.keyspace_groups("wide").expect("it exists");
-        let shard = groups[shard_of(b"key", SHARDS) as usize];
+        let shard = groups[Sharding::xxh3(SHARDS).shard_of(b"key") as usize];
         let active = |cluster: &Cluster| -> BTreeSet<_> {
             cluster.machines.values().flat_map(|machine| machine.node.active_groups()).collect()
         };

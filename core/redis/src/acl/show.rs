@@ -132,7 +132,7 @@ pub fn categories(category: Option<&Bytes>) -> Answer {
     };
     let uses_keys = |command: &Command| {
         command.writes
-            || command.keys.0 > 0
+            || command.keys.0 > 0 && command.group != "pubsub"
             || command.counted_at > 0
             || ["dbsize", "keys", "randomkey", "scan"].contains(&command.name)
     };

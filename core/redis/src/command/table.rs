@@ -24,6 +24,7 @@ const BUT_LAST: (i32, i32, i32) = (1, -2, 1);
 pub const COMMANDS: &[Command] = &[
     Command::server_command("acl", -2, "server", ServerCommand::Acl),
     Command::data("append", 3, ONE, strings::append).writes(),
+    Command::server_command("asking", 1, "cluster", ServerCommand::ClusterMode).since(Feature::RedisCluster),
     Command::server_command("auth", -2, "connection", ServerCommand::Auth),
     Command::bitmap("bitcount", -2, ONE, bits::bitcount),
     Command::bitmap("bitfield", -2, ONE, bits::bitfield).writes(),
@@ -39,6 +40,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("bzpopmax", -3, BUT_LAST, sorted_sets::bzpopmax).of("sorted-set").writes().blocks(),
     Command::data("bzpopmin", -3, BUT_LAST, sorted_sets::bzpopmin).of("sorted-set").writes().blocks(),
     Command::server_command("client", -2, "connection", ServerCommand::Client),
+    Command::server_command("cluster", -2, "cluster", ServerCommand::Cluster).since(Feature::RedisCluster),
     Command::server_command("command", -1, "server", ServerCommand::Command),
     Command::server_command("config", -2, "server", ServerCommand::Config),
     Command::data("copy", -3, TWO, keys::copy).of("generic").stores(1).asks_times(),
@@ -121,6 +123,10 @@ pub const COMMANDS: &[Command] = &[
     Command::server_command("quit", -1, "connection", ServerCommand::Quit),
     Command::server_command("quorate", -2, "connection", ServerCommand::Quorate),
     Command::server_command("randomkey", 1, "generic", ServerCommand::RandomKey),
+    Command::server_command("readonly", 1, "cluster", ServerCommand::ClusterMode)
+        .since(Feature::RedisCluster),
+    Command::server_command("readwrite", 1, "cluster", ServerCommand::ClusterMode)
+        .since(Feature::RedisCluster),
     Command::data("rename", 3, TWO, keys::rename).of("generic").writes(),
     Command::data("renamenx", 3, TWO, keys::renamenx).of("generic").writes(),
     Command::server_command("reset", 1, "connection", ServerCommand::Reset),
@@ -151,14 +157,23 @@ pub const COMMANDS: &[Command] = &[
     Command::data("smismember", -3, ONE, sets::smismember).of("set"),
     Command::data("smove", 4, TWO, sets::smove).of("set").writes(),
     Command::data("spop", -2, ONE, sets::spop).of("set").writes(),
+    Command::server_command("spublish", 3, "pubsub", ServerCommand::SPublish)
+        .names(ONE)
+        .since(Feature::RedisCluster),
     Command::data("srandmember", -2, ONE, sets::srandmember).of("set"),
     Command::data("srem", -3, ONE, sets::srem).of("set").writes(),
     Command::data("sscan", -3, ONE, sets::sscan).of("set"),
+    Command::server_command("ssubscribe", -2, "pubsub", ServerCommand::SSubscribe)
+        .names(ALL)
+        .since(Feature::RedisCluster),
     Command::data("strlen", 2, ONE, strings::strlen),
     Command::server_command("subscribe", -2, "pubsub", ServerCommand::Subscribe),
     Command::data("substr", 4, ONE, strings::getrange),
     Command::data("sunion", -2, ALL, sets::sunion).of("set"),
     Command::data("sunionstore", -3, ALL, sets::sunionstore).of("set").stores(0),
+    Command::server_command("sunsubscribe", -1, "pubsub", ServerCommand::SUnsubscribe)
+        .names(ALL)
+        .since(Feature::RedisCluster),
     Command::server_command("time", 1, "server", ServerCommand::Time),
     Command::data("touch", -2, ALL, keys::exists).of("generic").no_values(),
     Command::data("ttl", 2, ONE, keys::ttl).of("generic").asks_times().no_values(),

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use keyspace::program::Change;
 use storage::ReadRows;
 use types::{
-    ErrorCode, GroupId, LeaseId, Problem,
+    ErrorCode, GroupId, LeaseId, Problem, Sharding,
     limits::{PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX},
 };
 
@@ -75,8 +75,8 @@ pub struct Context<'a> {
     pub group: GroupId,
     /// The shard's number in its keyspace.
     pub shard: u32,
-    /// The number of the keyspace's shards.
-    pub shards: u32,
+    /// The rule that maps the keyspace's keys to shards.
+    pub sharding: Sharding,
     /// Milliseconds since the Unix epoch.
     pub wall_ms: u64,
     /// The reading of the shard's clock.

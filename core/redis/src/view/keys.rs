@@ -10,7 +10,6 @@ use keyspace::{
 use types::{
     ErrorCode, LeaseId, Problem,
     limits::{RESERVED_KEY_PREFIX, VALUE_BYTES_MAX},
-    shard_of,
 };
 
 use super::{
@@ -86,9 +85,9 @@ impl KeySlot {
 impl<'a> View<'a> {
     /// Checks that a client may name the key, and that it belongs to this shard.
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), Problem> {
-        let Some(Context { shard, shards, .. }) = self.context else { return Ok(()) };
+        let Some(Context { shard, sharding, .. }) = self.context else { return Ok(()) };
         Query::Get { key: key.to_vec() }.validate()?;
-        match shard_of(key, shards) {
+        match sharding.shard_of(key) {
             home if home == shard => Ok(()),
             home => Err(Problem::not_applied(
                 ErrorCode::InvalidArgument,
@@ -217,7 +216,7 @@ impl<'a> View<'a> {
     }
 
     fn only_shard(&self) -> Result<Context<'a>, Failure> {
-        self.context.filter(|context| context.shards == 1).ok_or(Failure::known(
+        self.context.filter(|context| context.sharding.shards == 1).ok_or(Failure::known(
             "ERR quorate: scripts and transactions can list or count keys only in a keyspace with one shard",
         ))
     }

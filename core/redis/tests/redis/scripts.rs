@@ -2,7 +2,7 @@
 
 use access::Range;
 use redis::{Program, ScriptRights};
-use types::shard_of;
+use types::Sharding;
 
 use crate::shard::{Shard, pipeline, repeated, script};
 
@@ -55,7 +55,8 @@ fn each_call_needs_its_permissions() {
 fn invalid_calls_are_refused() {
     let mut shard = Shard::new();
     shard.shards = 2;
-    let elsewhere = (0..99).map(|n| format!("k{n}")).find(|key| shard_of(key.as_bytes(), 2) == 1).unwrap();
+    let elsewhere =
+        (0..99).map(|n| format!("k{n}")).find(|key| Sharding::xxh3(2).shard_of(key.as_bytes()) == 1).unwrap();
     for (program, error) in [
         (script(format!("set {elsewhere} v")), "is in shard 1"),
         (script(b"get \xff\xff\xff\xff\xff\xff\xff\xffj"), "reserved"),

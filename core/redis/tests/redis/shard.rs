@@ -125,7 +125,7 @@ impl Shard {
             rows,
             group: GROUP,
             shard: 0,
-            shards,
+            sharding: types::Sharding::xxh3(shards),
             wall_ms,
             clock_ms,
             seed: 7,

@@ -2,7 +2,7 @@
 //! console's form all read [`FIELDS`].
 
 use super::{
-    Ack, Collections, OnPartition, Read, Reconcile, Replication, Values,
+    Ack, Collections, KeyHash, OnPartition, Read, Reconcile, Replication, Values,
     parse::{FieldType, FieldValue, UntypedValue},
 };
 use crate::versions::Feature;
@@ -135,6 +135,9 @@ contract! {
     at_least: Option<u64> = None, "Minimum of counters", unset: "none", needs: Feature::Degrade;
     /// Storage of Redis' large hashes, sets and sorted sets: one value each, or pages, which make changes cheap.
     collections: Collections = Collections::Whole, "Redis collections", needs: Feature::Pages;
+    /// Hash that maps keys to shards. With slots, clients send requests to each shard's leader, as in Redis Cluster.
+    hash: KeyHash = KeyHash::Xxh3, "Hash of keys", needs: Feature::Slots,
+        fixed: "keys would have to move between shards";
     /// Whether a keyspace with the name redis-N is database N of the Redis API, on nodes without a list of databases.
     redis_database: bool = false, "Redis database", needs: Feature::RedisDatabases;
 }

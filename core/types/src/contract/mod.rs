@@ -15,7 +15,7 @@ pub use support::UnsupportedSetting;
 use std::fmt;
 
 use self::parse::{FieldType, FieldValue, UntypedValue};
-use crate::{ErrorCode, Feature, Guarantee, Problem, limits::KEYSPACE_NAME_BYTES_MAX, versions};
+use crate::{ErrorCode, Feature, Guarantee, Problem, Sharding, limits::KEYSPACE_NAME_BYTES_MAX, versions};
 
 /// Defines an enum of settings, each with its name in contracts.
 macro_rules! words {
@@ -150,6 +150,16 @@ words! {
     }
 }
 
+words! {
+    /// Hash that maps keys to shards.
+    KeyHash {
+        /// XXH3, which only the nodes compute.
+        Xxh3 = "xxh3",
+        /// The slots of Redis Cluster, which clients compute too. Each shard has a range of slots.
+        Slots = "slots",
+    }
+}
+
 /// Consistency level of reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
@@ -205,6 +215,11 @@ impl Contract {
             reconcile: self.reconcile.or(if degrades { Some(Reconcile::Refuse) } else { None }),
             ..self
         }
+    }
+
+    /// The rule that maps keys to shards.
+    pub fn sharding(&self) -> Sharding {
+        Sharding { shards: self.shards, hash: self.hash }
     }
 
     /// Whether an acknowledged write may be on a single disk.

@@ -119,6 +119,7 @@ fn all_contracts() -> Vec<Contract> {
                                         at_least: (replicas == Some(2)).then_some(0),
                                         collections: Collections::ALL[usize::from(replicas == Some(1))],
                                         redis_database: replicas == Some(1),
+                                        hash: types::contract::KeyHash::ALL[usize::from(replicas == Some(1))],
                                     });
                                 }
                             }

@@ -43,8 +43,7 @@ struct Update {
 
 /// The subscribers at one other node. That node limits their names.
 pub(super) struct PeerCounts {
-    names: BTreeMap<Bytes, u32>,
-    patterns: BTreeMap<Bytes, u32>,
+    by_kind: [BTreeMap<Bytes, u32>; 3],
     next_update: u64,
     ends: Instant,
 }
@@ -54,30 +53,32 @@ impl Listeners {
         self.peers.values().filter(|peer| peer.ends > Instant::now())
     }
 
-    /// The cluster's subscribed channels.
-    pub(super) fn all_names(&self) -> BTreeSet<&Bytes> {
-        self.names.keys().chain(self.counted_peers().flat_map(|peer| peer.names.keys())).collect()
+    /// The cluster's subscribed names of one kind.
+    pub(super) fn all_names(&self, kind: SubscriptionKind) -> BTreeSet<&Bytes> {
+        let elsewhere = self.counted_peers().flat_map(|peer| peer.by_kind[kind as usize].keys());
+        self.of(kind).keys().chain(elsewhere).collect()
     }
 
-    /// The cluster's subscribed patterns.
-    pub(super) fn all_patterns(&self) -> BTreeSet<&Bytes> {
-        self.patterns.keys().chain(self.counted_peers().flat_map(|peer| peer.patterns.keys())).collect()
+    /// This node's subscribers of a name.
+    pub(super) fn own_subscribers(&self, kind: SubscriptionKind, name: &Bytes) -> usize {
+        self.of(kind).get(name).map_or(0, BTreeMap::len)
     }
 
-    /// The cluster's subscribers of a channel, without those of patterns.
-    pub(super) fn subscribers(&self, channel: &Bytes) -> usize {
-        let elsewhere = self.counted_peers().filter_map(|peer| peer.names.get(channel));
-        self.names.get(channel).map_or(0, BTreeMap::len)
-            + elsewhere.map(|count| *count as usize).sum::<usize>()
+    /// The cluster's subscribers of a name.
+    pub(super) fn subscribers(&self, kind: SubscriptionKind, name: &Bytes) -> usize {
+        let elsewhere = self.counted_peers().filter_map(|peer| peer.by_kind[kind as usize].get(name));
+        self.own_subscribers(kind, name) + elsewhere.map(|count| *count as usize).sum::<usize>()
     }
 
     /// The number of deliveries of a message in the cluster.
     pub(super) fn recipients(&self, channel: &Bytes) -> usize {
-        let here = self.patterns.iter().map(|(pattern, clients)| (pattern, clients.len()));
-        let elsewhere = self.counted_peers().flat_map(|peer| &peer.patterns);
+        let here =
+            self.of(SubscriptionKind::Pattern).iter().map(|(pattern, clients)| (pattern, clients.len()));
+        let elsewhere =
+            self.counted_peers().flat_map(|peer| &peer.by_kind[SubscriptionKind::Pattern as usize]);
         let patterns = here.chain(elsewhere.map(|(pattern, count)| (pattern, *count as usize)));
         let matching = patterns.filter(|(pattern, _)| glob::matches(pattern, channel));
-        self.subscribers(channel) + matching.map(|(_, count)| count).sum::<usize>()
+        self.subscribers(SubscriptionKind::Name, channel) + matching.map(|(_, count)| count).sum::<usize>()
     }
 
     /// Applies a peer's update, unless an earlier update is missing.
@@ -85,15 +86,14 @@ impl Listeners {
         let now = Instant::now();
         self.peers.retain(|_, peer| peer.ends > now);
         if number == 0 {
-            let (names, patterns) = Default::default();
-            self.peers.insert(from, PeerCounts { names, patterns, next_update: 0, ends: now });
+            self.peers.insert(from, PeerCounts { by_kind: Default::default(), next_update: 0, ends: now });
         }
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.next_update == number) else {
             return false;
         };
         (peer.next_update, peer.ends) = (number + 1, now + COUNTED_FOR);
         for ((kind, name), count) in counts {
-            let known = if kind == SubscriptionKind::Name { &mut peer.names } else { &mut peer.patterns };
+            let known = &mut peer.by_kind[kind as usize];
             match count {
                 0 => known.remove(&name),
                 _ => known.insert(name, count),
@@ -109,7 +109,7 @@ impl Listeners {
             return (Vec::new(), false);
         }
         if number == 0 {
-            for kind in [SubscriptionKind::Name, SubscriptionKind::Pattern] {
+            for kind in SubscriptionKind::ALL {
                 unsent.extend(self.by(kind).keys().map(|name| (kind, name.clone())));
             }
         }
@@ -118,7 +118,7 @@ impl Listeners {
             && let Some((kind, name)) = unsent.pop_first()
         {
             bytes += name.len() + NAME_BYTES;
-            let count = self.by(kind).get(&name).map_or(0, BTreeMap::len);
+            let count = self.own_subscribers(kind, &name);
             counts.push(((kind, name), count as u32));
         }
         let is_complete = unsent.is_empty();
@@ -191,7 +191,7 @@ impl Channels {
     /// Records that the number of a subscription's clients has changed.
     pub(super) fn note_change(&self, listeners: &mut Listeners, kind: SubscriptionKind, name: &Bytes) {
         // A peer that lags by many ended subscriptions gets all numbers again, which bounds the memory.
-        let most = listeners.names.len() + listeners.patterns.len() + UPDATE_BYTES / NAME_BYTES;
+        let most = listeners.by_kind.iter().map(BTreeMap::len).sum::<usize>() + UPDATE_BYTES / NAME_BYTES;
         listeners.unsent.retain(|_, unsent| {
             unsent.insert((kind, name.clone()));
             unsent.len() <= most

@@ -51,6 +51,27 @@ pub(super) enum SubscriptionKind {
     Name,
     /// To all channels that match a pattern.
     Pattern,
+    /// To one sharded channel. Its messages reach all nodes too, so a subscriber never has to follow a slot.
+    Sharded,
+}
+
+impl SubscriptionKind {
+    /// All kinds, in the order of the arrays that they index.
+    const ALL: [SubscriptionKind; 3] =
+        [SubscriptionKind::Name, SubscriptionKind::Pattern, SubscriptionKind::Sharded];
+
+    /// The words of the replies to a subscription and to its end, and of a message.
+    fn words(self) -> [&'static str; 3] {
+        match self {
+            SubscriptionKind::Name => ["subscribe", "unsubscribe", "message"],
+            SubscriptionKind::Pattern => ["psubscribe", "punsubscribe", "pmessage"],
+            SubscriptionKind::Sharded => ["ssubscribe", "sunsubscribe", "smessage"],
+        }
+    }
+
+    fn of_channel(is_sharded: bool) -> SubscriptionKind {
+        if is_sharded { SubscriptionKind::Sharded } else { SubscriptionKind::Name }
+    }
 }
 
 /// Subscribers at this node, and the connections to the other nodes.
@@ -99,8 +120,7 @@ impl Arrivals {
 
 #[derive(Default)]
 struct Listeners {
-    names: Names,
-    patterns: Names,
+    by_kind: [Names; 3],
     /// Size of all names, counted for each client.
     bytes: usize,
     /// Subscribers at the other nodes.
@@ -114,10 +134,11 @@ type Names = BTreeMap<Bytes, BTreeMap<u64, Arc<Mailbox>>>;
 
 impl Listeners {
     fn by(&mut self, by: SubscriptionKind) -> &mut Names {
-        match by {
-            SubscriptionKind::Name => &mut self.names,
-            SubscriptionKind::Pattern => &mut self.patterns,
-        }
+        &mut self.by_kind[by as usize]
+    }
+
+    fn of(&self, kind: SubscriptionKind) -> &Names {
+        &self.by_kind[kind as usize]
     }
 }
 
@@ -129,14 +150,22 @@ impl Channels {
 
     /// Publishes to all nodes. Returns the number of the cluster's subscribers of the message.
     pub(super) fn publish(&self, channel: &Bytes, message: &Bytes) -> Answer {
+        self.send(channel, message, false)
+    }
+
+    /// Like [`Channels::publish`], for both kinds of channels.
+    pub(super) fn send(&self, channel: &Bytes, message: &Bytes, is_sharded: bool) -> Answer {
         if channel.len() > KEY_BYTES_MAX || message.len() > VALUE_BYTES_MAX {
             return Err(Failure::new(format!(
                 "ERR quorate: a channel's name has at most {KEY_BYTES_MAX} bytes, and a message {VALUE_BYTES_MAX}"
             )));
         }
         // Counted first, since a subscriber may leave as soon as it has the message.
-        let recipients = self.listeners().recipients(channel);
-        let published = ChannelMessage { channel: channel.clone(), message: message.clone() };
+        let recipients = match is_sharded {
+            true => self.listeners().subscribers(SubscriptionKind::Sharded, channel),
+            false => self.listeners().recipients(channel),
+        };
+        let published = ChannelMessage { channel: channel.clone(), message: message.clone(), is_sharded };
         if let Some(peers) = self.peers.get() {
             let body = Some(PeerBody::Published(published.clone()));
             peers.broadcast_spare(&PeerMessage { group: GroupId::META.0, body, ..PeerMessage::default() });
@@ -146,12 +175,13 @@ impl Channels {
     }
 
     /// Delivers a message to this node's clients.
-    fn deliver(&self, ChannelMessage { channel, message }: &ChannelMessage) {
-        let text = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
+    fn deliver(&self, ChannelMessage { channel, message, is_sharded }: &ChannelMessage) {
+        let word = |kind: SubscriptionKind| Reply::Bulk(Bytes::from_static(kind.words()[2].as_bytes()));
+        let kind = SubscriptionKind::of_channel(*is_sharded);
         let listeners = self.listeners();
-        let by_name = listeners.names.get(channel);
-        let is_of = |(pattern, _): &(&Bytes, _)| glob::matches(pattern, channel);
-        let by_pattern: Vec<_> = listeners.patterns.iter().filter(is_of).collect();
+        let by_name = listeners.of(kind).get(channel);
+        let is_of = |(pattern, _): &(&Bytes, _)| !is_sharded && glob::matches(pattern, channel);
+        let by_pattern: Vec<_> = listeners.of(SubscriptionKind::Pattern).iter().filter(is_of).collect();
         if by_name.is_none() && by_pattern.is_empty() {
             return;
         }
@@ -159,42 +189,59 @@ impl Channels {
         let own = |bytes: &Bytes| Reply::Bulk(Bytes::copy_from_slice(bytes));
         let (name, said) = (own(channel), own(message));
         for mailbox in by_name.into_iter().flat_map(BTreeMap::values) {
-            let reply = Reply::Push(vec![text("message"), name.clone(), said.clone()]);
+            let reply = Reply::Push(vec![word(kind), name.clone(), said.clone()]);
             mailbox.push(reply, channel.len() + message.len());
         }
         for (pattern, clients) in by_pattern {
             for mailbox in clients.values() {
                 let by = Reply::Bulk(pattern.clone());
-                let reply = Reply::Push(vec![text("pmessage"), by, name.clone(), said.clone()]);
+                let reply =
+                    Reply::Push(vec![word(SubscriptionKind::Pattern), by, name.clone(), said.clone()]);
                 mailbox.push(reply, pattern.len() + channel.len() + message.len());
             }
         }
     }
 
-    /// `PUBSUB`: the cluster's subscriptions that the client `may` make itself.
-    pub(super) fn show(&self, arguments: &[Bytes], may: impl Fn(&Need<'_>) -> bool) -> Answer {
+    /// `PUBSUB`: the cluster's subscriptions that the client `may` make itself. A client of Redis Cluster adds up
+    /// the subscribers of all nodes, so it gets only this node's numbers.
+    pub(super) fn show(
+        &self,
+        arguments: &[Bytes],
+        is_cluster_client: bool,
+        may: impl Fn(&Need<'_>) -> bool,
+    ) -> Answer {
         let listeners = self.listeners();
         let subcommand = arguments[1].to_ascii_lowercase();
+        let kind = SubscriptionKind::of_channel(subcommand.starts_with(b"shard"));
         match (subcommand.as_slice(), &arguments[2..]) {
-            (b"channels", [] | [_]) => {
+            (b"channels" | b"shardchannels", [] | [_]) => {
                 let wanted = |name: &&Bytes| {
                     may(&channel_need(name))
                         && arguments.get(2).is_none_or(|pattern| glob::matches(pattern, name))
                 };
                 Ok(Reply::Array(
-                    listeners.all_names().into_iter().filter(wanted).cloned().map(Reply::Bulk).collect(),
+                    listeners.all_names(kind).into_iter().filter(wanted).cloned().map(Reply::Bulk).collect(),
                 ))
             }
-            (b"numsub", names) => {
-                let count = |name| Reply::count(listeners.subscribers(name));
+            (b"numsub" | b"shardnumsub", names) => {
+                let count = |name| match is_cluster_client {
+                    true => Reply::count(listeners.own_subscribers(kind, name)),
+                    false => Reply::count(listeners.subscribers(kind, name)),
+                };
                 Ok(Reply::Array(
                     names.iter().flat_map(|name| [Reply::Bulk(name.clone()), count(name)]).collect(),
                 ))
             }
             (b"numpat", []) => Ok(Reply::count(
-                listeners.all_patterns().into_iter().filter(|pattern| may(&pattern_need(pattern))).count(),
+                listeners
+                    .all_names(SubscriptionKind::Pattern)
+                    .into_iter()
+                    .filter(|pattern| may(&pattern_need(pattern)))
+                    .count(),
             )),
-            _ => Err(Failure::known("ERR quorate: PUBSUB has CHANNELS, NUMSUB and NUMPAT")),
+            _ => Err(Failure::known(
+                "ERR quorate: PUBSUB has CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB",
+            )),
         }
     }
 
@@ -265,8 +312,7 @@ pub(super) struct Listener {
     channels: Arc<Channels>,
     client: u64,
     mailbox: Arc<Mailbox>,
-    names: BTreeSet<Bytes>,
-    patterns: BTreeSet<Bytes>,
+    by_kind: [BTreeSet<Bytes>; 3],
     /// Whether the other nodes may lack a change of these subscriptions.
     has_changed: bool,
 }
@@ -274,31 +320,32 @@ pub(super) struct Listener {
 impl Listener {
     /// A client without subscriptions.
     pub(super) fn new(channels: Arc<Channels>, client: u64) -> Listener {
-        let (waiting, arrived, overflowed, names, patterns) = Default::default();
+        let (waiting, arrived, overflowed, by_kind) = Default::default();
         let mailbox =
             Arc::new(Mailbox { waiting, arrived, overflowed, all_bytes: channels.waiting_bytes.clone() });
-        Listener { channels, client, mailbox, names, patterns, has_changed: false }
+        Listener { channels, client, mailbox, by_kind, has_changed: false }
     }
 
     /// Number of subscribed names and patterns.
     pub(super) fn count(&self) -> usize {
-        self.names.len() + self.patterns.len()
+        self.counts().iter().sum()
     }
 
-    /// Numbers of subscribed names, and of subscribed patterns.
-    pub(super) fn counts(&self) -> (usize, usize) {
-        (self.names.len(), self.patterns.len())
+    /// Numbers of the subscriptions of each kind.
+    pub(super) fn counts(&self) -> [usize; 3] {
+        self.by_kind.each_ref().map(BTreeSet::len)
     }
 
     /// The permissions that the subscriptions need.
     pub(super) fn needs(&self) -> impl Iterator<Item = Need<'_>> {
-        let names = self.names.iter().map(|name| channel_need(name));
-        names.chain(self.patterns.iter().map(|pattern| pattern_need(pattern)))
+        let [names, patterns, sharded] = &self.by_kind;
+        let names = names.iter().chain(sharded).map(|name| channel_need(name));
+        names.chain(patterns.iter().map(|pattern| pattern_need(pattern)))
     }
 
     /// Adds subscriptions. Each has its own reply, although the client sent only one command.
     pub(super) fn add(&mut self, by: SubscriptionKind, names: &[Bytes]) -> Answer {
-        let word = if by == SubscriptionKind::Name { "subscribe" } else { "psubscribe" };
+        let [word, ..] = by.words();
         let mut answers = Vec::new();
         for name in names {
             // A copy, since the original would keep the whole received buffer in memory.
@@ -320,17 +367,17 @@ impl Listener {
                 channels.note_change(&mut listeners, by, name);
                 self.has_changed = true;
             }
-            answers.push(self.changed(word, Reply::Bulk(name.clone())));
+            answers.push(self.changed(by, word, Reply::Bulk(name.clone())));
         }
         Ok(Reply::Several(answers))
     }
 
     /// Removes subscriptions, or all if none is named.
     pub(super) fn remove(&mut self, by: SubscriptionKind, names: &[Bytes]) -> Answer {
-        let word = if by == SubscriptionKind::Name { "unsubscribe" } else { "punsubscribe" };
+        let [_, word, _] = by.words();
         let names = if names.is_empty() { self.own(by).iter().cloned().collect() } else { names.to_vec() };
         if names.is_empty() {
-            return Ok(Reply::Several(vec![self.changed(word, Reply::Null)]));
+            return Ok(Reply::Several(vec![self.changed(by, word, Reply::Null)]));
         }
         let mut answers = Vec::new();
         for name in names {
@@ -338,7 +385,7 @@ impl Listener {
                 self.forget(by, &name);
                 self.has_changed = true;
             }
-            answers.push(self.changed(word, Reply::Bulk(name)));
+            answers.push(self.changed(by, word, Reply::Bulk(name)));
         }
         Ok(Reply::Several(answers))
     }
@@ -387,14 +434,13 @@ impl Listener {
     }
 
     fn own(&mut self, by: SubscriptionKind) -> &mut BTreeSet<Bytes> {
-        match by {
-            SubscriptionKind::Name => &mut self.names,
-            SubscriptionKind::Pattern => &mut self.patterns,
-        }
+        &mut self.by_kind[by as usize]
     }
 
-    fn changed(&self, word: &'static str, name: Reply) -> Reply {
-        Reply::Push(vec![Reply::Bulk(Bytes::from_static(word.as_bytes())), name, Reply::count(self.count())])
+    fn changed(&self, by: SubscriptionKind, word: &'static str, name: Reply) -> Reply {
+        let [names, patterns, sharded] = self.counts();
+        let count = if by == SubscriptionKind::Sharded { sharded } else { names + patterns };
+        Reply::Push(vec![Reply::Bulk(Bytes::from_static(word.as_bytes())), name, Reply::count(count)])
     }
 
     fn forget(&self, by: SubscriptionKind, name: &Bytes) {
@@ -412,8 +458,9 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        self.names.iter().for_each(|name| self.forget(SubscriptionKind::Name, name));
-        self.patterns.iter().for_each(|name| self.forget(SubscriptionKind::Pattern, name));
+        for kind in SubscriptionKind::ALL {
+            self.by_kind[kind as usize].iter().for_each(|name| self.forget(kind, name));
+        }
         self.mailbox.empty(&mut self.mailbox.waiting());
     }
 }
@@ -451,7 +498,7 @@ mod tests {
         assert_eq!(numbers, [1_u8, 2, 4].map(|number| Reply::Bulk(Bytes::from(vec![number]))));
         drop(one);
         let listeners = channels.listeners();
-        assert!(listeners.names.is_empty() && listeners.bytes == 0);
+        assert!(listeners.of(SubscriptionKind::Name).is_empty() && listeners.bytes == 0);
     }
 
     #[test]

@@ -28,6 +28,7 @@ pub(super) use read_ahead::ReadAheadMemory;
 use super::{
     RedisApi,
     batch::{Batch, BatchLimits, failed},
+    cluster::NO_CLUSTER,
     session::Session,
 };
 use blocking::Waiter;
@@ -264,6 +265,9 @@ impl Connection {
             self.session.leave_database(arguments.get(1));
         }
         let found = match known(&arguments) {
+            Ok(command) if self.session.api.masters().is_none() && command.group == "cluster" => {
+                Err(NO_CLUSTER)
+            }
             Ok(command) if self.session.needs_login(command) => self.session.admit().await.map(|()| command),
             found => found,
         };
@@ -276,6 +280,7 @@ impl Connection {
         {
             match command.name {
                 "psubscribe" | "punsubscribe" | "quit" | "reset" | "subscribe" | "unsubscribe" => {}
+                "ssubscribe" | "sunsubscribe" => {}
                 "ping" => {
                     let said = arguments.get(1).cloned().unwrap_or_default();
                     return self.reply(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(said)]));
@@ -286,6 +291,7 @@ impl Connection {
             }
         }
         let found = found.and_then(|command| self.session.check_database(command).map(|()| command));
+        let found = found.and_then(|command| self.session.route(command, &arguments).map(|()| command));
         if self.session.transaction.is_open() {
             return self.queue(found, arguments).await;
         }
@@ -330,7 +336,9 @@ impl Connection {
         self.run_together().await;
         let answer = self.session.does(command, server_command, arguments).await;
         self.session.update_entry();
-        if let ServerCommand::Unsubscribe | ServerCommand::PUnsubscribe = server_command {
+        if let ServerCommand::Unsubscribe | ServerCommand::PUnsubscribe | ServerCommand::SUnsubscribe =
+            server_command
+        {
             // Earlier messages are sent first: after the reply the client may attribute them to another
             // subscription.
             self.tell(usize::MAX);

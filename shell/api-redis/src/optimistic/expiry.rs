@@ -14,10 +14,9 @@ use node::Op;
 use redis::{Changes, refused, reported_ms};
 use tokio::{sync::Semaphore, time::Instant};
 use types::{
-    ErrorCode, LeaseId, Problem, SessionToken,
+    ErrorCode, LeaseId, Problem, SessionToken, Sharding,
     lease::{EXPIRY_BITS, EXPIRY_PREFIX, OLD_EXPIRY_PREFIX},
     limits::LEASE_TTL_MS_MIN,
-    shard_of,
 };
 
 use crate::{
@@ -35,8 +34,8 @@ const REVOKING_MAX: usize = 256;
 /// Shards of keyspaces, and the leases that are being revoked.
 #[derive(Debug)]
 pub(crate) struct Expiries {
-    /// Number of shards of each keyspace. A lease and its key are in the same shard.
-    shards: Mutex<BTreeMap<String, u32>>,
+    /// Shards and hash of each keyspace. A lease and its key are in the same shard.
+    shards: Mutex<BTreeMap<String, Sharding>>,
     revoking: Arc<Semaphore>,
 }
 
@@ -45,7 +44,7 @@ impl Expiries {
         Expiries { shards: Mutex::default(), revoking: Arc::new(Semaphore::new(REVOKING_MAX)) }
     }
 
-    fn shards(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, u32>> {
+    fn shards(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Sharding>> {
         self.shards.lock().expect("nothing panics while it is held")
     }
 }
@@ -92,8 +91,9 @@ impl RedisApi {
         session: &SessionToken,
         deadline: Instant,
     ) -> Result<LeaseId, Problem> {
-        let shards = u64::from(self.shards(keyspace, session, deadline).await?);
-        let shard = u64::from(shard_of(&key, shards as u32));
+        let sharding = self.sharding(keyspace, session, deadline).await?;
+        let shards = u64::from(sharding.shards);
+        let shard = u64::from(sharding.shard_of(&key));
         let ttl_ms = ttl_ms.max(LEASE_TTL_MS_MIN);
         let is_new = self.is_new();
         let mut refusal = unexpected();
@@ -120,21 +120,21 @@ impl RedisApi {
         Err(refusal)
     }
 
-    /// Number of shards of a keyspace.
-    pub(crate) async fn shards(
+    /// Shards and hash of a keyspace.
+    pub(crate) async fn sharding(
         &self,
         keyspace: &str,
         session: &SessionToken,
         deadline: Instant,
-    ) -> Result<u32, Problem> {
+    ) -> Result<Sharding, Problem> {
         let known = self.expiries().shards().get(keyspace).copied();
-        if let Some(shards) = known {
-            return Ok(shards);
+        if let Some(sharding) = known {
+            return Ok(sharding);
         }
         let (shown, _) = self.node()?.keyspace(scope(keyspace, session, deadline)).await?;
-        let shards = shown.contract.shards.max(1);
-        self.expiries().shards().insert(keyspace.to_owned(), shards);
-        Ok(shards)
+        let sharding = shown.contract.sharding();
+        self.expiries().shards().insert(keyspace.to_owned(), sharding);
+        Ok(sharding)
     }
 
     /// Remaining time of a key's lease at this wall-clock time, in milliseconds; `None` if it has ended.

@@ -3,7 +3,7 @@
 use backup::{Kind, REVISIONS_SKIPPED, Row, Section, ShardEnd};
 use keyspace::{Restore, program, restore};
 use node::KeyspaceInfo;
-use types::{LeaseId, Problem, contract::Replication, shard_of};
+use types::{LeaseId, Problem, contract::Replication};
 
 use super::{leaderless, paxos, redis};
 use crate::{
@@ -69,7 +69,7 @@ pub(crate) async fn restore(
 }
 
 pub(crate) fn check_row(target: &Target<'_>, info: &KeyspaceInfo, row: &Row) -> Result<(), Problem> {
-    if shard_of(&row.key, info.contract.shards) != target.shard {
+    if info.contract.sharding().shard_of(&row.key) != target.shard {
         return Err(invalid(format!("the key {} is in another shard", row.key.escape_ascii())));
     }
     row.check_numbers().map_err(inconsistent)

@@ -4,7 +4,7 @@ use backup::{REVISIONS_SKIPPED, Row, Section, ShardEnd};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keyspace::{Command, Expect, Restore};
 use node::KeyspaceInfo;
-use types::{Problem, shard_of};
+use types::Problem;
 
 use super::keys::{restored, row_of};
 use crate::{
@@ -53,7 +53,7 @@ pub(crate) async fn raise_floor(
     let end: ShardEnd = section.record().map_err(damaged)?;
     end.check_revision().map_err(inconsistent)?;
     let names = (0_u32..).map(|number| format!("restore/{}/{number}", target.backup).into_bytes());
-    let mut here = names.filter(|key| shard_of(key, info.contract.shards) == target.shard);
+    let mut here = names.filter(|key| info.contract.sharding().shard_of(key) == target.shard);
     let key = here.next().expect("some name is in every shard");
     let mod_revision = end.revision.saturating_add(REVISIONS_SKIPPED);
     let (create_revision, version) = (mod_revision, 1);

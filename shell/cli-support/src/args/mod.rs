@@ -27,6 +27,8 @@ pub const PEER_PORT_OFFSET: u16 = 100;
 pub const ETCD_PORT_OFFSET: u16 = 200;
 /// Distance of a node's Redis API port from its HTTP port.
 pub const REDIS_PORT_OFFSET: u16 = 300;
+/// Distance of a node's Redis Cluster port from its HTTP port.
+pub const REDIS_CLUSTER_PORT_OFFSET: u16 = 350;
 /// Distance of a node's Kafka API port from its HTTP port.
 pub const KAFKA_PORT_OFFSET: u16 = 400;
 

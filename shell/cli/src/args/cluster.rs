@@ -18,7 +18,8 @@ Examples:
   quorate dev remove 0                      in another terminal: retire node 0
 
 Node i (from 0) serves HTTP on 127.0.0.1:(BASE + i), etcd's API on BASE + 200 + i, Redis' clients on
-BASE + 300 + i, Kafka's clients on BASE + 400 + i, and listens for peers on BASE + 100 + i.
+BASE + 300 + i, Redis Cluster's clients on BASE + 350 + i, Kafka's clients on BASE + 400 + i, and
+listens for peers on BASE + 100 + i.
 The directory holds cluster.toml, the certificate authority in tls/, each node's data in node-i/
 and its log in node-i.log. Run the command again with the same directory to restart the cluster.
 A node that dies is restarted, unless it has failed to start 5 times in a row.

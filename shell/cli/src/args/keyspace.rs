@@ -42,7 +42,7 @@ Examples:
   quorate keyspace alter orders --read 'bounded(5s)' --if-version 2
   quorate keyspace alter orders --on-partition degrade --degrade-after-ms 5000
 
-replication, replicas, values and shards are fixed; on_partition can change between reject and degrade.
+replication, replicas, values, shards and hash are fixed; on_partition can change between reject and degrade.
 The command ends when the contacted node applies the change; the other nodes follow. Exit code 4 if another
 client changed the contract at the same time, or the contract does not have the version of --if-version.
 docs/concepts/contracts.md describes the effect of each change.")]

@@ -82,7 +82,7 @@ impl RunningCluster {
     async fn add(&self) -> Result<(), Failure> {
         let node = self.free_number(&nodes::current(&self.client).await?)?;
         let new_ports = DevNodes { numbers: [node].into(), has_peers: true };
-        self.ports.without_kafka().free(&new_ports).map_err(|(address, error)| {
+        self.ports.without_kafka().claim(&new_ports).await.map_err(|(address, error)| {
             Failure::error(format!("node {node} cannot listen on {address}: {error}; nothing was changed"))
                 .next("stop the process that uses this port; ss -ltnp shows it")
         })?;

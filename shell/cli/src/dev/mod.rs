@@ -127,6 +127,9 @@ fn how_to_try(ports: Ports, nodes: &BTreeSet<u16>) -> String {
     text += "  quorate put greeting hello\n  quorate get greeting\n  quorate status\n";
     let port = ports.redis(first).port();
     text += &format!("  redis-cli -p {port}     Redis and etcd clients work, too (see --help)\n");
+    if let Some(cluster) = ports.redis_cluster(first) {
+        text += &format!("  redis-cli -c -p {}  Redis Cluster clients use this port\n", cluster.port());
+    }
     if let Some(kafka) = ports.kafka(first) {
         text += &format!("  kcat -b {kafka} -L     Kafka clients use this bootstrap server\n");
     }

@@ -18,5 +18,6 @@ export const CONTRACT_FIELDS = {
   reconcile: { label: "Reconcile", unset: "default" },
   at_least: { label: "Minimum of counters", unset: "none" },
   collections: { label: "Redis collections", omitted: "whole" },
+  hash: { label: "Hash of keys", omitted: "xxh3" },
   redis_database: { label: "Redis database", omitted: "false" },
 };

@@ -34,6 +34,7 @@ impl AccessState {
                 source(question).await
             }
             Question::Slow => serde_json::to_value(self.peers.slow.get()?.report()).ok(),
+            Question::ClusterPort => serde_json::to_value(&*self.peers.cluster_port.borrow()).ok(),
             Question::Report => serde_json::to_value(self.report()).ok(),
             Question::Subscribers(update) => self.peers.subscribers_sink.get()?(update).map(Value::Bool),
             Question::Status => {

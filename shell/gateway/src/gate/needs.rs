@@ -102,6 +102,7 @@ pub(super) fn visit<'a>(request: &'a Request, contract: Option<Contract>, each: 
         ack: _,
         read: _,
         copies: _,
+        shard: _,
         session: _,
         client: _,
         request_id: _,

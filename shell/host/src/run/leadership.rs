@@ -1,6 +1,9 @@
 //! Notifications from the node's thread about the leaders of Raft keyspaces.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use node::NodeEvent;
 use tokio::sync::watch;
@@ -25,6 +28,8 @@ pub struct Leadership(watch::Sender<GroupLeads>);
 struct GroupLeads {
     first_shards: BTreeMap<String, GroupId>,
     leads: BTreeMap<GroupId, Lead>,
+    /// The time at which each former leader of a group lost the lead.
+    deposed: BTreeMap<GroupId, BTreeMap<NodeId, Instant>>,
 }
 
 impl Leadership {
@@ -37,9 +42,15 @@ impl Leadership {
             NodeEvent::GroupStopped { group, .. } => self.0.send_modify(|known| {
                 known.first_shards.retain(|_, first| *first != group);
                 known.leads.remove(&group);
+                known.deposed.remove(&group);
             }),
             NodeEvent::Role { group, term, leader, .. } => self.0.send_modify(|known| {
-                known.leads.insert(group, Lead { group, term, leader });
+                let before = known.leads.insert(group, Lead { group, term, leader });
+                if let Some(former) =
+                    before.and_then(|lead| lead.leader).filter(|former| Some(*former) != leader)
+                {
+                    known.deposed.entry(group).or_default().insert(former, Instant::now());
+                }
             }),
             _ => {}
         }
@@ -47,8 +58,23 @@ impl Leadership {
 
     /// The term and leader of a keyspace's first shard; `None` if this node has no such replica.
     pub fn of(&self, keyspace: &str) -> Option<Lead> {
+        self.of_shard(keyspace, 0)
+    }
+
+    /// The leader of one of a keyspace's shards, if this node knows it. The APIs direct their clients by it.
+    pub fn leader(&self, keyspace: &str, shard: u32) -> Option<NodeId> {
+        self.of_shard(keyspace, shard)?.leader
+    }
+
+    /// Whether this node has seen `node` lose the lead of a shard within this time.
+    pub fn was_deposed(&self, node: NodeId, keyspace: &str, shard: u32, within: Duration) -> bool {
+        let deposed = |lead: Lead| self.0.borrow().deposed.get(&lead.group)?.get(&node).copied();
+        self.of_shard(keyspace, shard).and_then(deposed).is_some_and(|at| at.elapsed() < within)
+    }
+
+    fn of_shard(&self, keyspace: &str, shard: u32) -> Option<Lead> {
         let known = self.0.borrow();
-        let group = *known.first_shards.get(keyspace)?;
+        let group = known.first_shards.get(keyspace)?.shard(shard);
         Some(known.leads.get(&group).copied().unwrap_or(Lead { group, term: 0, leader: None }))
     }
 

@@ -14,7 +14,6 @@ use tokio::sync::oneshot;
 use types::{
     Contract, LeaseId,
     contract::{OnPartition, Read, Replication},
-    shard_of,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -98,7 +97,7 @@ fn shard_to_share(contract: &Contract, request: &Request) -> Option<u32> {
     }
     if let Some(key) = request.op.key_of_get() {
         let needs_majority = options.read.unwrap_or(contract.read) == Read::Strong && !contract.lease_reads;
-        return needs_majority.then(|| shard_of(key, contract.shards));
+        return needs_majority.then(|| contract.sharding().shard_of(key));
     }
     // All keep-alives get the carrier's receipt, so none of them may have a session or other options.
     let lease = shared_keep_alives::lease_of(request)?;

@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
+use gateway::{
+    ClusterPort,
+    member::{names_host, reachable},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigError, DoorCertificates, KEYSPACE_DEFAULT, value};
@@ -15,6 +19,15 @@ const DATABASES_DEFAULT: u32 = 16;
 pub struct RedisDoor {
     /// `host:port` of the Redis API.
     pub listen: String,
+    /// `host:port` for clients of Redis Cluster. This port serves database 0, with the other settings of this table.
+    pub cluster_listen: Option<String>,
+    /// `host:port` at which clients reach this node's cluster port. Without it, the node names `cluster_listen`, with
+    /// the host of its peer address in place of `0.0.0.0`.
+    pub cluster_announce: Option<String>,
+    /// Whether the node runs without its cluster port if the port is busy, or once a `quorate dev` on this machine
+    /// needs the port for another API. `quorate dev` sets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster_optional: bool,
     /// Maps each Redis database number to a keyspace. Without it, database 0 is the keyspace `default`, and the first
     /// write to a database from 1 to 15 creates the keyspace `redis-N`.
     pub databases: Option<BTreeMap<String, String>>,
@@ -42,6 +55,13 @@ pub struct RedisDoor {
     pub tls: Option<DoorCertificates>,
 }
 
+/// The parts of an address. Redis writes IPv6 addresses without brackets.
+fn host_and_port(address: &str) -> Option<(String, u16)> {
+    let is_valid = names_host(address) && address.bytes().all(|byte| byte.is_ascii_graphic());
+    let (host, port) = address.rsplit_once(':').filter(|_| is_valid)?;
+    Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+}
+
 fn scripts_default() -> bool {
     true
 }
@@ -51,6 +71,9 @@ impl RedisDoor {
     pub fn new(listen: String) -> RedisDoor {
         RedisDoor {
             listen,
+            cluster_listen: None,
+            cluster_announce: None,
+            cluster_optional: false,
             databases: None,
             password_file: None,
             login_required: false,
@@ -59,6 +82,31 @@ impl RedisDoor {
             expiry_leases: false,
             tls: None,
         }
+    }
+
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        match self.cluster_listen {
+            Some(_) => self.cluster_port(0, None).map(drop),
+            None => self.keyspaces().map(drop),
+        }
+    }
+
+    /// The cluster port as clients reach it, given the bound port's number and the node's peer address.
+    pub(crate) fn cluster_port(&self, bound: u16, peer: Option<&str>) -> Result<ClusterPort, ConfigError> {
+        let keyspace = self.keyspaces()?.remove(&0).ok_or_else(|| {
+            value("redis.cluster_listen", "the port serves database 0; add it to `databases`".to_owned())
+        })?;
+        let (host, port) = match &self.cluster_announce {
+            Some(address) => host_and_port(address).filter(|(_, port)| *port != 0).ok_or_else(|| {
+                value("redis.cluster_announce", format!("clients cannot reach {address:?}; write HOST:PORT"))
+            })?,
+            None => {
+                let known =
+                    self.cluster_listen.as_ref().and_then(|listen| host_and_port(&reachable(listen, peer)?));
+                (known.unwrap_or_default().0, bound)
+            }
+        };
+        Ok(ClusterPort { host, port, keyspace })
     }
 
     /// Keyspaces by the numbers of their databases.

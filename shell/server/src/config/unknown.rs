@@ -42,6 +42,9 @@ const TLS: &[&str] = &["authority", "certificate", "key"];
 const DOOR_TLS: &[&str] = &["certificate", "key", "client_authority", "client_certificates"];
 const REDIS: &[&str] = &[
     "listen",
+    "cluster_listen",
+    "cluster_announce",
+    "cluster_optional",
     "databases",
     "password_file",
     "login_required",

@@ -450,7 +450,8 @@ async fn a_watch_begins_at_the_revision_of_its_own_shard() {
     assert!(created.unwrap().status().is_success());
     let key = |shard| {
         let mut keys = (0..).map(|number| format!("k{number}"));
-        keys.find(|key| types::shard_of(key.as_bytes(), 4) == shard).expect("every shard has keys")
+        keys.find(|key| types::Sharding::xxh3(4).shard_of(key.as_bytes()) == shard)
+            .expect("every shard has keys")
     };
     let (busy, quiet) = (key(0), key(1));
     for _ in 0..5 {

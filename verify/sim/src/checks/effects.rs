@@ -160,7 +160,7 @@ impl Model {
         let at = EntryPosition {
             index,
             term,
-            shards: terms.shards.unwrap_or(1),
+            sharding: terms.sharding.unwrap_or(types::Sharding::ONE),
             ids_from: terms.ids_from.unwrap_or(0),
         };
         let (key, expect) = match &command {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Keys, LeaseCommand, PutLease, PutValue, Relation, Target, Txn, TxnOp};
-use types::{GroupId, LeaseId, shard_of};
+use types::{GroupId, LeaseId, Sharding};
 
 use crate::world::failure::Violation;
 
@@ -30,7 +30,7 @@ pub struct EntryPosition {
     /// Term of the entry.
     pub term: u64,
     /// Number of shards of the keyspace, on which the IDs of granted leases depend.
-    pub shards: u32,
+    pub sharding: Sharding,
     /// Added to the index for the ID of a granted lease.
     pub ids_from: u64,
 }
@@ -109,8 +109,10 @@ impl Tenure {
     pub fn run(&mut self, at: EntryPosition, command: &LeaseCommand) -> Step {
         match command {
             LeaseCommand::Grant { id, beside, .. } => {
-                let shard = shard_of(beside, at.shards);
-                if let Some(id) = id.or_else(|| LeaseId::granted(at.ids_from + at.index, shard, at.shards)) {
+                let shard = at.sharding.shard_of(beside);
+                if let Some(id) =
+                    id.or_else(|| LeaseId::granted(at.ids_from + at.index, shard, at.sharding.shards))
+                {
                     self.leases.entry(id).or_insert((at.index, BTreeSet::new()));
                 }
                 Step::Nothing

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use node::{Reply, ReplyBody};
-use types::{Guarantee, Role, SessionToken, contract::Read, shard_of};
+use types::{Guarantee, Role, SessionToken, Sharding, contract::Read};
 
 use crate::{
     checks::invariants::CheckOutcome,
@@ -65,7 +65,7 @@ pub struct Sessions {
 
 /// Returns the shard of a key.
 pub fn place(keyspace: usize, key: &str) -> Place {
-    (keyspace, if keyspace == SHARDED { shard_of(key.as_bytes(), SHARDS) } else { 0 })
+    (keyspace, if keyspace == SHARDED { Sharding::xxh3(SHARDS).shard_of(key.as_bytes()) } else { 0 })
 }
 
 impl Sessions {

@@ -114,7 +114,7 @@ impl Watchers {
     pub fn shard_read(&self, token: u64) -> Option<u32> {
         self.all.iter().find_map(|watcher| match &watcher.asked {
             Some((asked, HistoryRequest::Past(key, _))) if *asked == token && watcher.keyspace == SHARDED => {
-                Some(types::shard_of(key, SHARDS))
+                Some(types::Sharding::xxh3(SHARDS).shard_of(key))
             }
             _ => None,
         })
@@ -168,7 +168,7 @@ impl Watcher {
 
     fn shard(&self) -> u32 {
         match &self.keys {
-            Keys::One(key) if self.keyspace == SHARDED => types::shard_of(key, SHARDS),
+            Keys::One(key) if self.keyspace == SHARDED => types::Sharding::xxh3(SHARDS).shard_of(key),
             _ => self.shard.unwrap_or(0),
         }
     }
@@ -193,7 +193,7 @@ impl Watcher {
             // This key represents several keys that only transactions change.
             inside
                 && key != TOGETHER.as_bytes()
-                && (keyspace != SHARDED || types::shard_of(key, SHARDS) == shard)
+                && (keyspace != SHARDED || types::Sharding::xxh3(SHARDS).shard_of(key) == shard)
         })
     }
 
@@ -536,7 +536,7 @@ impl World {
                 Ok(())
             }
             (HistoryRequest::Past(key, revision), ReplyBody::Answer(answer)) => {
-                let shard = if keyspace == SHARDED { types::shard_of(key, SHARDS) } else { 0 };
+                let shard = if keyspace == SHARDED { types::Sharding::xxh3(SHARDS).shard_of(key) } else { 0 };
                 let Some(past) = self.oracle.past.of(first.shard(shard)) else { return Ok(()) };
                 match answer {
                     QueryAnswer::Get { row, .. } if past.at(key, *revision) == row.as_ref() => {

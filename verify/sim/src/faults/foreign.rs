@@ -57,7 +57,7 @@ impl World {
             return self.watchers.shard_read(token).unwrap_or(0);
         };
         match &waiting.request.op {
-            Op::Query(query) => match query.placement(SHARDS) {
+            Op::Query(query) => match query.placement(types::Sharding::xxh3(SHARDS)) {
                 Ok(Placement::One(shard)) => shard,
                 _ => 0,
             },

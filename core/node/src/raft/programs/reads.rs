@@ -12,7 +12,7 @@ use keyspace::{
 };
 use redis::{Context, Fallback, ProgramLimits, Wait};
 use storage::{ReadRows, StoreError};
-use types::{GroupId, LeaseId, Now, Problem, Role, contract::Collections};
+use types::{GroupId, LeaseId, Now, Problem, Role, Sharding, contract::Collections};
 
 use super::budget::TRIAL_US_MAX;
 use crate::{
@@ -36,7 +36,7 @@ const READ_US_MAX: u64 = 250_000;
 pub(super) struct ShardContext {
     group: GroupId,
     shard: u32,
-    shards: u32,
+    sharding: Sharding,
     wall_ms: u64,
     clock_ms: u64,
     pages_all: bool,
@@ -49,7 +49,7 @@ impl ShardContext {
         ShardContext {
             group: group.id(),
             shard: keyspace.map_or(0, |keyspace| group.id().0.saturating_sub(keyspace.group.0) as u32),
-            shards: keyspace.map_or(1, |keyspace| keyspace.contract.shards),
+            sharding: keyspace.map_or(Sharding::ONE, |keyspace| keyspace.contract.sharding()),
             wall_ms: now.wall_ms,
             clock_ms,
             pages_all: keyspace.is_some_and(|keyspace| keyspace.contract.collections == Collections::Paged),
@@ -64,7 +64,7 @@ impl ShardContext {
         id: u64,
         lease_left_ms: &'a dyn Fn(LeaseId) -> Option<u64>,
     ) -> Context<'a> {
-        let ShardContext { group, shard, shards, wall_ms, clock_ms, pages_all, has_quota } = self;
+        let ShardContext { group, shard, sharding, wall_ms, clock_ms, pages_all, has_quota } = self;
         // The odd factor spreads consecutive numbers over all bits.
         let seed = (wall_ms << 20 ^ id).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
         let limits = ProgramLimits::with_work_us(READ_US_MAX);
@@ -72,7 +72,7 @@ impl ShardContext {
             rows,
             group,
             shard,
-            shards,
+            sharding,
             wall_ms,
             clock_ms,
             seed,

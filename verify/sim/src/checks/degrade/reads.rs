@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Query, QueryAnswer, provisional::Write};
 use storage::Row;
-use types::{Guarantee, clock::Dot, contract::Read, shard_of};
+use types::{Guarantee, clock::Dot, contract::Read};
 use values::ReadResult;
 
 use super::{
@@ -99,8 +99,9 @@ impl Response<'_> {
                 _ => None,
             }),
             QueryAnswer::Range { items, .. } => {
-                let own =
-                    items.iter().filter(|item| shard_of(&item.key, contract.shards) as usize == self.number);
+                let own = items
+                    .iter()
+                    .filter(|item| contract.sharding().shard_of(&item.key) as usize == self.number);
                 return Some(own.map(|item| (item.key.clone(), stored(&item.row))).collect());
             }
             _ => return None,

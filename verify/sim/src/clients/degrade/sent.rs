@@ -7,7 +7,7 @@ use keyspace::{
     provisional::{ProvisionalCommand, ProvisionalId},
 };
 use node::{Op, Request, degrade::Lookup};
-use types::{NodeId, shard_of};
+use types::{NodeId, Sharding};
 
 /// A request that a client has sent.
 #[derive(Clone, Debug)]
@@ -66,14 +66,15 @@ impl SentRequest {
 
     /// Returns the numbers of the shards that answer the request.
     pub fn shards(&self, shards: usize) -> Range<usize> {
+        let sharding = Sharding::xxh3(shards as u32);
         let shard = match (&self.request.op, self.key()) {
-            (_, Some(key)) => shard_of(key, shards as u32),
+            (_, Some(key)) => sharding.shard_of(key),
             (Op::Query(_), None) => return 0..shards,
             (Op::Command(command) | Op::Once(_, command), _) => {
-                command.shard(shards as u32).expect("it has one shard")
+                command.shard(sharding).expect("it has one shard")
             }
             (Op::Provisional(lookup), _) => match lookup {
-                Lookup::Reservations { key } => shard_of(key, shards as u32),
+                Lookup::Reservations { key } => sharding.shard_of(key),
                 Lookup::Write(ProvisionalId { shard, .. })
                 | Lookup::Pending { shard, .. }
                 | Lookup::ReservationsOf { shard, .. }

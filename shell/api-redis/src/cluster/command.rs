@@ -1,0 +1,114 @@
+//! `CLUSTER`: the map of slots, in the formats that clients read.
+
+use bytes::Bytes;
+use redis::{Answer, Failure, Reply};
+use types::{
+    NodeId,
+    shard::{SLOTS, slot_of},
+};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use super::{
+    NO_CLUSTER,
+    masters::Master,
+    slot_map::{SlotMap, SlotRange},
+};
+use crate::RedisApi;
+
+impl RedisApi {
+    /// `CLUSTER subcommand ...`
+    pub(crate) async fn cluster(&self, keyspace: &str, arguments: &[Bytes]) -> Answer {
+        let masters = self.masters().ok_or(NO_CLUSTER)?;
+        let subcommand = arguments[1].to_ascii_lowercase();
+        let show: fn(&RedisApi, &SlotMap) -> Reply = match (&subcommand[..], &arguments[2..]) {
+            (b"keyslot", [key]) => return Ok(Reply::Int(slot_of(key).into())),
+            (b"myid", []) => return Ok(Reply::text(self.master_id(self.gateway().node_id()))),
+            (b"info", []) => {
+                let is_serving = self.slot_sharding(keyspace).is_ok() && self.check_serving(keyspace).is_ok();
+                return Ok(info(masters.list().len(), is_serving));
+            }
+            (b"nodes", []) => RedisApi::show_nodes,
+            (b"shards", []) => RedisApi::show_shards,
+            (b"slots", []) => RedisApi::show_slots,
+            _ => {
+                return Err(Failure::known(
+                    "ERR quorate: CLUSTER has INFO, KEYSLOT key, MYID, NODES, SHARDS and SLOTS; \
+                 `quorate node` changes the cluster",
+                ));
+            }
+        };
+        let map = self.slot_map(masters, keyspace, self.slot_sharding(keyspace)?).await;
+        // After an error, a client asks its next node.
+        self.check_serving(keyspace).map_err(|problem| {
+            Failure::new(format!("CLUSTERDOWN {}; {}", problem.message, problem.next_step))
+        })?;
+        Ok(show(self, &map))
+    }
+
+    /// A node's name of 40 hexadecimal digits, which ends with its number.
+    fn master_id(&self, node: NodeId) -> String {
+        format!("{:032x}{:08x}", xxh3_128_with_seed(&self.gateway().cluster().0, node.0), node.0 as u32)
+    }
+
+    fn show_slots(&self, map: &SlotMap) -> Reply {
+        let show = |range: SlotRange| {
+            let Master { node, host, port, .. } =
+                map.masters.iter().find(|master| master.node == range.owner)?;
+            let [first, last, port] =
+                [range.first, range.last, *port].map(|number| Reply::Int(number.into()));
+            let master = vec![
+                Reply::text(host.clone()),
+                port,
+                Reply::text(self.master_id(*node)),
+                Reply::Map(Vec::new()),
+            ];
+            Some(Reply::Array(vec![first, last, Reply::Array(master)]))
+        };
+        Reply::Array(map.ranges().into_iter().filter_map(show).collect())
+    }
+
+    fn show_shards(&self, map: &SlotMap) -> Reply {
+        let ranges = map.ranges();
+        let show = |master: &Master| {
+            let own = ranges.iter().filter(|range| range.owner == master.node);
+            let slots = own.flat_map(|range| [range.first, range.last]).map(|slot| Reply::Int(slot.into()));
+            let node = fields([
+                ("id", Reply::text(self.master_id(master.node))),
+                ("port", Reply::Int(master.port.into())),
+                ("ip", Reply::text(master.host.clone())),
+                ("endpoint", Reply::text(master.host.clone())),
+                ("role", Reply::text("master")),
+                ("replication-offset", Reply::Int(0)),
+                ("health", Reply::text("online")),
+            ]);
+            fields([("slots", Reply::Array(slots.collect())), ("nodes", Reply::Array(vec![node]))])
+        };
+        Reply::Array(map.masters.iter().map(show).collect())
+    }
+
+    fn show_nodes(&self, map: &SlotMap) -> Reply {
+        let (ranges, mut text) = (map.ranges(), String::new());
+        for Master { node, host, port, .. } in &map.masters {
+            let flags = if *node == self.gateway().node_id() { "myself,master" } else { "master" };
+            text += &format!("{} {host}:{port}@0 {flags} - 0 0 0 connected", self.master_id(*node));
+            for SlotRange { first, last, .. } in ranges.iter().filter(|range| range.owner == *node) {
+                text += &if first == last { format!(" {first}") } else { format!(" {first}-{last}") };
+            }
+            text.push('\n');
+        }
+        Reply::text(text)
+    }
+}
+
+fn fields<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
+    Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into())
+}
+
+fn info(masters: usize, is_serving: bool) -> Reply {
+    let (state, served, failed) = if is_serving { ("ok", SLOTS, 0) } else { ("fail", 0, SLOTS) };
+    Reply::text(format!(
+        "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{served}\r\n\
+         cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{masters}\r\n\
+         cluster_size:{masters}\r\ncluster_current_epoch:0\r\ncluster_my_epoch:0\r\n"
+    ))
+}
