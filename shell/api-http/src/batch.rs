@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tower::Service;
 use types::{ErrorCode, Problem, SessionToken};
 
-use super::{HttpProblem, RequestState, body, options, params, path, receipt};
+use super::{HttpProblem, RequestState, body, leaders::LEADERS, options, params, path, receipt};
 use crate::route::{
     Content, Route,
     parameters::{CLIENT, DEADLINE, SESSION},
@@ -95,7 +95,10 @@ async fn post(
         answers.push(answer);
     }
     state.calls_saved("batch", calls_saved);
+    let leaders =
+        answers.first().and_then(|first| HeaderValue::try_from(first.headers.get(LEADERS.as_str())?).ok());
     let mut response = Json(BatchAnswer { answers, calls_saved }).into_response();
+    response.headers_mut().extend(leaders.map(|leaders| (LEADERS, leaders)));
     if let Ok(session) = HeaderValue::try_from(session.to_string()) {
         response.headers_mut().insert(options::SESSION, session);
     }

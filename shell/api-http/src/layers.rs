@@ -21,7 +21,7 @@ use gateway::trace::{self, Trace};
 use tower::{Service, ServiceExt};
 use tracing::{Instrument, Span};
 
-use super::{HttpApi, HttpProblem, RequestState, compression, login, options};
+use super::{HttpApi, HttpProblem, RequestState, compression, leaders, login, options};
 
 /// Header with the zone of the responding node, for clients that prefer nodes nearby.
 const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
@@ -85,7 +85,7 @@ impl Service<Request> for MeasuredRoute {
 
     fn call(&mut self, mut request: Request) -> Self::Future {
         let (begun, api) = (Instant::now(), self.1.clone());
-        let method = request.method().clone();
+        let (method, uri) = (request.method().clone(), request.uri().clone());
         let route = request.extensions().get().map_or("other", MatchedPath::as_str).to_owned();
         let mut trace = None;
         let handling = options::caller(&request).map(|mut caller| {
@@ -104,6 +104,9 @@ impl Service<Request> for MeasuredRoute {
             tracing::debug!(%method, route, status = response.status().as_u16(), ?took, "answered");
             if let Some(trace) = trace {
                 response.headers_mut().insert(trace::RESPONSE, trace.response());
+            }
+            if let Some(header) = leaders::header(&api.gateway, &uri, response.headers()) {
+                response.headers_mut().insert(leaders::LEADERS, header);
             }
             if let Some(zone) = &api.zone {
                 response.headers_mut().insert(ZONE, zone.clone());

@@ -30,6 +30,7 @@ mod kafka_users;
 mod keys;
 mod keyspaces;
 mod layers;
+mod leaders;
 mod leases;
 mod ledger;
 mod list;

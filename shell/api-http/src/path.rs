@@ -10,7 +10,7 @@ use super::HttpProblem;
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 /// The keyspace in a path, and the rest after it, both still encoded.
-fn split(uri: &Uri) -> Option<(&str, &str)> {
+pub(super) fn split(uri: &Uri) -> Option<(&str, &str)> {
     uri.path().strip_prefix("/v1/keyspaces/")?.split_once('/')
 }
 

@@ -23,6 +23,7 @@ use crate::{
     outgoing::AUTOMATIC_KEY_PREFIX,
     outgoing::{Class, Outgoing},
     policy::{Attempt, BreakerState, Call, Counters, Gather, Policies, Repeat, Settings, Step, nodes::Event},
+    routing::Routes,
     wire::{AttemptError, Endpoint, Reply, Request, Transport},
 };
 
@@ -63,6 +64,7 @@ pub(crate) struct ClientState {
     /// The zone of this process.
     zone: OnceLock<String>,
     pub(crate) reads: Mutex<SharedReads>,
+    pub(crate) routes: Mutex<Routes>,
     /// Whether a degraded response has recently started a search for a node with a leader.
     pub(crate) searching: AtomicBool,
     /// Whether a task follows the cluster's nodes.
@@ -157,6 +159,7 @@ impl Client {
             session: Arc::default(),
             zone: OnceLock::new(),
             reads: Mutex::default(),
+            routes: Mutex::default(),
             searching: AtomicBool::new(false),
             is_following: AtomicBool::new(false),
             keys: format!("{AUTOMATIC_KEY_PREFIX}{:024x}", u128::from_be_bytes(random) >> 32),
@@ -370,6 +373,7 @@ impl Client {
         let queues = self.shared.queues(&outgoing.keyspace);
         let bulkhead = &queues.bulkheads[outgoing.class as usize];
         let mut running = RunningCall::begin(&self.shared, bulkhead, outgoing);
+        running.call.prefer(outgoing.leader.or_else(|| self.leader_of(outgoing)));
         let trace = self.trace();
         let mut attempts = FuturesUnordered::new();
         let (mut queued, mut maybe_applied) = (false, false);
@@ -456,7 +460,7 @@ impl Client {
         }
     }
 
-    /// Sends one request, and learns the node's zone, its degradation and the session from the response.
+    /// Sends one request, and learns the node's zone, its degradation, the leaders and the session from the response.
     pub(crate) async fn exchange(
         &self,
         outgoing: &Outgoing,
@@ -470,6 +474,9 @@ impl Client {
         if let (Ok(reply), Some(zone)) = (&result, self.shared.zone.get()) {
             let far = reply.headers.get(ZONE_HEADER).is_some_and(|of_node| of_node != zone.as_str());
             lock(&self.shared.policies).nodes_mut().set_far(attempt.node, far);
+        }
+        if let Ok(reply) = &result {
+            lock(&self.shared.routes).learn(&outgoing.keyspace, attempt.node, &reply.headers);
         }
         if !self.explicit {
             self.search_if_degraded(&outgoing.keyspace, &result);
@@ -569,6 +576,9 @@ impl<'a> RunningCall<'a> {
 
     fn on_failure(&mut self, attempt: Attempt, error: AttemptError) {
         let failure = error.failure();
+        if failure.fault.is_of_the_node() {
+            lock(&self.shared.routes).forget(attempt.node);
+        }
         let error = Error::of_attempt(&self.shared.endpoints.get(attempt.node), error);
         tracing::debug!(target: "quorate", attempt = attempt.number, %error, "an attempt failed");
         self.with(|call, policies, now| {

@@ -1,9 +1,10 @@
 //! Small writes of one client that share a request. Each keeps its own idempotency key, trace, deadline and
 //! outcome. A separate task sends the request, so that no caller's write depends on another caller that gives up.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode, header};
 use serde_json::{Value, json};
 use tokio::{sync::oneshot, time::timeout};
@@ -88,7 +89,7 @@ impl Client {
         })
     }
 
-    /// Sends these writes in one request, and then those that were collected meanwhile.
+    /// Sends these writes in one request to each leader, and then those that were collected meanwhile.
     fn send_all(&self, keyspace: &str, mut writes: Vec<BatchedWrite>) {
         if writes.is_empty() {
             return;
@@ -96,19 +97,24 @@ impl Client {
         let (client, keyspace) = (self.clone(), keyspace.to_owned());
         tokio::spawn(async move {
             while !writes.is_empty() {
-                client.send_together(&keyspace, writes).await;
+                let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+                for write in writes {
+                    by_leader.entry(client.leader_of(&write.outgoing)).or_default().push(write);
+                }
+                let send = |(leader, writes)| client.send_together(&keyspace, leader, writes);
+                join_all(by_leader.into_iter().map(send)).await;
                 writes = lock(&client.shared.queues(&keyspace).writes).on_answer();
             }
         });
     }
 
-    async fn send_together(&self, keyspace: &str, mut writes: Vec<BatchedWrite>) {
+    async fn send_together(&self, keyspace: &str, leader: Option<usize>, mut writes: Vec<BatchedWrite>) {
         if writes.len() == 1 {
             return writes.remove(0).send_alone().await;
         }
         let mut together = Outgoing::new(keyspace, Class::Write, Method::POST, "/v1/batch".to_owned())
             .json(&Batch { requests: writes.iter().map(BatchedWrite::part).collect() });
-        together.repeatable = true;
+        (together.repeatable, together.leader) = (true, leader);
         let deadline = writes.iter().map(|write| write.deadline).max().unwrap_or_default();
         together.deadline = Some(deadline.saturating_sub(self.now()));
         let saved = writes.len() as u64 - 1;

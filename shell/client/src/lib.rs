@@ -24,6 +24,7 @@ mod outgoing;
 pub mod policy;
 pub mod provisional;
 mod response;
+mod routing;
 mod session;
 pub mod streams;
 mod trace;

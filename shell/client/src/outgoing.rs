@@ -60,6 +60,8 @@ pub(crate) struct Outgoing {
     pub absent_is_answer: bool,
     /// Whether the change was applied as a part of an earlier batch.
     pub earlier: Applied,
+    /// For a batch: the endpoint that leads the shards of its parts.
+    pub leader: Option<usize>,
 }
 
 impl Outgoing {
@@ -79,6 +81,7 @@ impl Outgoing {
             alone: false,
             absent_is_answer: false,
             earlier: Applied::NotApplied,
+            leader: None,
         }
     }
 

@@ -171,12 +171,16 @@ class Call:
         self.guarded, self.wait_s = guarded, wait_s
         budget.on_call()
 
-    def attempt(self, now: float) -> Attempt:
-        """Returns the next attempt. Raises the error of the call if all circuit breakers are open."""
+    def attempt(self, now: float, preferred: int | None = None) -> Attempt:
+        """Returns the next attempt, at `preferred` if that node is healthy. Raises the error of the call if all circuit
+        breakers are open.
+        """
         if self.guarded and not self.nodes.admitted(now):
             detail = "the circuit breakers of all nodes are open, after failed or slow attempts"
             raise self.final(unsent("UNAVAILABLE", detail, "try again later; check the nodes with quorate status"))
-        self.node, self.began = self.nodes.pick(now), now
+        if preferred is None or preferred not in self.nodes.admitted(now) or self.nodes.rested_until[preferred] > now:
+            preferred = self.nodes.pick(now)
+        self.node, self.began = preferred, now
         if self.guarded and (breaker := self.nodes.breaker(self.node)):
             breaker.on_attempt(now)
         self.attempts += 1

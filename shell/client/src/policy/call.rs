@@ -91,6 +91,8 @@ pub struct Call<E> {
     patience: Option<Duration>,
     attempts: u32,
     asked: Vec<usize>,
+    /// The node that gets the first attempt, if it is healthy.
+    preferred: Option<usize>,
     flights: Vec<Flight>,
     hedged: bool,
     resume_at: Duration,
@@ -122,6 +124,7 @@ impl<E> Call<E> {
             patience: None,
             attempts: 0,
             asked: Vec::new(),
+            preferred: None,
             flights: Vec::new(),
             hedged: false,
             resume_at: now,
@@ -140,6 +143,10 @@ impl<E> Call<E> {
     /// Continues a change that earlier attempts, outside this call, may have applied.
     pub fn after(self, earlier: Applied) -> Call<E> {
         Call { outcome: Outcome(earlier), ..self }
+    }
+
+    pub(crate) fn prefer(&mut self, node: Option<usize>) {
+        self.preferred = node;
     }
 
     /// Returns the next action. `random` selects between nodes.
@@ -279,7 +286,8 @@ impl<E> Call<E> {
     fn send(&mut self, policies: &mut Policies, now: Duration, random: f64) -> Step<E> {
         let reads = self.repeat == Repeat::Read;
         let probe = reads && self.attempts == 0;
-        let (node, permit) = match policies.nodes.pick(now, &self.asked, probe, reads, random) {
+        let picked = policies.nodes.pick_preferring(self.preferred, now, &self.asked, probe, reads, random);
+        let (node, permit) = match picked {
             Ok(picked) => picked,
             Err(again) if again + ATTEMPT_MIN > self.deadline => {
                 return self.end(policies, now, Reason::BrokenOff);

@@ -115,6 +115,19 @@ impl Nodes {
         near: bool,
         random: f64,
     ) -> Result<(usize, BreakerPermit), Duration> {
+        self.pick_preferring(None, now, asked, probe, near, random)
+    }
+
+    /// Like [`Nodes::pick`]. If `preferred` is among the best candidates, it wins regardless of its load.
+    pub(crate) fn pick_preferring(
+        &mut self,
+        preferred: Option<usize>,
+        now: Duration,
+        asked: &[usize],
+        probe: bool,
+        near: bool,
+        random: f64,
+    ) -> Result<(usize, BreakerPermit), Duration> {
         let willing: Vec<usize> =
             self.in_use().filter(|node| self.breakers[*node].opens_at(now).is_none()).collect();
         if willing.is_empty() {
@@ -141,6 +154,7 @@ impl Nodes {
             Some(first) => {
                 candidates.into_iter().min_by_key(|node| (node + self.count() - first) % self.count())
             }
+            None if preferred.is_some_and(|node| candidates.contains(&node) && fresh(&node)) => preferred,
             None => balance::pick(&candidates, &self.loads, now, random),
         };
         let node = node.ok_or(now)?;

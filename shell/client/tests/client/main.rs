@@ -16,6 +16,7 @@ mod policies;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
 mod proxy;
+mod routing;
 mod streams;
 #[path = "../../../server/tests/server/support/mod.rs"]
 mod support;

@@ -21,6 +21,7 @@ from .._nodes import Endpoints, named_endpoints
 from .._policy import Attempt, BulkheadPolicy, Call, Nodes, RetryBudget, RetryPolicy
 from .._request import Answer, Request, Resend, as_json, automatic_key, quoted_key, segment, understood
 from .._results import KeyspaceInfo
+from .._routing import Routes
 from .._runtime import AsyncRepeater, async_pause
 from .._session import Session
 from .._trace import trace_header
@@ -69,6 +70,7 @@ class AsyncClient:
         self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)), breaker)
         self._bulkheads = AsyncBulkheads(bulkhead) if bulkhead else None
         self._endpoints = Endpoints(self.endpoints)
+        self._routes = Routes()
         self._follower: AsyncRepeater | None = None
         self._lock = threading.Lock()
         self._connections = AsyncConnections(credentials or Credentials.from_env())
@@ -190,7 +192,9 @@ class AsyncClient:
                 # The wait for a connection counts toward the call's deadline, but not toward a node's attempt.
                 async with await self._connections.borrow(call.deadline - time.monotonic()) as loan:
                     with self._lock:
-                        attempt = call.attempt(time.monotonic())
+                        now = time.monotonic()
+                        leader = None if call.attempts else self._routes.choose(request, self._nodes.in_use, now)
+                        attempt = call.attempt(now, leader)
                     answer = await self._send(request, headers, attempt, loan)
             except httpx.PoolTimeout as busy:
                 raise call.final(
@@ -228,9 +232,14 @@ class AsyncClient:
         try:
             answered = await http.send(sent)
         except CONNECTION_ERRORS as failure:
+            if request.endpoint is None:
+                with self._lock:
+                    self._routes.forget(attempt.node, time.monotonic())
             return lost(failure, endpoint, request.changes)
         answer = Answer(answered.status_code, answered.headers, answered.content)
         self.session.follow(sent.headers.get("quorate-session", ""), answer.headers.get("quorate-session", ""))
+        with self._lock:
+            self._routes.learn(request, attempt.node, answer.headers.get("quorate-leaders"))
         if answer.status < 300:
             return answer
         problem = answer.problem()
