@@ -1,7 +1,7 @@
 # The steps that the full tier adds to the gate.
 
 # These steps measure time or use all processors. The full tier runs them last, with nothing beside them.
-on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade topology large_join large_backup revocation
+on_idle_machine=(redis_cluster bad_node isolation etcd_large redis_suite upgrade topology large_join large_backup revocation
     access_bugs queues long_work large_node churn large_ui fuzz)
 
 # The commits of the releases 0.1.0, 0.2.0 and 0.3.0.
@@ -154,6 +154,11 @@ step_etcd_diff() {
 step redis "random commands on Redis and on Quorate, tools, clients, migration" quorate redis-server redis-cli npm
 step_redis() {
     each process redis_clients/{differential,clients,defaults,migrate}
+}
+
+step redis_cluster "the Redis Cluster port: tools, clients, BullMQ through a failover, access" quorate redis-cli npm
+step_redis_cluster() {
+    process redis_clients/cluster_port/cluster_port
 }
 
 step libraries "Celery, RQ, arq, Sidekiq, BullMQ, redis-py's lock and limits" quorate npm sidekiq

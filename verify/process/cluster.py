@@ -15,24 +15,24 @@ import time
 import urllib.parse
 
 # Base ports of tests are from 12000 to 32000, less the largest offset of a port.
-FIRST_PORT, PORTS = 12000, 20000
+FIRST_PORT, PORTS = 12000, 19968
 
 
 def free_base(count=3):
     """Returns a base port such that base..base+count (HTTP), base+100.. (peers), base+200.. (the etcd API),
-    base+300.. (Redis) and base+400.. (Kafka) are free.
+    base+300.. (Redis), base+350.. (Redis Cluster) and base+400.. (Kafka) are free.
 
-    Simultaneous tests do not collide: each process begins in its own block of 32 ports and uses up to 4 of them for
+    Simultaneous tests do not collide: each process begins in its own block of 64 ports and uses up to 4 of them for
     HTTP. The other ports of the block are for the peers and APIs of other blocks. All are below the ports that the
     system gives to outgoing connections (32768 and up on Linux), so no connection can take a port before its node
     binds it.
     """
-    first = os.getpid() * 32 % PORTS
-    for step in range(0, PORTS, 416):
+    first = os.getpid() * 64 % PORTS
+    for step in range(0, PORTS, 448):
         base = FIRST_PORT + (first + step) % PORTS
         try:
             held = []
-            for port in [base + offset + node for offset in (0, 100, 200, 300, 400) for node in range(count)]:
+            for port in [base + offset + node for offset in (0, 100, 200, 300, 350, 400) for node in range(count)]:
                 sock = socket.socket()
                 held.append(sock)
                 sock.bind(("127.0.0.1", port))

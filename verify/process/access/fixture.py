@@ -21,6 +21,7 @@ from servers import STEADY_LEADER, Client, Servers, wait_until
 
 WAIT_S = 20
 ETCD_PORT_OFFSET, REDIS_PORT_OFFSET, KAFKA_PORT_OFFSET = 200, 300, 400
+REDIS_CLUSTER_PORT_OFFSET = 350
 # The first cluster version with users and roles.
 ACCESS_VERSION = 7
 FETCH, SASL_HANDSHAKE, SASL_AUTHENTICATE = 1, 17, 36
@@ -128,6 +129,8 @@ class AccessCluster(Servers):
     """
 
     root: Login | None = None
+    # Earlier releases lack this setting.
+    has_cluster_port = False
 
     def __init__(
         self,
@@ -151,6 +154,9 @@ class AccessCluster(Servers):
     def redis_address(self, node: int = 0) -> tuple[str, int]:
         return "127.0.0.1", self.base + REDIS_PORT_OFFSET + node
 
+    def cluster_port(self, node: int = 0) -> int:
+        return int(self.base + REDIS_CLUSTER_PORT_OFFSET + node)
+
     def kafka_address(self, node: int = 0) -> tuple[str, int]:
         return "127.0.0.1", self.base + KAFKA_PORT_OFFSET + node
 
@@ -166,6 +172,7 @@ class AccessCluster(Servers):
         databases = ", ".join(f'{number} = "{name}"' for number, name in enumerate(self._databases))
         redis = ["[redis]", 'listen = "{}:{}"'.format(*self.redis_address(node))]
         redis += [f"databases = {{ {databases} }}"] if databases else []
+        redis += [f'cluster_listen = "127.0.0.1:{self.cluster_port(node)}"'] if self.has_cluster_port else []
         kafka = ["[kafka]", 'listen = "{}:{}"'.format(*self.kafka_address(node)), "initial_rebalance_delay_ms = 0"]
         return "\n".join(redis + kafka)
 
@@ -226,9 +233,11 @@ class AccessCluster(Servers):
         headers = {"Authorization": login.token} if login else {}
         return exchange(self.etcd_address(node), "POST", f"/v3/{path}", body, headers)
 
-    def redis(self, login: Login | None, node: int = 0) -> resp.Connection:
+    def redis(self, login: Login | None, node: int = 0, at_cluster_port: bool = False) -> resp.Connection:
         """Returns a connection that has logged in, unless `login` is `None`."""
-        connection = resp.Connection(self.redis_address(node)[1], WAIT_S)
+        connection = resp.Connection(
+            self.cluster_port(node) if at_cluster_port else self.redis_address(node)[1], WAIT_S
+        )
         if login:
             reply = connection.one("AUTH", login.user, login.token)
             assert reply == "OK", f"{login.user} cannot log in: {reply}"

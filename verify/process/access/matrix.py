@@ -171,4 +171,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 if __name__ == "__main__":
     parts: dict[str, harness.Part] = {name: functools.partial(check_api, api) for name, api in APIS.items()}
+    parts["redis_cluster"] = functools.partial(check_api, redis_rows.CLUSTER_API)
     harness.main_of_parts("matrix", __doc__, {"page": check_page, **parts}, add_arguments)

@@ -1,6 +1,7 @@
 """The rows of the Redis API. Commands that name keys are grouped by the permissions on their keys."""
 
 import contextlib
+import dataclasses
 import hashlib
 from typing import Unpack
 
@@ -35,12 +36,12 @@ SCRIPT = "return{redis.call('GET',KEYS[1])}"
 SHA = hashlib.sha1(SCRIPT.encode(), usedforsecurity=False).hexdigest()
 
 
-def row(sample: str, *needs: Permission, **options: Unpack[Options]) -> Row:
+def row(sample: str, *needs: Permission, at_cluster_port: bool = False, **options: Unpack[Options]) -> Row:
     """The sample's commands are separated by ` > `. The last command is the call, and the first error counts."""
     commands = [[KEYS.get(word, word) for word in command.split()] for command in sample.split(" > ")]
 
     def send(shop: Shop, login: Login | None) -> Reply:
-        with contextlib.closing(shop.redis(login)) as connection:
+        with contextlib.closing(shop.redis(login, 0, at_cluster_port or shop.prefers_cluster_port)) as connection:
             replies = connection.all(*commands)
         error = next((reply for reply in replies if isinstance(reply, Error)), None)
         is_denial = bool(error and error.startswith("NOPERM" if login else "NOAUTH"))
@@ -55,6 +56,11 @@ def rows(samples: str, *needs: Permission, reads: bool = False) -> list[Row]:
 
 def stock(shop: Shop) -> None:
     shop.admin("PATCH", "/v1/users/clerk", {"password": "correct-horse"})
+
+
+def stock_for_cluster_port(shop: Shop) -> None:
+    shop.prefers_cluster_port = True
+    stock(shop)
 
 
 def prepare(shop: Shop, sample: Row) -> None:
@@ -154,6 +160,11 @@ ROWS = [
     row(f"PUBLISH {CHANNEL} m", WRITE_CHANNEL),
     row(f"SUBSCRIBE {CHANNEL}", READ_CHANNEL),
     row(f"PUBSUB NUMSUB {CHANNEL}", READ_CHANNEL, case="`NUMSUB`"),
+    row(f"SPUBLISH {CHANNEL} m", WRITE_CHANNEL),
+    row(f"SSUBSCRIBE {CHANNEL}", READ_CHANNEL),
+    row(f"PUBSUB SHARDNUMSUB {CHANNEL}", READ_CHANNEL, case="`SHARDNUMSUB`"),
+    row("SUNSUBSCRIBE", USER),
+    *(row(sample, USER, at_cluster_port=True) for sample in ("CLUSTER SLOTS", "ASKING", "READONLY", "READWRITE")),
     row("PSUBSCRIBE shop.*", READ_CHANNELS),
     *rows("PING, ECHO m, TIME, INFO, SELECT 0, CLIENT ID, COMMAND COUNT, CONFIG GET port, FUNCTION LIST", USER),
     *rows("HELLO 2, MULTI, MULTI > DISCARD, UNWATCH, UNSUBSCRIBE, PUNSUBSCRIBE, QUORATE RECEIPT, ROLE", USER),
@@ -174,3 +185,6 @@ Commands read before they write, so they need `read` with `write`. A script need
 that it declares, and each command that the script calls needs its own permissions."""
 
 API = Api("Redis", INTRODUCTION, ROWS, calls, stock, prepare)
+# The cluster port has only one database.
+CLUSTER_ROWS = [row("FLUSHALL", READ_ALL, WRITE_ALL) if each.call == "FLUSHALL" else each for each in ROWS]
+CLUSTER_API = dataclasses.replace(API, title="Redis Cluster", rows=CLUSTER_ROWS, stock=stock_for_cluster_port)

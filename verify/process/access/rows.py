@@ -31,6 +31,10 @@ class Reply:
 class Shop(AccessCluster):
     """One node, with the data of a shop and of a foreign team."""
 
+    has_cluster_port = True
+    # Whether all samples of the Redis API go to the cluster port.
+    prefers_cluster_port = False
+
     def __init__(self, binary: str, folder: str) -> None:
         super().__init__(binary, folder, databases=("default", NEIGHBOUR_KEYSPACE))
         # Numbers that are chosen at run time, by their placeholders in samples. `$port` is the node's port for peers.

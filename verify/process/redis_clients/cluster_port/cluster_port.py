@@ -1,0 +1,225 @@
+#!/usr/bin/env python3
+"""The port for clients of Redis Cluster: redirections, tools and libraries, failovers, access control, and the ports of
+`quorate dev`.
+"""
+
+import argparse
+import binascii
+import contextlib
+import json
+import os
+import random
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path[1:1] = [str(HERE.parents[1] / folder) for folder in ("", "access", "redis_clients")]
+
+import harness
+import programs
+from clients import RUN_SECONDS, benchmark
+from cluster import Cluster, free_base, wait_until
+from fixture import REDIS_CLUSTER_PORT_OFFSET, REDIS_PORT_OFFSET, AccessCluster
+from redis_server import find
+from resp import Connection
+
+SHARDS = 6
+
+
+def port_of(cluster: Cluster, node: int) -> int:
+    return int(cluster.base + REDIS_CLUSTER_PORT_OFFSET + node)
+
+
+def leaders(cluster: Cluster, node: int) -> list[int]:
+    return list(json.loads(cluster.http(node, "GET", "/v1/keyspaces/jobs/leaders")[2])["leaders"])
+
+
+def settled_leaders(cluster: Cluster) -> list[int]:
+    """Waits until all nodes know the same leaders and masters."""
+
+    def agreed() -> list[int] | None:
+        maps = [Connection(port_of(cluster, node)).one("CLUSTER", "SLOTS") for node in range(3)]
+        known = leaders(cluster, 0)
+        is_agreed = all(maps[node] == maps[0] and leaders(cluster, node) == known for node in (1, 2))
+        return known if is_agreed and None not in known else None
+
+    return list(wait_until("agreement on the leaders", agreed, every=0.2))
+
+
+@contextlib.contextmanager
+def running(binary: str, folder: str, shards: int) -> Iterator[Cluster]:
+    with Cluster(binary, folder, restart=False, more=["--redis-database", "0=jobs"]).start() as cluster:
+        cluster.cli("keyspace", "create", "jobs", *(["--shards", str(shards), "--hash", "slots"] if shards > 1 else []))
+        settled_leaders(cluster)
+        yield cluster
+
+
+def tag_in(connection: Connection, shard: int, shards: int) -> int:
+    return next(tag for tag in range(999) if connection.one("CLUSTER", "KEYSLOT", tag) * shards // 16384 == shard)
+
+
+def scan(connection: Connection) -> list[bytes]:
+    cursor, keys = connection.one("SCAN", 0, "COUNT", 70)
+    while cursor != b"0":
+        cursor, more = connection.one("SCAN", cursor, "COUNT", 70)
+        keys += more
+    return list(keys)
+
+
+def check_redirections(cluster: Cluster, nodes: list[Connection], plain: Connection) -> None:
+    tags = [tag_in(nodes[0], shard, SHARDS) for shard in range(SHARDS)]
+    for shard, tag in enumerate(tags):
+        leader = settled_leaders(cluster)[shard]
+        moved = f"MOVED {nodes[0].one('CLUSTER', 'KEYSLOT', tag)} 127.0.0.1:{port_of(cluster, leader)}"
+        assert [node.one("INCR", tag) for node in nodes] == [1 if node == leader else moved for node in range(3)]
+        _, queued, ended = nodes[leader - 1].all(["MULTI"], ["INCR", tag], ["EXEC"])
+        assert queued == moved and ended.startswith("EXECABORT")
+        *_, queued, ended = nodes[leader].all(["MULTI"], ["INCR", tag], ["INCR", tags[shard - 1]], ["EXEC"])
+        assert queued.startswith("CROSSSLOT") and ended.startswith("EXECABORT")
+        assert plain.one("GET", tag) == b"1", "a refused command has no effect"
+        # The leader's entry names the hash, with which all replicas choose the lease's shard.
+        grant = json.dumps({"ttl_ms": 600_000, "beside": str(tag)})
+        lease = json.loads(cluster.http(0, "POST", "/v1/keyspaces/jobs/leases", grant)[2])["id"]
+        assert cluster.http(1, "PUT", f"/v1/keyspaces/jobs/keys/{tag}?lease={lease}", "1")[0] == 200
+    assert nodes[0].one("MGET", *tags).startswith("CROSSSLOT")
+    assert nodes[0].all(["SELECT", 1], ["SELECT", 0]) == ["ERR SELECT is not allowed in cluster mode", "OK"]
+    assert plain.one("CLUSTER", "SLOTS") == "ERR This instance has cluster support disabled"
+
+
+def check_channels(cluster: Cluster, nodes: list[Connection]) -> None:
+    subscriber = Connection(port_of(cluster, 0))
+    assert subscriber.all(["PSUBSCRIBE", "*"], ["SSUBSCRIBE", "c"])[1] == [b"ssubscribe", b"c", 1]
+    assert [node.one("PUBSUB", "SHARDNUMSUB", "c")[1] for node in nodes] == [1, 0, 0]
+    assert nodes[1].all(["SPUBLISH", "c", "s"], ["PUBLISH", "c", "p"]) == [1, 1]
+    assert [subscriber.read(), subscriber.read()] == [[b"smessage", b"c", b"s"], [b"pmessage", b"*", b"c", b"p"]]
+    assert subscriber.one("SUNSUBSCRIBE") == [b"sunsubscribe", b"c", 0]
+
+
+def check_all_keys(cluster: Cluster, nodes: list[Connection], plain: Connection) -> None:
+    assert plain.all(["DBSIZE"], ["FLUSHDB"], ["KEYS", "*"]) == [SHARDS, "OK", []]
+    tags = [tag_in(nodes[0], shard, SHARDS) for shard in range(SHARDS)]
+    by_shard = [[b"{%d}%d" % (tag, number) for number in range(1100 if tag == tags[1] else 30)] for tag in tags]
+    plain.all(*(["MSET", *(word for key in keys for word in (key, key))] for keys in by_shard))
+    keys = sorted(key for keys in by_shard for key in keys)
+    assert plain.one("DBSIZE") == sum(node.one("DBSIZE") for node in nodes) == len(keys)
+    assert scan(plain) == sorted(key for node in nodes for key in node.one("KEYS", "*")) == keys
+    assert plain.one("RANDOMKEY") in keys
+
+    backup = os.path.join(cluster.data_dir, "jobs.qbk")
+    cluster.cli("backup", backup, "--keyspace", "jobs")
+    cluster.cli("restore", backup, "--keyspace", "jobs", "--as", "copy")
+    for key, *_ in by_shard:
+        assert cluster.cli("get", "--keyspace", "copy", key.decode()).stdout.strip() == key.decode()
+
+    # The shards move to nodes that the client has already scanned.
+    last = settled_leaders(cluster)[0]
+    found = {key for node in range(3) if node != last for key in scan(nodes[node])}
+    os.kill(cluster.pids[last], signal.SIGSTOP)
+    try:
+        wait_until("new leaders", lambda: not {last, None} & set(leaders(cluster, (last + 1) % 3)))
+    finally:
+        os.kill(cluster.pids[last], signal.SIGCONT)
+    owners = settled_leaders(cluster)
+    assert found < found | set(scan(nodes[last])) == set(keys)
+    for node in range(3):
+        assert nodes[node].one("FLUSHALL") == "OK"
+        assert plain.one("DBSIZE") == sum(len(by_shard[shard]) for shard in range(SHARDS) if owners[shard] > node)
+    for first, _, (_, port, *_) in nodes[0].one("CLUSTER", "SLOTS"):
+        key = next(key for key in map(b"%d".__mod__, range(10**6)) if binascii.crc_hqx(key, 0) % 16384 == first)
+        assert Connection(port).one("INCR", key) == 1, "a master serves each of its slots, also without a shard"
+
+
+def protocol(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
+    with running(options.binary, folder, SHARDS) as cluster:
+        nodes = [Connection(port_of(cluster, node)) for node in range(3)]
+        plain = Connection(cluster.base + REDIS_PORT_OFFSET)
+        check_redirections(cluster, nodes, plain)
+        check_channels(cluster, nodes)
+        check_all_keys(cluster, nodes, plain)
+        cluster.cli("keyspace", "delete", "jobs", "--yes")
+        cluster.cli("keyspace", "create", "jobs", "--shards", "2")
+        assert plain.all(*(["SET", key, 1] for key in range(9)), ["DBSIZE"], ["FLUSHDB"], ["DBSIZE"])[9:] == [
+            9,
+            "OK",
+            0,
+        ]
+        assert all("hash = slots" in reply for reply in nodes[0].all(["GET", "a"], ["CLUSTER", "SLOTS"]))
+    return "redirections, sharded channels, and commands on all keys"
+
+
+def check_tools(port: int) -> None:
+    script = "".join(f"INCRBY cli:{number} {number}\n" for number in range(20))
+    command = [find("redis-cli"), "-c", "-p", str(port)]
+    printed = subprocess.check_output(command, input=script, text=True, timeout=RUN_SECONDS).splitlines()
+    assert [line for line in printed if "Redirected" not in line] == list(map(str, range(20))), printed
+    assert len(benchmark(port, "--cluster", "-t", "set,get,incr,lpush", "-n", "300", "-c", "6")) == 4
+
+
+def clients(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
+    python = programs.python(str(HERE / "with_python.py"), f"{folder}/python", "redis==8.2.1")
+    javascript = programs.javascript(str(HERE / "javascript"), f"{folder}/javascript")
+    for shards in 1, SHARDS:
+        with running(options.binary, f"{folder}/{shards}", shards) as cluster:
+            check_tools(port_of(cluster, (leaders(cluster, 0)[0] + 1) % 3))
+            victim = settled_leaders(cluster)[0]
+            port = port_of(cluster, victim)
+            arguments = port, cluster.pids[victim], tag_in(Connection(port), 0, shards), options.jobs
+            with subprocess.Popen([*python, str(port)], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as redis_py:
+                assert redis_py.stdout and redis_py.stdout.readline() == b"ready\n"
+                subprocess.run([*javascript, *map(str, arguments)], check=True, timeout=RUN_SECONDS)
+                assert not cluster.is_ready(victim)
+                redis_py.communicate(b"\n", RUN_SECONDS)
+            assert redis_py.returncode == 0
+    return f"tools, redis-py, ioredis, and {options.jobs} jobs of BullMQ through a failover, on 1 and {SHARDS} shards"
+
+
+class GuardedCluster(AccessCluster):
+    has_cluster_port = True
+
+
+def access(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
+    with GuardedCluster(options.binary, folder) as cluster:
+        grants = [{"action": action, "keyspace": "default", "prefix": "shop/"} for action in ("read", "write")]
+        login = cluster.add_user("ann", grants, limits={"connections": 1, "requests_per_s": 10})
+        ann = cluster.redis(login, at_cluster_port=True)
+        assert "connections" in cluster.redis(None).one("AUTH", "ann", login.token), "both ports share the limit"
+        assert ann.one("GET", "vault").startswith("NOPERM")
+        began = time.monotonic()
+        assert ann.all(*[["INCR", "shop/a"]] * 40)[-1] == 40
+        assert time.monotonic() - began > 2, "the user's rate is limited"
+        assert cluster.redis(cluster.root, at_cluster_port=True).one("FLUSHDB") == "OK"
+
+        def audited() -> set[tuple[str, str]]:
+            events = [each["event"] for each in cluster.admin("GET", "/v1/audit")["records"]]
+            return {(event["user"], event["action"]) for event in events if event["api"] == "redis"}
+
+        wait_until("the audit records", lambda: {("ann", "read"), ("admin", "delete all keys")} <= audited(), every=0.2)
+    return "permissions, limits and the audit log apply"
+
+
+def neighbours(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
+    base = free_base(50)
+    low, high = (Cluster(options.binary, f"{folder}/{at}", 1, base + at, restart=False) for at in (0, 50))
+    shared = port_of(low, 0)
+    with low.start():
+        client = Connection(shared)
+        assert b"cluster" in client.one("HELLO")
+        with high.start():
+            assert b"standalone" in Connection(shared).one("HELLO") and low.is_ready(0)
+            low.stop()
+            low.start()
+            assert f"warning: port {shared} is in use" in "".join(low.stderr)
+    return "clusters whose base ports are 50 apart start in either order"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--jobs", type=int, default=600, help="number of BullMQ's jobs")
+
+
+if __name__ == "__main__":
+    parts = {"protocol": protocol, "clients": clients, "access": access, "neighbours": neighbours}
+    harness.main_of_parts("cluster_port", __doc__, parts, add_arguments)
