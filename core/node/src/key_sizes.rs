@@ -7,9 +7,7 @@ use keyspace::program::{self, Journal, PageId};
 use leaderless::{ReplicaFailure, beside};
 use paxos::Register;
 use storage::{ReadRows, StoreError};
-use types::{
-    Contract, ErrorCode, GroupId, Problem, contract::Replication, limits::RESERVED_KEY_PREFIX, shard_of,
-};
+use types::{Contract, ErrorCode, GroupId, Problem, contract::Replication, limits::RESERVED_KEY_PREFIX};
 
 use crate::leaderless::ReadOnlyRows;
 
@@ -66,7 +64,7 @@ impl SizeScan {
         group_of: &dyn Fn(u32) -> Result<Option<GroupId>, Problem>,
     ) -> Result<(), Problem> {
         self.step_end = self.cost + STEP_COST;
-        let only_shard = self.only_key.as_ref().map(|key| shard_of(key, contract.shards));
+        let only_shard = self.only_key.as_ref().map(|key| contract.sharding().shard_of(key));
         while self.shard < contract.shards && self.spend(SEEK_COST) {
             let group = group_of(self.shard)?.filter(|_| only_shard.is_none_or(|only| only == self.shard));
             let next = match (group, contract.replication) {

@@ -245,7 +245,7 @@ fn explained(explanation: planner::Explanation) -> api::Explanation {
 
 #[cfg(test)]
 mod tests {
-    use types::contract::{Collections, OnPartition, Read};
+    use types::contract::{Collections, KeyHash, OnPartition, Read};
 
     use super::*;
 
@@ -260,6 +260,7 @@ mod tests {
             at_least: Some(4),
             collections: Collections::Paged,
             redis_database: true,
+            hash: KeyHash::Slots,
             ..Contract::default()
         };
         for contract in [Contract::default(), full.resolved(3)] {

@@ -89,6 +89,8 @@ pub struct Contract {
 
 /// Describes the settings in [`Contract::unknown`]. Programs may construct a `Contract`, so it cannot get a field.
 fn later_settings(schema: &mut Schema) {
+    let description = "The hash that maps keys to shards. A response omits `xxh3`.";
+    schema.ensure_object()["properties"]["hash"] = json!({"description": description, "type": "string"});
     let description = "Whether a keyspace with the name `redis-N` is database N of the Redis API. A response omits `false`.";
     schema.ensure_object()["properties"]["redis_database"] =
         json!({"description": description, "type": "boolean"});

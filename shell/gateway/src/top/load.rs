@@ -18,9 +18,8 @@ use host::run::NodeView;
 use node::{Op, RedisOp, Request};
 use quorate_api::top::{ActiveUser, Busiest, Busy, LoadEstimate, TOP_ROWS_MAX, UsedKey, UsedKind, UsedShard};
 use types::{
-    SYSTEM_KEYSPACE,
+    SYSTEM_KEYSPACE, Sharding,
     limits::{GROUPS_MAX, KEY_BYTES_MAX},
-    shard_of,
 };
 
 use super::tally::{Counts, Tally};
@@ -92,7 +91,7 @@ impl Load {
         if let Some(weight) = self.draw()
             && let Some(contract) = view.contract(&request.keyspace)
         {
-            self.sample(caller, request, contract.shards, weight);
+            self.sample(caller, request, contract.sharding(), weight);
         }
     }
 
@@ -104,7 +103,7 @@ impl Load {
     }
 
     #[cold]
-    fn sample(&self, caller: &Caller, request: &Request, shards: u32, weight: u64) {
+    fn sample(&self, caller: &Caller, request: &Request, sharding: Sharding, weight: u64) {
         let keyspace = &request.keyspace;
         // A blocking command is counted when it runs.
         let is_wait = matches!(request.op, Op::Redis(RedisOp::Wait { .. } | RedisOp::Leave { .. }));
@@ -133,8 +132,8 @@ impl Load {
             if name.len() <= KEY_BYTES_MAX {
                 slice.keys.add((UsedKey { kind, key: Some(name.into()) }, keyspace.clone()), counts);
             }
-            let own = shard_of(name, shards);
-            for shard in if kind == UsedKind::Range { 0..shards } else { own..own + 1 } {
+            let own = sharding.shard_of(name);
+            for shard in if kind == UsedKind::Range { 0..sharding.shards } else { own..own + 1 } {
                 slice.shards.add((UsedShard { shard }, keyspace.clone()), counts);
             }
         }
@@ -251,13 +250,18 @@ mod tests {
         for number in 0..1_000_000 {
             let Some(weight) = load.draw() else { continue };
             let key = if number % 8 == 0 { "hot".to_owned() } else { number.to_string() };
-            load.sample(&caller, &Request::new("k", Op::Query(Query::Get { key: key.into() })), 4, weight);
+            load.sample(
+                &caller,
+                &Request::new("k", Op::Query(Query::Get { key: key.into() })),
+                Sharding::xxh3(4),
+                weight,
+            );
             samples += 1;
         }
         let Busiest { estimate, keys, shards, .. } = load.report(start + SLICE, None);
         assert!(samples < 3_000, "{samples}");
         assert_eq!(keys[0].subject.key, Some(b"hot"[..].into()));
-        assert_eq!(shards[0].subject.shard, shard_of(b"hot", 4));
+        assert_eq!(shards[0].subject.shard, Sharding::xxh3(4).shard_of(b"hot"));
         assert!((100_000..150_000).contains(&keys[0].estimate.reads), "{:?}", keys[0]);
         assert!((90_000.0..110_000.0).contains(&estimate.per_s), "{estimate:?}");
         assert_eq!(load.report(start, Some("other")), Busiest::default());
