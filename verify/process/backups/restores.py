@@ -150,10 +150,25 @@ def emptying(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "a restore announces its deletions, reports them after a signal, and continues"
 
 
+def distant(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The nodes refuse to delete `default`, and to create it with another contract. The restore needs both refusals."""
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        cli, link = cluster.cli, relay_to(cluster.http_address(0))
+        for line in "put saved yes", "keyspace create other", "backup all.qbk", "put later x --keyspace other":
+            cli.run(line)
+        cli.run("put later x")
+        cli.run("keyspace alter default --history-ttl-s 2h")
+        link.delay_s = 0.3
+        cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").run("restore all.qbk --replace")
+        equal((cluster.keys(), cluster.keys("other")), ({"saved": b"yes"}, {}))
+    return "--replace works at a round trip of 600 ms"
+
+
 PARTS: dict[str, harness.Part] = {
     "changes": changes,
     "own-schemes": own_schemes,
     "emptying": emptying,
+    "distant": distant,
     "origins": origins,
     "resumed-shards": resumed_shards,
 }

@@ -7,7 +7,7 @@ use cli_support::{
     failure::Failure,
     progress::Progress,
 };
-use quorate::{Client, Condition, Response, api::backup::SectionRestored};
+use quorate::{Client, Condition, Response, WriteCall, api::backup::SectionRestored};
 use types::{Contract, contract::Replication};
 
 use super::{changes::Changes, deletion::delete_keys};
@@ -19,8 +19,9 @@ const WAITS_MAX: u32 = 5;
 #[derive(Clone)]
 pub struct Target {
     client: Client,
-    /// Sends the sections, each of which has up to thousands of keys.
-    sections: Client,
+    /// Sends the changes, with long attempts. A section has up to thousands of keys, and the unknown outcome of an
+    /// abandoned attempt hides the refusal of the next attempt.
+    writer: Client,
     /// The backup's id, in hexadecimal digits.
     id: String,
     replace: bool,
@@ -30,7 +31,7 @@ impl Target {
     /// A target for the backup with this id.
     pub fn new(client: Client, id: &[u8], replace: bool) -> Target {
         let id = id.iter().map(|byte| format!("{byte:02x}")).collect();
-        Target { sections: for_long_requests(&client), client, id, replace }
+        Target { writer: for_long_requests(&client), client, id, replace }
     }
 
     /// The client for other requests to the cluster.
@@ -69,7 +70,7 @@ impl Target {
         progress: &Progress,
     ) -> Result<(), Failure> {
         let has_transactions = content.contract.replication == Replication::Raft && content.shards.len() == 1;
-        delete_keys(&BulkKeyspace::new(self.client.keyspace(name)), has_transactions, progress).await?;
+        delete_keys(&BulkKeyspace::new(self.writer.keyspace(name)), has_transactions, progress).await?;
         // An end under the backup's own ID would publish the streams of the unfinished restore.
         let other = Target::new(self.client.clone(), &fastrand::u128(..).to_le_bytes(), self.replace);
         if !self.replace || content.contract.replication != Replication::Raft {
@@ -104,8 +105,8 @@ impl Target {
     }
 
     async fn put_contract(&self, name: &str, contract: &Contract) -> Result<(), CallError> {
-        let put = || self.client.keyspace(name).put_contract(contract).repeatable();
-        match put().send().await {
+        let put = || self.writer.keyspace(name).put_contract(contract).repeatable();
+        match send_for_refusal(put).await {
             Err(error) if error.code() == Some("CONFLICT") => {
                 put().only_if(Condition::Exists).send().await.map(drop)
             }
@@ -118,7 +119,7 @@ impl Target {
     /// # Errors
     /// If the cluster rejects the request, or does not respond.
     pub async fn delete(&self, name: &str) -> Result<bool, CallError> {
-        match self.client.keyspace(name).delete_keyspace().repeatable().send().await {
+        match send_for_refusal(|| self.writer.keyspace(name).delete_keyspace().repeatable()).await {
             // An earlier attempt already deleted the keyspace.
             Err(error) if error.code() == Some("KEYSPACE_NOT_FOUND") => Ok(true),
             Err(error) if error.code() == Some("INVALID_ARGUMENT") => Ok(false),
@@ -172,7 +173,7 @@ impl Target {
         bytes: Bytes,
         changes: &mut Changes,
     ) -> Result<Option<Vec<String>>, Failure> {
-        match self.sections.restore_cluster(self.replace, bytes).send().await {
+        match self.writer.restore_cluster(self.replace, bytes).send().await {
             Err(error) if error.is_denial() && !error.maybe_applied => Ok(None),
             restored => {
                 let restored = restored?;
@@ -207,8 +208,19 @@ impl Target {
         shard: u32,
         section: Bytes,
     ) -> Result<Response<SectionRestored>, CallError> {
-        let call = self.sections.keyspace(name).restore(&self.id, shard, self.replace, section);
+        let call = self.writer.keyspace(name).restore(&self.id, shard, self.replace, section);
         call.send().await
+    }
+}
+
+/// Sends a repeatable change whose refusal selects the next step. If a response is lost, the call reports only that
+/// unknown outcome, so a second call fetches the refusal.
+async fn send_for_refusal<T>(call: impl Fn() -> WriteCall<T>) -> Result<Response<T>, CallError> {
+    match call().send().await {
+        Err(error) if error.maybe_applied => {
+            call().send().await.map_err(|error| CallError { maybe_applied: true, ..error })
+        }
+        result => result,
     }
 }
 
