@@ -369,8 +369,9 @@ step_large_join() {
 step backups "consumers continue after a restore; S3, damaged backups, users, the last node, rewinds" \
     quorate python-client kafka-libraries etcd etcdctl rclone mount zstd
 step_backups() {
-    provide_release "$fixed_release"
-    with_old_release backups/backups
+    for commit in "${releases[@]}"; do provide_release "$commit"; done
+    process_in_venv backups/backups --old "target/releases/quorate-$fixed_release" \
+        --releases "${releases[@]/#/target/releases/quorate-}"
 }
 
 step large_backup "a large backup, its restore and a large rewind in bounded memory" quorate python-client

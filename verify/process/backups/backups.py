@@ -16,16 +16,18 @@ import destinations
 import harness
 import redis_keys
 import repositories
+import resharding
 import restores
 import rewinds
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--old", type=os.path.abspath, metavar="BINARY", help="the binary of release 0.2.0")
+    parser.add_argument("--releases", type=os.path.abspath, nargs="+", metavar="BINARY", help="all releases")
     parser.add_argument("--pause-s", type=int, default=70, help="the pause of a backup's reader [70]")
 
 
 if __name__ == "__main__":
     parts = consumers.PARTS | repositories.PARTS | cluster_state.PARTS | rewinds.PARTS | redis_keys.PARTS
-    parts |= destinations.PARTS | restores.PARTS
+    parts |= destinations.PARTS | restores.PARTS | resharding.PARTS
     harness.main_of_parts("backups", __doc__, parts, add_arguments)

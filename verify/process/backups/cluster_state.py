@@ -121,6 +121,13 @@ def partitions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         new.cli.run(f"provisional apply {written['provisional']['id']} --keyspace desk")
         equal(new.keys("desk")["shared"], b"far")
         assert "producer" in json.dumps(new.admin("GET", "/v1/kafka/users")), "the Kafka API's user is missing"
+        for name, kind in ("desk", "provisional-writes"), ("likes", "superseded-writes"), ("stock", "reservations"):
+            line = f"restore all.qbk --keyspace {name} --as {name}-wide --shards 3 --drop idempotency-keys"
+            new.cli.fails(line, f"{kind}: 1 ")
+            withheld = new.cli.json(f"{line},{kind}")["withheld"]
+        equal((new.keys("desk-wide"), new.keys("likes-wide")), ({"shared": b"near"}, new.keys("likes")))
+        equal([amount["command"] for amount in withheld], ["quorate value incr pen 30 --keyspace stock-wide"])
+        equal(new.admin("GET", f"{SPACES}/stock-wide/values/pen")["value"], 70)
     return "the reserved counter is 100 again; held, pending and superseded writes and Kafka's users are restored"
 
 

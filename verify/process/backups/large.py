@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Backs up and restores a large stream and many keys in bounded memory, and rewinds all the keys.
+"""Backs up and restores a large stream and many keys in bounded memory, rewinds the keys, and changes their shards.
 
 The clusters have one node. The test prints each speed as a ratio to that of `cp` and `sync` of the node's files, and
-does not assert it. It needs the Python client, and three times `--gib` of disk space.
+does not assert it. It needs the Python client, and five times `--gib` of disk space.
 """
 
 import argparse
@@ -23,6 +23,7 @@ import programs
 from bulk import memory_mib
 from cluster import wait_until
 from parts import equal
+from redis_keys import send
 from rewinds import ALL, key, put_keys
 
 RECORD_BYTES = MIB // 2
@@ -32,6 +33,7 @@ NODE_GROWTH_MIB_MAX = 384
 GIB_MIN = 0.5
 # Keys that share all but the last three digits are deleted together.
 KEYS_PER_DELETION = 1000
+LISTS_PER_BATCH = 100
 
 
 class Measurement(NamedTuple):
@@ -125,10 +127,33 @@ def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return f"{options.keys} keys, {options.keys / seconds:.0f} per second"
 
 
+def reshard(options: argparse.Namespace, folder: str, dice: Random) -> str:
+    """A tenth of the keys are lists, which hold `--gib` together."""
+    lists = [f"list/{number}" for number in range(options.keys // 10)]
+    with BackupCluster(options.binary, folder, "cluster", databases=("default", "wide", "narrow")) as cluster:
+        put_keys(cluster, options.keys - len(lists))
+        digest, item_bytes = hashlib.sha256(), int(options.gib * 1024 * MIB) // len(lists)
+        batches = [lists[first : first + LISTS_PER_BATCH] for first in range(0, len(lists), LISTS_PER_BATCH)]
+        for batch in batches:
+            items = {name: dice.randbytes(item_bytes // 2).hex() for name in batch}
+            send(cluster, *(f"RPUSH {name} {item}" for name, item in items.items()))
+            digest.update("".join(items.values()).encode())
+        keys = cluster.keys()
+        for old, new, shards in ("default", "wide", 64), ("wide", "narrow", 3):
+            cluster.cli.run(f"backup one.qbk --keyspace {old}")
+            measure(cluster, f"restore one.qbk --keyspace {old} --as {new} --shards {shards} --drop idempotency-keys")
+        assert cluster.keys("narrow") == keys, "the moved keys differ"
+        moved = hashlib.sha256()
+        for batch in batches:
+            moved.update(b"".join(send(cluster, *(f"LINDEX {name} 0" for name in batch), database=2)))
+        equal(moved.digest(), digest.digest())
+    return f"{options.keys} keys with {options.gib} GiB move from 1 to 64 to 3 shards"
+
+
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--gib", type=float, default=GIB_MIN, help=f"size of the stream [{GIB_MIN}]")
     parser.add_argument("--keys", type=int, default=50_000, help="number of keys [50000]")
 
 
 if __name__ == "__main__":
-    harness.main_of_parts("large", __doc__, {"backup": backup, "rewind": rewind}, add_arguments)
+    harness.main_of_parts("large", __doc__, {"backup": backup, "rewind": rewind, "reshard": reshard}, add_arguments)

@@ -47,6 +47,9 @@ pub(super) fn fixed(found: &KeyspaceInfo, field: &str, reason: &str) -> Problem 
     let is_exportable =
         found.contract.values == Values::Register && found.contract.replication != Replication::Paxos;
     let next_step = match is_exportable {
+        _ if matches!(field, "shards" | "hash") => {
+            "stop the writers, run quorate backup, and then quorate restore with --shards or --hash"
+        }
         true => {
             "create a keyspace with the other contract, and copy the keys (quorate export, quorate import)"
         }

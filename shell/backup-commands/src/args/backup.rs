@@ -2,9 +2,14 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::{
+    ArgGroup, Args, ValueEnum,
+    builder::{PossibleValuesParser, TypedValueParser},
+    value_parser,
+};
 use cli_support::args::{Connection, units};
 use repository::BackupId;
+use types::{contract::KeyHash, limits::SHARDS_MAX};
 
 use super::RepositoryAccess;
 
@@ -91,15 +96,40 @@ pub struct Backup {
     pub connection: Connection,
 }
 
+/// A kind of data that cannot move to other shards. Its help text is the consequence of dropping it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Unmovable {
+    /// A retry of an earlier request takes effect again
+    IdempotencyKeys,
+    /// Leased keys are missing, and all locks are free
+    Leases,
+    /// All records and committed offsets are missing
+    Streams,
+    /// Pending and held writes are never applied, and outcomes are unknown
+    ProvisionalWrites,
+    /// The amounts stay subtracted from their counters
+    Reservations,
+    /// The list of superseded writes is empty
+    SupersededWrites,
+}
+
+fn key_hash() -> impl TypedValueParser<Value = KeyHash> {
+    PossibleValuesParser::new(KeyHash::ALL.iter().map(|hash| hash.name())).map(|name| {
+        *KeyHash::ALL.iter().find(|hash| hash.name() == name).expect("the name is from this list")
+    })
+}
+
 /// `quorate restore`.
 #[derive(Clone, Debug, Args)]
 #[command(
+    group(ArgGroup::new("sharding").args(["shards", "hash"]).multiple(true)),
     mut_arg("keyspace", |keyspace| keyspace.default_value("").hide_default_value(true).help("Only this keyspace of the backup [default: all]")),
     mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP).hide_default_value(true)),
     after_help = "\
 Examples:
   quorate restore cluster.qbk                      into a new cluster, of any number of nodes
   quorate restore cluster.qbk --keyspace orders --as orders-monday
+  quorate restore orders.qbk --keyspace orders --as orders-wide --shards 12
   quorate restore --from /srv/backups --at '2h ago' --identity backup.key
   quorate restore cluster.qbk --replace --keep-users
   quorate restore cluster.qbk --dry-run            verify the file, and list its contents
@@ -114,6 +144,15 @@ pub struct Restore {
     /// Restore the keyspace under this name
     #[arg(long = "as", value_name = "NAME", requires = "keyspace")]
     pub name: Option<String>,
+    /// Spread the keys of --keyspace over this many shards [default: as in the backup]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(SHARDS_MAX)))]
+    pub shards: Option<u32>,
+    /// Select the shard of each key with this hash [default: as in the backup]
+    #[arg(long, value_parser = key_hash())]
+    pub hash: Option<KeyHash>,
+    /// With --shards or --hash: omit these kinds of data if they cannot move, instead of failing
+    #[arg(long, value_enum, value_name = "KINDS", value_delimiter = ',', requires = "sharding")]
+    pub drop: Vec<Unmovable>,
     /// Replace keys, contracts, streams, consumer groups and users. Streams and groups that the backup lacks stay
     #[arg(long)]
     pub replace: bool,

@@ -4,7 +4,7 @@ mod backup;
 mod repository;
 mod rewind;
 
-pub use self::backup::{Backup, BackupLocation, BackupRead, Restore};
+pub use self::backup::{Backup, BackupLocation, BackupRead, Restore, Unmovable};
 pub use self::repository::{
     CheckRepository, PruneRepository, RepositoryAccess, RepositoryArgs, RepositoryCommand, RepositoryLocation,
 };

@@ -70,17 +70,22 @@ impl VerifiedBackup {
     }
 }
 
-/// Reads and verifies a whole backup.
+/// Reads and verifies a whole backup. `visit` gets each valid section, with the totals so far.
 ///
 /// # Errors
 /// If it is not a complete backup. The error names the position.
-pub async fn verify(input: &Input, is_quiet: bool) -> Result<VerifiedBackup, Failure> {
+pub async fn verify(
+    input: &Input,
+    is_quiet: bool,
+    mut visit: impl FnMut(&LocatedSection, &Contents) -> Result<(), Failure>,
+) -> Result<VerifiedBackup, Failure> {
     let (mut reader, mut verified) = (input.sections()?, VerifiedBackup::default());
     let progress = Progress::of_bytes("verify", input.bytes, is_quiet);
     let read = async {
         while let Some(found) = reader.take().await? {
             verified.contents.take(&found).map_err(|damage| input.refused(&damage))?;
             verified.add(&found);
+            visit(&found, &verified.contents)?;
             progress.add_bytes(found.bytes.len() as u64);
         }
         Ok::<(), Failure>(())

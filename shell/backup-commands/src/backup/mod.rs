@@ -14,6 +14,7 @@ mod interruption;
 mod output;
 mod parts;
 mod prepare;
+mod reshard;
 mod restore;
 mod restrictions;
 mod save;
@@ -53,7 +54,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         return save::run(args, json).await;
     }
     let input = input::Input::open(&args.location, args.connection.named_keyspace(), json).await?;
-    check::print(&input, &check::verify(&input, json).await?, json);
+    check::print(&input, &check::verify(&input, json, |_, _| Ok(())).await?, json);
     Ok(())
 }
 

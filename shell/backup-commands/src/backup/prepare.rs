@@ -17,9 +17,10 @@ use cli_support::{
 use quorate::{Client, Keyspace};
 use server::config::KEYSPACE_DEFAULT;
 use tokio::time::{sleep, timeout};
-use types::{Contract, ErrorCode, Feature, versions};
+use types::{Contract, ErrorCode, Feature, limits::GROUPS_MAX, versions};
 
 use super::{
+    ExistingKeyspace,
     changes::{self, Changes},
     check::KeyspaceDetails,
     interruption::Interruption,
@@ -74,6 +75,7 @@ pub async fn prepare(
     let client = target.client();
     let (known, nodes) = keyspaces(client, false).await?;
     check_version(client, wanted, cluster_state_version).await?;
+    check_shards(&known, wanted)?;
     let mut plans = Vec::new();
     for wanted in wanted {
         let contract = fitted(wanted.content, nodes);
@@ -264,6 +266,20 @@ impl Restrictions {
         }
         Ok(())
     }
+}
+
+/// Fails if the keyspaces that the caller sees would have too many shards after the restore.
+fn check_shards(known: &[ExistingKeyspace], wanted: &[KeyspaceRestore<'_>]) -> Result<(), Failure> {
+    let others = known.iter().filter(|old| wanted.iter().all(|new| new.name != old.name));
+    let contracts = others.map(|old| old.contract).chain(wanted.iter().map(|new| new.content.contract));
+    let shards: u64 = contracts.map(|contract| u64::from(contract.shards)).sum();
+    if shards <= GROUPS_MAX {
+        return Ok(());
+    }
+    let message =
+        format!("nothing was changed: the cluster would have {shards} shards, more than {GROUPS_MAX}");
+    Err(coded(Exit::Error, ErrorCode::InvalidArgument, message)
+        .next("delete a keyspace, or pass a smaller --shards"))
 }
 
 /// Fails if the cluster's version does not allow a contract or a section of the backup.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use backup::{Kind, LocatedSection, Shard};
+use backup::{Kind, Section, Shard, Window};
 use bytes::Bytes;
 use cli_support::{
     failure::{Failure, note},
@@ -11,7 +11,7 @@ use cli_support::{
     provisional::words::{command, counted},
 };
 use serde_json::json;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 
 use super::{
     PATIENCE,
@@ -20,6 +20,7 @@ use super::{
     check::{self, VerifiedBackup},
     input::Input,
     prepare::{KeyspaceRestore, prepare},
+    reshard::{Census, KeyspaceFilter, Moves, Pass, Resharding, RoutedSection, Router},
     restrictions::{RestoredAccess, Restrictions},
     target::Target,
     withheld::{WithheldAmount, has_reconciled_spends},
@@ -41,6 +42,8 @@ struct Transfer<'a> {
     chosen: &'a [KeyspaceRestore<'a>],
     args: &'a Restore,
     under_way: JoinSet<Result<SectionResult, Failure>>,
+    /// The window of the sections that are under way.
+    window: Option<Window>,
     /// Number of restored keys of each chosen keyspace.
     keys: Vec<u64>,
     /// Keys whose values exceed a limit, each with the reason.
@@ -67,16 +70,26 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
 
 async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(), Failure> {
     let started = Instant::now();
+    let mut census = Census::of(&args)?;
     let input = Input::open(&args.location, args.connection.named_keyspace(), json).await?;
-    let verified = check::verify(&input, json).await?;
-    let chosen = choose(&verified, &args)?;
+    let mut verified = check::verify(&input, json, |found, contents| {
+        census.as_mut().map_or(Ok(()), |census| census.add(found, contents))
+    })
+    .await?;
+    let resharding = census.map_or(Ok(None), |census| census.finish(&mut verified))?;
+    let resharding = resharding.as_ref();
+    let chosen = choose(&verified, &args, resharding)?;
     if args.dry_run {
         check::print(&input, &verified, json);
+        if let Some(plan) = resharding {
+            plan.print(json);
+        }
         return Ok(());
     }
     let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
     let only = args.connection.named_keyspace();
     let id = verified.contents.start.as_ref().map(|start| start.id.clone()).unwrap_or_default();
+    let id = resharding.map(|plan| plan.restore_id(&id)).unwrap_or(id);
     if args.replace {
         input.check_choice(&client).await?;
     }
@@ -85,6 +98,7 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     let cluster_state_version = verified.cluster_state_version.filter(|_| only.is_none());
     let (mut notes, mut interruption) =
         prepare(&target, &chosen, cluster_state_version, &restrictions, changes, json).await?;
+    changes.add(resharding.iter().flat_map(|plan| plan.changes.clone()));
     notes.extend(input.notes.clone());
     if verified.cluster_state_version.is_some() && only.is_some() {
         notes.push(format!("{CLUSTER_STATE_NOUNS} were not restored, since --keyspace selects one keyspace"));
@@ -109,6 +123,7 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         chosen: &chosen,
         args: &args,
         under_way: JoinSet::new(),
+        window: None,
         keys: vec![0; chosen.len()],
         skipped: Vec::new(),
         withheld: Vec::new(),
@@ -117,9 +132,14 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
         access: RestoredAccess::Nothing,
         is_ending: false,
     };
+    let moves = resharding.and_then(|plan| plan.moves.as_ref());
+    let passes = moves.map_or(1, |moves| moves.passes().len() as u64);
     let progress =
-        Progress::of_bytes("restore", chosen.iter().map(|chosen| chosen.details.bytes).sum(), json);
-    let sent = interruption.guard(transfer.send(&input, &progress)).await;
+        Progress::of_bytes("restore", chosen.iter().map(|chosen| chosen.details.bytes * passes).sum(), json);
+    let sent = match moves {
+        Some(moves) => interruption.guard(Box::pin(transfer.send_moved(&input, moves, &progress))).await,
+        None => interruption.guard(transfer.send(&input, &progress)).await,
+    };
     progress.finish();
     // After a failure too, since the keys are restored before the users.
     if sends_users {
@@ -166,11 +186,15 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     Ok(())
 }
 
-fn choose<'a>(verified: &'a VerifiedBackup, args: &'a Restore) -> Result<Vec<KeyspaceRestore<'a>>, Failure> {
+fn choose<'a>(
+    verified: &'a VerifiedBackup,
+    args: &'a Restore,
+    resharding: Option<&'a Resharding>,
+) -> Result<Vec<KeyspaceRestore<'a>>, Failure> {
     let (only, all) = (&args.connection.keyspace, &verified.contents.keyspaces);
     let wanted = all.iter().filter(|content| only.is_empty() || content.name == *only);
     let chosen = wanted.map(|content| KeyspaceRestore {
-        content,
+        content: resharding.map_or(content, |plan| &plan.content),
         details: &verified.details[&content.name],
         name: args.name.as_deref().unwrap_or(&content.name),
     });
@@ -211,13 +235,10 @@ fn provisional_notes(
 impl Transfer<'_> {
     /// Restores the chosen keyspaces, and then the state of the whole cluster.
     async fn send(&mut self, input: &Input, progress: &Progress) -> Result<(), Failure> {
-        let (mut reader, mut at, mut window) = (input.sections()?, None, None);
+        let (mut reader, mut at) = (input.sections()?, None);
         let mut cluster_state = Vec::new();
         while let Some(found) = reader.take().await? {
             let kind = found.section.kind();
-            let next = kind.window();
-            self.settle(next.filter(|_| next == window).map_or(0, |same| same.sections_max() - 1)).await?;
-            window = next;
             if kind == Kind::Shard {
                 let head: Shard =
                     found.section.record().map_err(|error| Failure::error(error.to_string()))?;
@@ -228,38 +249,83 @@ impl Transfer<'_> {
                 cluster_state.push((kind, found.bytes));
             } else if let Some((place, shard)) = at {
                 progress.add_bytes(found.bytes.len() as u64);
-                self.send_section(place, shard, found).await?;
+                self.send_section(place, shard, &found.section, found.bytes).await?;
             }
             if kind == Kind::ShardEnd {
                 at = None;
             }
         }
+        self.finish_keyspaces().await?;
+        self.send_cluster_state(cluster_state).await
+    }
+
+    /// Restores the only chosen keyspace into other shards.
+    async fn send_moved(&mut self, input: &Input, moves: &Moves, progress: &Progress) -> Result<(), Failure> {
+        let KeyspaceRestore { content, details, name } = self.chosen[0];
+        self.send_routed(Moves::first_sections(content)).await?;
+        for &pass in moves.passes() {
+            let (mut reader, mut filter) = (input.sections()?, KeyspaceFilter::new(&content.name));
+            let mut router = Router::new(moves, pass, content.contract.sharding());
+            while let Some(found) = reader.take().await? {
+                // A pass can read for long without a request, and must still notice a signal.
+                yield_now().await;
+                let Some(source) = filter.source_of(&found)? else { continue };
+                progress.add_bytes(found.bytes.len() as u64);
+                if (pass, found.section.kind()) == (Pass::RowsAndPages, Kind::Reservations) {
+                    self.withheld.extend(details.draws.dropped(&found.section, name));
+                }
+                self.send_routed(router.add(source, &found.section)?).await?;
+            }
+            self.send_routed(router.finish()).await?;
+        }
+        self.send_routed(moves.last_sections(content)).await?;
+        self.finish_keyspaces().await
+    }
+
+    async fn send_routed(&mut self, sections: Vec<RoutedSection>) -> Result<(), Failure> {
+        for (shard, section) in sections {
+            self.send_section(0, shard, &section, section.encode().into()).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish_keyspaces(&mut self) -> Result<(), Failure> {
         self.settle(0).await?;
         self.is_ending = true;
         for chosen in self.chosen {
             self.target.finish(chosen.name).await?;
         }
-        self.send_cluster_state(cluster_state).await
+        Ok(())
     }
 
-    async fn send_section(&mut self, place: usize, shard: u32, found: LocatedSection) -> Result<(), Failure> {
-        let (name, kind) = (self.chosen[place].name, found.section.kind());
+    /// Sends a section, whose encoding is `bytes`, once its window allows that.
+    async fn send_section(
+        &mut self,
+        place: usize,
+        shard: u32,
+        section: &Section,
+        bytes: Bytes,
+    ) -> Result<(), Failure> {
+        let (name, kind) = (self.chosen[place].name, section.kind());
+        let same = kind.window().filter(|window| self.window == Some(*window));
+        self.settle(same.map_or(0, |window| window.sections_max() - 1)).await?;
+        self.window = kind.window();
         if kind.window().is_some() {
-            let keys = found.section.keys();
-            let (target, name, bytes) = (self.target.clone(), name.to_owned(), found.bytes);
+            let keys = section.keys();
+            let (target, name) = (self.target.clone(), name.to_owned());
             self.under_way.spawn(async move {
                 Ok(SectionResult { place, keys, skipped: target.section(&name, shard, bytes).await? })
             });
         } else if kind == Kind::Reservations {
             let KeyspaceRestore { content, details, .. } = self.chosen[place];
             let (sections, withheld) =
-                details.draws.split(&found.section, name, |node| has_reconciled_spends(content, shard, node));
+                details.draws.split(section, name, |node| has_reconciled_spends(content, shard, node));
             self.withheld.extend(withheld);
             for section in sections {
                 self.target.section(name, shard, section.encode().into()).await?;
             }
         } else if kind != Kind::Users {
-            let skipped = self.target.section(name, shard, found.bytes).await?;
+            let skipped = self.target.section(name, shard, bytes).await?;
             self.notes.extend(skipped.iter().map(|data| format!("keyspace {name}: not restored: {data}")));
         } else if self.args.name.is_some() || self.args.keep_users {
             let reason = if self.args.keep_users {
@@ -271,7 +337,7 @@ impl Transfer<'_> {
 "the users of the etcd API were not restored, since {reason}; they do not protect keyspace {name}"
 ));
         } else {
-            self.notes.extend(self.target.etcd_users(name, found.bytes, self.changes).await?);
+            self.notes.extend(self.target.etcd_users(name, bytes, self.changes).await?);
         }
         Ok(())
     }

@@ -34,6 +34,8 @@ pub struct WithheldAmount {
     key: Vec<u8>,
     node: u64,
     amount: u64,
+    /// Whether the operator has dropped the reservation.
+    is_dropped: bool,
 }
 
 impl PendingDraws {
@@ -69,7 +71,13 @@ impl PendingDraws {
             let has_spends = self.disks.contains(&reservation.disk) && has_reconciled(node);
             if drawn < reservation.remaining && !has_spends {
                 let amount = reservation.remaining - drawn;
-                withheld.push(WithheldAmount { keyspace: keyspace.to_owned(), key, node, amount });
+                withheld.push(WithheldAmount {
+                    keyspace: keyspace.to_owned(),
+                    key,
+                    node,
+                    amount,
+                    is_dropped: false,
+                });
                 reservation.remaining = drawn;
             }
             if reservation.remaining > 0 {
@@ -78,6 +86,12 @@ impl PendingDraws {
         }
         sections.extend(filling.finish());
         (sections, withheld)
+    }
+
+    /// The amounts of a section of reservations that is not restored.
+    pub fn dropped(&self, section: &Section, keyspace: &str) -> Vec<WithheldAmount> {
+        let (_, amounts) = self.split(section, keyspace, |_| false);
+        amounts.into_iter().map(|amount| WithheldAmount { is_dropped: true, ..amount }).collect()
     }
 }
 
@@ -99,10 +113,11 @@ impl WithheldAmount {
 
     /// A sentence with the counter, the amount and the command.
     pub fn note(&self) -> String {
-        let WithheldAmount { keyspace, key, node, amount } = self;
+        let WithheldAmount { keyspace, key, node, amount, is_dropped } = self;
+        let cause = if *is_dropped { "--drop omits the reservation" } else { "the backup may lack spends" };
         format!(
-            "keyspace {keyspace}: an amount of {amount} was not returned to the counter {}, since the backup may lack \
-             spends of node {node}; `{}` returns it, so first subtract the missing spends from that number",
+            "keyspace {keyspace}: an amount of {amount} was not returned to the counter {}, since {cause} of \
+             node {node}; `{}` returns it, so first subtract the missing spends from that number",
             readable(key),
             self.command()
         )
@@ -124,7 +139,14 @@ mod tests {
     #[test]
     fn a_command_passes_any_key_through_a_shell() {
         let command = |key: &[u8]| {
-            WithheldAmount { keyspace: "stock".to_owned(), key: key.to_vec(), node: 2, amount: 7 }.command()
+            WithheldAmount {
+                keyspace: "stock".to_owned(),
+                key: key.to_vec(),
+                node: 2,
+                amount: 7,
+                is_dropped: false,
+            }
+            .command()
         };
         assert_eq!(command(b"pens/red-1"), "quorate value incr pens/red-1 7 --keyspace stock");
         assert_eq!(command(b"-a $b\0"), "quorate value incr %2Da%20%24b%00 7 --percent --keyspace stock");

@@ -65,7 +65,8 @@ async fn an_export_warns_of_typed_values(cluster: &Cluster) {
     cluster.run(0, "value incr --keyspace counts k 5").await;
     assert!(cluster.run(0, "export counts --keyspace counts").await.contains("typed values"));
     assert!(!cluster.run(0, "export plain").await.contains("typed values"));
-    assert!(!cluster.run(1, "keyspace alter counts --shards 2").await.contains("quorate export"));
+    assert!(!cluster.run(1, "keyspace alter counts --values set").await.contains("quorate export"));
+    assert!(cluster.run(1, "keyspace alter counts --shards 2").await.contains("quorate restore"));
 }
 
 async fn scores_keep_their_last_digit(cluster: &Cluster) {

@@ -1,0 +1,98 @@
+//! The data that belongs to a shard instead of a key, and therefore cannot move.
+
+use backup::{KeyspaceContent, ShardContent};
+use clap::ValueEnum;
+use cli_support::{
+    failure::Failure,
+    output::readable,
+    provisional::words::counted,
+    streams::{NAMES_MAX, name_list},
+};
+
+use crate::{args::Unmovable, backup::check::KeyspaceDetails};
+
+/// The leases that clients have granted, and their keys.
+#[derive(Default)]
+pub struct GrantedLeases {
+    pub leases: u64,
+    keys: u64,
+    first_keys: Vec<String>,
+}
+
+impl GrantedLeases {
+    pub fn add_key(&mut self, key: &[u8]) {
+        self.keys += 1;
+        if self.first_keys.len() < NAMES_MAX {
+            self.first_keys.push(readable(key));
+        }
+    }
+}
+
+/// Describes each kind of data that is dropped, with the consequence.
+///
+/// # Errors
+/// If the keyspace has a kind of data that is not `allowed`. The error lists all such kinds.
+pub fn check(
+    saved: &KeyspaceContent,
+    details: &KeyspaceDetails,
+    granted: &GrantedLeases,
+    allowed: &[Unmovable],
+) -> Result<Vec<String>, Failure> {
+    let (mut names, mut dropped, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+    for kind in Unmovable::value_variants() {
+        let Some(data) = described(*kind, saved, details, granted) else { continue };
+        let value = kind.to_possible_value().expect("every kind has a name");
+        let consequence = value.get_help().expect("every kind has a help text");
+        names.push(value.get_name().to_owned());
+        if allowed.contains(kind) {
+            dropped.push(format!("{data}. {consequence}"));
+        } else {
+            refused.push(format!("\n  {}: {data}. {consequence}", value.get_name()));
+        }
+    }
+    if refused.is_empty() {
+        return Ok(dropped);
+    }
+    let message = format!(
+        "nothing was changed: keyspace {} has data that cannot move to other shards, and would be dropped:{}",
+        saved.name,
+        refused.concat()
+    );
+    Err(Failure::error(message).next(format!("to accept that, pass --drop {}", names.join(","))))
+}
+
+/// Counts and names the data of a kind; `None` if the keyspace has none.
+fn described(
+    kind: Unmovable,
+    saved: &KeyspaceContent,
+    details: &KeyspaceDetails,
+    granted: &GrantedLeases,
+) -> Option<String> {
+    let total =
+        |noun: &str, count: fn(&ShardContent) -> u64| listed(noun, saved.shards.iter().map(count).sum(), []);
+    let parts = match kind {
+        Unmovable::IdempotencyKeys => vec![total("idempotency key", |shard| shard.once)],
+        Unmovable::Leases => {
+            vec![listed("lease", granted.leases, []), listed("leased key", granted.keys, &granted.first_keys)]
+        }
+        Unmovable::Streams => vec![
+            listed("stream", details.streams.len() as u64, details.streams.keys()),
+            listed("consumer group", details.groups.len() as u64, &details.groups),
+            total("producer", |shard| shard.streams.producers),
+        ],
+        Unmovable::ProvisionalWrites => vec![
+            total("pending write", |shard| shard.state.pending_writes),
+            total("held write", |shard| shard.state.held_writes),
+            total("outcome", |shard| shard.state.outcomes),
+        ],
+        Unmovable::Reservations => vec![total("reservation", |shard| shard.state.reservations)],
+        Unmovable::SupersededWrites => vec![total("superseded write", |shard| shard.state.superseded_writes)],
+    };
+    parts.into_iter().flatten().reduce(|list, next| format!("{list} and {next}"))
+}
+
+fn listed<'a>(noun: &str, count: u64, names: impl IntoIterator<Item = &'a String>) -> Option<String> {
+    let names: Vec<_> = names.into_iter().take(NAMES_MAX).cloned().collect();
+    let names = if names.is_empty() { String::new() } else { format!(" ({})", name_list(&names, count)) };
+    (count > 0).then(|| counted(count, noun) + &names)
+}

@@ -1,0 +1,156 @@
+"""Parts of backups.py: a restore gives a keyspace another number of shards, or another hash."""
+
+import argparse
+import subprocess
+import time
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import harness
+from backup_cluster import RECIPIENT, BackupCluster, relay_to
+from cluster import wait_until
+from parts import WAIT_S, equal
+from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
+
+DROP = "--drop idempotency-keys"
+# So many keys reach each of a few shards.
+NAMES = [f"key-{number}" for number in range(32)]
+LISTS = [f"LRANGE {name} 0 -1" for name in NAMES]
+
+
+def revisions(cluster: BackupCluster, keyspace: str) -> dict[str, int]:
+    return {item.key: item.mod_revision for item in cluster.client().keyspace(keyspace).scan("")}
+
+
+def contract(cluster: BackupCluster, keyspace: str) -> Any:
+    return cluster.admin("GET", f"/v1/keyspaces/{keyspace}")["keyspace"]["contract"]
+
+
+def redis_values(options: argparse.Namespace, folder: str, dice: Random) -> str:
+    since, reads = time.monotonic(), [*READS, *LISTS, "HGETALL journal"]
+    with BackupCluster(options.binary, folder, "cluster", databases=("default", "sharded", "moved")) as cluster:
+        cli = cluster.cli
+        cli.run("keyspace create sharded --shards 3")
+        # The first collections of all shards have the same numbers.
+        send(cluster, *(f"RPUSH {name} {name}" for name in NAMES), database=1)
+        fields = " ".join(f"field-{number} {number}" for number in range(500))
+        send(cluster, f"HSET journal {fields}", "HSET journal a b", "HDEL journal field-7", database=1)
+        fill(cluster, dice, 1)
+        saved, before = send(cluster, *reads, database=1), revisions(cluster, "sharded")
+        cli.run("backup all.qbk")
+        cli.run(f"backup --to vault --recipient {RECIPIENT}")
+        line = "restore --keyspace sharded --as moved --replace"
+        plan = cli.json(f"{line} all.qbk --shards 5 --dry-run")["shards"]
+        equal((len(plan), sum(shard["keys"] for shard in plan)), (5, len(before)))
+        for flags, shards, key_hash in (
+            ("all.qbk --shards 5", 5, None),
+            ("--from vault --identity own.key --shards 1", 1, None),
+            ("- --hash slots", 3, "slots"),
+        ):
+            command, piped = [cli.binary, *f"{line} {flags}".split()], Path(folder, "all.qbk").read_bytes()
+            done = subprocess.run(command, cwd=folder, env=cli.environment, input=piped, capture_output=True)
+            assert done.returncode == 0, done.stderr
+            equal([contract(cluster, "moved").get(field) for field in ("shards", "hash")], [shards, key_hash])
+            equal(revisions(cluster, "moved"), before)
+            # New collections must not take the pages of restored collections.
+            send(cluster, *(f"RPUSH new-{name} x" for name in NAMES), database=2)
+            assert send(cluster, *reads, database=2) == saved, f"the keys differ after {flags}"
+            for key in "list", "session":
+                has_remaining_time(cluster, key, since, database=2)
+            equal(send(cluster, "LPOP list", "HSET journal c d", database=2), [saved[0][0], 1])
+    return "all types and remaining times move from a file, a repository and standard input"
+
+
+def growing_numbers(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """Each restore adds a billion revisions, so the second restore shows whether all shards follow the backup."""
+    with BackupCluster(options.binary, folder, "cluster", nodes=3) as cluster:
+        for replication in "raft", "paxos":
+            cluster.cli.run(f"keyspace create {replication}-2 --replication {replication} --shards 2")
+            for old, new in (2, 3), (3, 4):
+                source, target = (cluster.client().keyspace(f"{replication}-{shards}") for shards in (old, new))
+                highest = max(source.put(name, f"{old} {name}").revision for name in NAMES + NAMES[:1] * 40)
+                cluster.cli.run("backup all.qbk")
+                names = f"--keyspace {replication}-{old} --as {replication}-{new}"
+                cluster.cli.run(f"restore all.qbk {names} --shards {new} {DROP}")
+                for name in NAMES:
+                    equal(target.get(name).value, f"{old} {name}".encode())
+                    revision = target.put(f"{new}-{name}", "x").revision
+                    assert revision > highest + 10**9, (replication, revision, highest)
+    return "every new Raft and Paxos shard continues above the highest revision"
+
+
+def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupCluster(options.binary, folder, "cluster") as cluster:
+        cli, keyspace = cluster.cli, cluster.client().keyspace()
+        keyspace.put("kept", "x" * 3000)
+        for line in "stream create orders", "keyspace alter default --quota-bytes 8000", "keyspace create wide":
+            cli.run(line)
+        cli.run("put earlier x --keyspace wide")
+        with keyspace.lock("{job}", ttl_s=600) as old_lock:
+            cli.run("backup all.qbk")
+        for flags in "--shards 2", "--keyspace default --shards 0", "--keyspace default --shards 65", DROP:
+            cli.run(f"restore all.qbk {flags}", code=2)
+        cli.fails("restore all.qbk --keyspace absent --shards 2", "has no keyspace")
+        line = "restore all.qbk --keyspace default --as wide --replace --shards 4"
+        drop_all = f"{DROP},leases,streams"
+        for flags in "", "--dry-run", DROP:
+            cli.fails(f"{line} {flags}", "nothing was changed", "1 leased key ({job}/", "1 stream (orders)", drop_all)
+        equal(cluster.keys("wide"), {"earlier": b"x"})
+        cli.fails(f"{line} {drop_all}", "without 1 lease", "without 1 stream", "1 shard above the quota", code=0)
+        equal(list(cluster.keys("wide")), ["kept"])
+        cli.run("keyspace alter wide --quota-bytes 80000")
+        with cluster.client().keyspace("wide").lock("{job}") as lock:
+            assert lock.token > old_lock.token, (lock.token, old_lock.token)
+        # With one shard, no hash moves a key.
+        report = cli.json("restore all.qbk --keyspace default --as same --hash slots")
+        equal((report["keys"], report["streams"], contract(cluster, "same")["hash"]), (2, 1, "slots"))
+    return "data that cannot move is refused or dropped by name, and fencing tokens grow"
+
+
+def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The restore is killed when only some shards have their keys."""
+    with BackupCluster(options.binary, folder, "cluster", databases=("default", "wide")) as cluster:
+        cli, link = cluster.cli, relay_to(cluster.http_address(0))
+        cli.run("keyspace create wide --shards 24")
+        send(cluster, *(f"RPUSH {name} {name}" for name in NAMES))
+        cli.run("backup all.qbk")
+        line, link.delay_s = "restore all.qbk --keyspace default --as wide --shards", 0.3
+        wide = cluster.client().keyspace("wide")
+        with cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").started(f"{line} 24"):
+            wait_until("the first keys arrive", lambda: list(wide.scan("")), 2 * WAIT_S)
+        assert len(cluster.keys("wide")) < len(NAMES), "the restore was not interrupted"
+        cli.fails(f"{line} 2", "nothing was restored", code=4)
+        cli.run(f"{line} 24")
+        equal(send(cluster, *LISTS, database=1), send(cluster, *LISTS))
+    return "a killed restore continues, but only with the same shards"
+
+
+def releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """Release 0.1.0 has no backups, so the present command reads its data directory."""
+    if not options.releases:
+        raise harness.NotRun("--releases names no binaries")
+    since, reads = time.monotonic(), ["HGETALL hash", "TTL hash", *(f"GET {name}" for name in NAMES)]
+    with BackupCluster(options.binary, folder, "new", databases=("default", "wide")) as new:
+        for number, binary in enumerate(options.releases):
+            with BackupCluster(binary, folder, f"old-{number}", version=0) as old:
+                send(old, "HSET hash a b", *(f"SET {name} {number} PX {HOUR_MS}" for name in NAMES))
+                saved = send(old, *reads)
+                if has_backups := "  backup " in old.cli.run("--help")[0]:
+                    old.cli.run("backup old.qbk")
+            if not has_backups:
+                new.cli.run(f"backup old.qbk --data-dir {old.data_dir()}")
+            new.cli.run(f"restore old.qbk --keyspace default --as wide --replace --shards 3 {DROP}")
+            equal(send(new, *reads, database=1), saved)
+            for name in NAMES:
+                has_remaining_time(new, name, since, database=1)
+    return f"the keys of {len(options.releases)} releases move with their expiries"
+
+
+PARTS: dict[str, harness.Part] = {
+    "reshard": redis_values,
+    "reshard-revisions": growing_numbers,
+    "reshard-refusals": refusals,
+    "reshard-killed": interrupted,
+    "reshard-releases": releases,
+}
