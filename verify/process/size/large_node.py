@@ -3,6 +3,7 @@
 
 The jobs are a join, a backup, the console, the deletion of half the keys, a defragmentation and a restore. No job may
 cause an election, exceed the limit of memory, or make a write fail. Ten million keys need 25 GiB of disk space.
+The join and the backup begin with a cold page cache.
 """
 
 import argparse
@@ -162,6 +163,14 @@ def disk(cluster: GrowingCluster) -> str:
     return ", ".join(f"{name} {size // MIB} MiB" for name, size in {**usage, "on disk": taken}.items())
 
 
+def evict(cluster: GrowingCluster) -> None:
+    """Removes the state files from the operating system's cache."""
+    for node in cluster.running():
+        with next(cluster.data_dir(node).rglob("state.redb")).open("rb") as file:
+            os.fsync(file)
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def large(options: argparse.Namespace, folder: str, dice: Random) -> str:
     backup = os.path.join(folder, "backup.qbk")
     with GrowingCluster(options.binary, os.path.join(folder, "old")) as cluster:
@@ -171,6 +180,7 @@ def large(options: argparse.Namespace, folder: str, dice: Random) -> str:
         with job(cluster, "further puts"):
             fill(cluster, range(options.idempotency_keys, options.keys), put)
         print(f"  {disk(cluster)}", flush=True)
+        evict(cluster)
         with job(cluster, "join"):
             cluster.invite(1)
             cluster.start(1)
@@ -178,6 +188,7 @@ def large(options: argparse.Namespace, folder: str, dice: Random) -> str:
             wait_until("the promotion", lambda: cluster.run("node", "promote", "1", at=[0]).returncode == 0, JOB_S, 1)
             cluster.wait_voters([0, 1], JOB_S)
         check(cluster, options, dice)
+        evict(cluster)
         with job(cluster, "backup"):
             cluster.run_job("backup", "--keyspace", "default", backup)
         with job(cluster, "console"):

@@ -2,18 +2,20 @@
 
 use std::fmt;
 
-use storage::LentRows;
-use types::GroupId;
+use storage::{LentRows, SnapshotPiece, SnapshotReader};
+use types::{GroupId, NodeId};
 
 use super::{Fatal, redis::ProgramRun};
 
-/// The kinds of [`LongJob`]. The driver does not let entries wait for programs, which take much longer.
+/// The kinds of [`LongJob`]. The driver lets no job wait for jobs of another kind, which may take much longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LongJobKind {
     /// Runs a Redis program.
     Program,
     /// Applies a committed entry.
     Entry,
+    /// Reads the next chunk of a snapshot.
+    Snapshot,
 }
 
 /// A computation for another thread. It only reads the disk.
@@ -35,6 +37,16 @@ pub(crate) enum JobResult {
     /// `None` if the program was abandoned before the job began.
     Program(Option<Box<ProgramRun>>),
     Entry(Box<ForkedEntry>),
+    Snapshot(LoadedChunk),
+}
+
+/// The next chunk of an outgoing snapshot, and the reader for the rest.
+#[derive(Debug)]
+pub(crate) struct LoadedChunk {
+    pub to: NodeId,
+    pub transfer: u64,
+    pub piece: SnapshotPiece,
+    pub reader: Box<SnapshotReader>,
 }
 
 /// An entry that is applied to a fork of the store.

@@ -86,7 +86,9 @@ impl Node {
                     self.find_deleted();
                 }
             }
-            Input::LongJobDone(done) => self.engines.raft.on_long_job_done(done)?,
+            Input::LongJobDone(done) => {
+                self.with_engines(now, |engines, context| engines.raft.on_long_job_done(context, done))?;
+            }
             Input::ReclaimDone(done) => self.disk.on_reclaim_done(now, done, &mut self.outbox),
             Input::ShrinkDone(done) => self.disk.on_shrink_done(now, done, &mut self.outbox)?,
         }

@@ -299,7 +299,7 @@ impl RaftGroups {
             Message::Raft(raft) => self.on_raft(context, from, id, raft),
             Message::Chunk(chunk) => self.on_snapshot_chunk(context, from, id, chunk)?,
             Message::Block(block) => self.on_block(context, from, id, block)?,
-            Message::Ack(ack) => self.on_snapshot_ack(context, from, id, ack)?,
+            Message::Ack(ack) => self.on_snapshot_ack(context, from, id, ack),
         }
         Ok(())
     }
@@ -346,12 +346,18 @@ impl RaftGroups {
         true
     }
 
-    /// Keeps the result of a job for its group's next turn.
-    pub fn on_long_job_done(&mut self, done: LongJobDone) -> Result<(), Fatal> {
+    /// Sends a job's chunk, or keeps its result for the group's next turn.
+    pub fn on_long_job_done(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        done: LongJobDone,
+    ) -> Result<(), Fatal> {
+        let result = done.result?;
         let Some(group) = self.groups.get_mut(done.group) else { return Ok(()) };
-        match done.result? {
+        match result {
             JobResult::Program(run) => group.programs.on_job_done(run),
             JobResult::Entry(entry) => group.backlog.on_job_done(entry),
+            JobResult::Snapshot(loaded) => self.on_chunk_loaded(context, done.group, loaded),
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use node::{CatalogOp, Op};
+use node::{CatalogOp, Input, Op};
 use types::{Contract, Limits, NodeId};
 use wire::{PeerBody, PeerMessage, message::SnapshotChunk};
 
@@ -12,7 +12,12 @@ use crate::cluster::{Cluster, put};
 /// Returns a cluster, its leader, and a node that needs a snapshot and has just restarted, cut off. Every change
 /// triggers a checkpoint.
 fn lagging() -> (Cluster, NodeId, NodeId) {
+    lagging_with_chunks_of(Limits::default().snapshot_chunk_bytes)
+}
+
+fn lagging_with_chunks_of(snapshot_chunk_bytes: usize) -> (Cluster, NodeId, NodeId) {
     let limits = Limits {
+        snapshot_chunk_bytes,
         segment_bytes: 64 * 1024,
         log_bytes_per_checkpoint: 1,
         log_cache_bytes_max: 16 * 1024,
@@ -148,4 +153,52 @@ fn a_node_that_needs_hundreds_of_snapshots_has_to_refuse_none() {
         }
     }
     assert!(installed.len() > 128, "only {} groups have needed a snapshot", installed.len());
+}
+
+/// The transfers and numbers of the chunks that were sent for the default keyspace.
+fn sent_chunks(cluster: &Cluster) -> BTreeSet<(u64, u64)> {
+    let chunks = cluster.sent.iter().filter_map(|(_, _, message)| match &message.body {
+        Some(PeerBody::SnapshotChunk(chunk)) if message.group == cluster.group().0 => {
+            Some((chunk.transfer, chunk.number))
+        }
+        _ => None,
+    });
+    chunks.collect()
+}
+
+#[test]
+fn slow_reads_of_chunks_neither_delay_writes_nor_restart_the_transfer() {
+    let (mut cluster, leader, lagging) = lagging_with_chunks_of(8 * 1024);
+    cluster.busy.insert(leader);
+    cluster.cut.clear();
+    cluster.sent.clear();
+    for read in 0..3 {
+        cluster.run_ms(12_000);
+        cluster.call(leader, put("k", "v")).unwrap();
+        assert_eq!(sent_chunks(&cluster).len(), read);
+        let machine = cluster.machines.get_mut(&leader).unwrap();
+        for job in machine.long_jobs.drain(..) {
+            machine.node.handle(cluster.now, Input::LongJobDone(job.run())).unwrap();
+        }
+    }
+    cluster.busy.clear();
+    assert_catches_up(&mut cluster, leader, lagging);
+    assert_eq!(sent_chunks(&cluster).iter().filter(|(_, number)| *number == 0).count(), 1);
+}
+
+#[test]
+fn a_chunk_of_an_ended_transfer_is_not_sent() {
+    let (mut cluster, leader, lagging) = lagging();
+    cluster.busy.insert(leader);
+    cluster.cut.clear();
+    cluster.sent.clear();
+    cluster.run_ms(2_000);
+    let disk = cluster.kill(lagging);
+    cluster.run_ms(100);
+    cluster.boot(lagging, disk);
+    cluster.run_ms(2_000);
+    assert_eq!(cluster.machines[&leader].long_jobs.len(), 2);
+    cluster.busy.clear();
+    assert_catches_up(&mut cluster, leader, lagging);
+    assert_eq!(sent_chunks(&cluster).len(), 1);
 }

@@ -254,9 +254,14 @@ impl World {
             Output::Reclaim(job) => self.push_job(node, StoreJob::Reclaim(job)),
             Output::Shrink(job) => self.push_job(node, StoreJob::Shrink(job)),
             Output::LongJob(job) => {
-                let part = if job.kind() == LongJobKind::Program { 1 } else { 10 };
+                let us_max = match job.kind() {
+                    LongJobKind::Program => self.plan.long_program_us_max,
+                    LongJobKind::Entry => self.plan.long_program_us_max / 10,
+                    // Half a microsecond for each byte. Few snapshots fill a larger chunk.
+                    LongJobKind::Snapshot => self.plan.limits.snapshot_chunk_bytes.min(16 * 1024) as u64 / 2,
+                };
                 process.long_jobs.push(job);
-                let delay = self.dice.below(self.plan.long_program_us_max / part);
+                let delay = self.dice.below(us_max);
                 self.schedule(node, ProcessEvent::LongJobDone, delay);
             }
             Output::Retain(first_needed) => {

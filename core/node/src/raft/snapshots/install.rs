@@ -10,7 +10,7 @@ use wire::{
 
 use super::transfer::{ChunkStep, IncomingSnapshot, TransferResult};
 use crate::{
-    api::{Fatal, NodeEvent, Output},
+    api::{Fatal, NodeEvent, Output, long_jobs::LoadedChunk},
     engine::{Effect, EngineContext},
     problems,
     raft::{RaftGroups, group::Group, streams::copies::MissingBlocks},
@@ -114,16 +114,34 @@ impl RaftGroups {
         }
         let announce =
             RaftMessage { snapshot_index: position.index, snapshot_term: position.term, ..announce };
-        let sends = self.sending.start(context.now.mono_ms, group.id(), to, announce, reader)?;
-        for body in sends {
-            context.send(group.id(), to, body);
-        }
+        self.sending.start(context.now.mono_ms, group.id(), to, announce, reader);
+        self.load_next_chunk(context, group.id(), to);
         if !group.raft.members().is_voter(to) {
             group.pace.learners.on_snapshot_begun(to);
         }
         let event = NodeEvent::SnapshotSending { group: group.id(), to, index: position.index };
         context.event(event);
         Ok(())
+    }
+
+    fn load_next_chunk(&mut self, context: &mut EngineContext<'_>, id: GroupId, to: NodeId) {
+        if let Some(job) = self.sending.next_job(id, to) {
+            context.effects.push(Effect::Output(Output::LongJob(job)));
+        }
+    }
+
+    /// Sends the chunk that a job has read.
+    pub(in crate::raft) fn on_chunk_loaded(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        id: GroupId,
+        loaded: LoadedChunk,
+    ) {
+        let to = loaded.to;
+        if let Some(chunk) = self.sending.on_loaded(context.now.mono_ms, id, loaded) {
+            context.send(id, to, PeerBody::SnapshotChunk(chunk));
+            self.load_next_chunk(context, id, to);
+        }
     }
 
     /// Whether a learner's snapshot waits for this node's other transfers to that node. Each voter may lead groups, and
@@ -177,10 +195,11 @@ impl RaftGroups {
         match IncomingSnapshot::step(group.snapshot.receiving.as_ref(), context.now.mono_ms, from, &chunk) {
             ChunkStep::Ignore => return Ok(()),
             ChunkStep::Repeat(next) => {
-                if let Some(copying) =
-                    group.snapshot.receiving.as_mut().filter(|receiving| !receiving.blocks.is_empty())
+                // A sender repeats its newest chunk while it reads the next.
+                if let Some(receiving) = &mut group.snapshot.receiving
+                    && (!receiving.blocks.is_empty() || next.checked_sub(1) == Some(chunk.number))
                 {
-                    copying.heard_ms = context.now.mono_ms;
+                    receiving.heard_ms = context.now.mono_ms;
                 }
                 context.send(id, from, PeerBody::SnapshotAck(ack(transfer, next)));
                 return Ok(());
@@ -423,16 +442,13 @@ impl RaftGroups {
         from: NodeId,
         id: GroupId,
         ack: SnapshotAck,
-    ) -> Result<(), Fatal> {
+    ) {
         if ack.no_space {
             context.space.snapshot_refused(context.now, id, from);
         }
-        let (sends, ended) = self.sending.on_ack(context.now.mono_ms, id, from, ack)?;
-        for body in sends {
-            context.send(id, from, body);
-        }
+        let ended = self.sending.on_ack(context.now.mono_ms, id, from, ack);
         self.report_ended(ended);
-        Ok(())
+        self.load_next_chunk(context, id, from);
     }
 
     /// Repeats chunks, and gives up transfers whose receivers are silent.

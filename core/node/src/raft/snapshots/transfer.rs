@@ -1,12 +1,17 @@
 //! Transfers of snapshots: which chunks are sent, and what a receiver does with each.
+//!
+//! A job reads each chunk, because each of its values can take a read of the disk.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use storage::{SnapshotReader, StagedSnapshot, StoreError};
+use storage::{SnapshotReader, StagedSnapshot};
 use types::{GroupId, NodeId};
 use wire::message::{PeerBody, RaftMessage, SnapshotAck, SnapshotChunk};
 
-use crate::raft::streams::copies::MissingBlocks;
+use crate::{
+    api::long_jobs::{JobResult, LoadedChunk, LongJob, LongJobKind},
+    raft::streams::copies::MissingBlocks,
+};
 
 /// Chunks in flight per transfer: bounds memory, and hides a round trip.
 const WINDOW_CHUNKS: usize = 4;
@@ -29,10 +34,10 @@ pub(crate) struct OutgoingSnapshots {
 struct Transfer {
     id: u64,
     announce: RaftMessage,
-    reader: SnapshotReader,
+    /// `None` while a job has it. After the last chunk, it still keeps the segment files that the receiver copies.
+    reader: Option<Box<SnapshotReader>>,
+    /// The unacknowledged chunks. The newest chunk always stays, and its repeats keep the receiver waiting for a slow job.
     window: VecDeque<SnapshotChunk>,
-    next_number: u64,
-    read_all: bool,
     heard_ms: u64,
     repeated_ms: u64,
 }
@@ -58,21 +63,55 @@ impl OutgoingSnapshots {
         to: NodeId,
         announce: RaftMessage,
         reader: SnapshotReader,
-    ) -> Result<Vec<PeerBody>, StoreError> {
+    ) {
         self.last_transfer += 1;
         let transfer = Transfer {
             id: self.last_transfer,
             announce,
-            reader,
+            reader: Some(Box::new(reader)),
             window: VecDeque::new(),
-            next_number: 0,
-            read_all: false,
             heard_ms: now_ms,
             repeated_ms: now_ms,
         };
         self.transfers.insert((group, to), transfer);
-        let transfer = self.transfers.get_mut(&(group, to)).expect("it was just put there");
-        transfer.fill()
+    }
+
+    /// Returns the job for a transfer's next chunk, if the window has room and no job is running.
+    pub(crate) fn next_job(&mut self, group: GroupId, to: NodeId) -> Option<LongJob> {
+        let Transfer { id, reader, window, .. } = self.transfers.get_mut(&(group, to))?;
+        if window.len() >= WINDOW_CHUNKS || window.back().is_some_and(|chunk| chunk.last) {
+            return None;
+        }
+        let (transfer, mut reader) = (*id, reader.take()?);
+        let work = Box::new(move || {
+            let piece = reader.next_chunk()?.expect("no job follows the last chunk");
+            Ok(JobResult::Snapshot(LoadedChunk { to, transfer, piece, reader }))
+        });
+        Some(LongJob { kind: LongJobKind::Snapshot, group, work })
+    }
+
+    /// Takes the result of a job. Returns the chunk to send, unless its transfer has ended.
+    pub(crate) fn on_loaded(
+        &mut self,
+        now_ms: u64,
+        group: GroupId,
+        loaded: LoadedChunk,
+    ) -> Option<SnapshotChunk> {
+        let transfer =
+            self.transfers.get_mut(&(group, loaded.to)).filter(|transfer| transfer.id == loaded.transfer)?;
+        if transfer.window.is_empty() {
+            (transfer.heard_ms, transfer.repeated_ms) = (now_ms, now_ms);
+        }
+        let chunk = SnapshotChunk {
+            transfer: transfer.id,
+            number: transfer.window.back().map_or(0, |newest| newest.number + 1),
+            data: loaded.piece.data,
+            last: loaded.piece.last,
+            announce: Some(transfer.announce.clone()),
+        };
+        transfer.reader = Some(loaded.reader);
+        transfer.window.push_back(chunk.clone());
+        Some(chunk)
     }
 
     /// Number of transfers to a node.
@@ -86,29 +125,26 @@ impl OutgoingSnapshots {
         group: GroupId,
         from: NodeId,
         ack: SnapshotAck,
-    ) -> Result<(Vec<PeerBody>, Option<TransferResult>), StoreError> {
+    ) -> Option<TransferResult> {
         let key = (group, from);
-        let Some(transfer) = self.transfers.get_mut(&key).filter(|transfer| transfer.id == ack.transfer)
-        else {
-            return Ok((Vec::new(), None));
-        };
+        let transfer = self.transfers.get_mut(&key).filter(|transfer| transfer.id == ack.transfer)?;
         if ack.done || ack.failed {
             self.transfers.remove(&key);
-            return Ok((Vec::new(), Some(TransferResult { group, to: from, ok: ack.done })));
+            return Some(TransferResult { group, to: from, ok: ack.done });
         }
         transfer.heard_ms = now_ms;
         transfer.repeated_ms = now_ms;
-        while transfer.window.front().is_some_and(|chunk| chunk.number < ack.next) {
+        while transfer.window.len() > 1 && transfer.window[0].number < ack.next {
             transfer.window.pop_front();
         }
-        Ok((transfer.fill()?, None))
+        None
     }
 
     /// Repeats unacknowledged chunks, and gives up on receivers that stay silent.
     pub(crate) fn on_tick(&mut self, now_ms: u64) -> (Vec<(GroupId, NodeId, PeerBody)>, Vec<TransferResult>) {
         let mut sends = Vec::new();
         let mut ended = Vec::new();
-        for (&(group, to), transfer) in &mut self.transfers {
+        for (&(group, to), transfer) in self.transfers.iter_mut().filter(|(_, at)| !at.window.is_empty()) {
             if now_ms >= transfer.heard_ms + GIVE_UP_AFTER_MS {
                 types::mark!("snapshot_given_up");
                 ended.push(TransferResult { group, to, ok: false });
@@ -134,31 +170,6 @@ impl OutgoingSnapshots {
                 TransferResult { group, to, ok: false }
             })
             .collect()
-    }
-}
-
-impl Transfer {
-    /// Reads and returns as many new chunks as the window has room for.
-    fn fill(&mut self) -> Result<Vec<PeerBody>, StoreError> {
-        let mut sends = Vec::new();
-        while self.window.len() < WINDOW_CHUNKS && !self.read_all {
-            let Some(piece) = self.reader.next_chunk()? else {
-                self.read_all = true;
-                break;
-            };
-            self.read_all = piece.last;
-            let chunk = SnapshotChunk {
-                transfer: self.id,
-                number: self.next_number,
-                data: piece.data,
-                last: piece.last,
-                announce: Some(self.announce.clone()),
-            };
-            self.next_number += 1;
-            self.window.push_back(chunk.clone());
-            sends.push(PeerBody::SnapshotChunk(chunk));
-        }
-        Ok(sends)
     }
 }
 
