@@ -1,7 +1,7 @@
 //! The trait for the disk: one flat directory of files. The server implements it with real files, the simulator
 //! with files that lose, tear and corrupt unsynced data.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, ops::Range, sync::Arc};
 
 /// Errors of disk operations.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,6 +27,8 @@ pub trait File: Send + Sync + fmt::Debug {
     }
     /// Fills `buffer` from `offset`; reading past the end is an error.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+    /// Loads a part of the file into the operating system's cache, if there is one. The part may pass the file's end.
+    fn read_ahead(&self, _part: Range<u64>) {}
     /// Writes all of `bytes` at `offset`, extending the file if needed.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
     /// Like [`File::write_at`], for consecutive pieces that need not stay in a cache.

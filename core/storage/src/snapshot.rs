@@ -21,6 +21,7 @@ use crate::{
         engine::corrupt,
         format::{STATE_BYTES, array, decode_state, encode_state, u64_at},
         range::ViewRange,
+        read_ahead::ReadAhead,
         view::{GroupSum, View},
     },
 };
@@ -58,6 +59,7 @@ pub struct SnapshotReader {
     chunk_bytes: usize,
     state: GroupState,
     range: ViewRange,
+    ahead: ReadAhead,
     sum: GroupSum,
     digest: Xxh3,
     pieces: u64,
@@ -77,6 +79,7 @@ impl SnapshotReader {
             chunk_bytes,
             state: view.state(group).unwrap_or_default(),
             range: view.range(group, &[], None)?,
+            ahead: ReadAhead::default(),
             _segments: segments.pin(group, view.clone()),
             view,
             sum: GroupSum::default(),
@@ -118,7 +121,7 @@ impl SnapshotReader {
                 flags |= FLAG_LAST;
                 break;
             };
-            let row = self.view.row(self.group, &at)?;
+            let row = self.ahead.row(&self.view, self.group, &at)?;
             self.sum.add(at.key(), &RowMeta::of(&row));
             encode_row(&mut payload, at.key(), &row);
         }

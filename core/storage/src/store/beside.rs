@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use types::GroupId;
 
-use super::view::{LookupCache, View};
+use super::{
+    read_ahead::ReadAhead,
+    view::{LookupCache, View},
+};
 use crate::{GroupState, ReadRows, Row, RowMeta, StoreError};
 
 /// A readable checkpoint. All groups are from the same moment, and do not change with the store. While a clone
@@ -37,8 +40,9 @@ impl ReadRows for Checkpoint {
             return Ok(());
         }
         let mut range = self.0.range(group, start, end)?;
+        let mut ahead = ReadAhead::default();
         while let Some(at) = range.next()? {
-            if !visit(at.key(), self.0.row(group, &at)?) {
+            if !visit(at.key(), ahead.row(&self.0, group, &at)?) {
                 break;
             }
         }

@@ -53,7 +53,7 @@ const PAGE_BYTES: u64 = 4096;
 #[derive(Debug)]
 pub(super) struct Engine {
     pub database: Database,
-    file: Arc<dyn File>,
+    pub file: Arc<dyn File>,
     pub files: Arc<dyn Files>,
     levels: Mutex<Levels>,
 }

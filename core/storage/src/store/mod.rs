@@ -27,6 +27,7 @@ mod lent;
 mod levels;
 mod memtable;
 pub(crate) mod range;
+pub(crate) mod read_ahead;
 mod reclaim;
 mod scrub;
 mod segments;

@@ -54,7 +54,7 @@ pub(crate) struct View {
     /// Length of the file when the view was opened.
     file_bytes: u64,
     /// Keeps the file open.
-    _engine: Arc<Engine>,
+    pub(super) engine: Arc<Engine>,
 }
 
 /// The last lookup in one view. A write looks its key up three times in a row.
@@ -107,7 +107,7 @@ impl View {
             usage,
             has_key_records,
             file_bytes,
-            _engine: engine,
+            engine,
         })
     }
 
