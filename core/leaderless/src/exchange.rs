@@ -32,7 +32,8 @@ const NODES_AT_ONCE: usize = 256;
 /// Leaves of the tree in one request.
 const LEAVES_AT_ONCE: usize = 256;
 /// Fingerprints in one request, unless a single leaf has more.
-const PRINTS_AT_ONCE: usize = 8_192;
+/// A response takes no further leaf after as many keys. Each key can cost the node's loop a read of the disk.
+const PRINTS_AT_ONCE: usize = 1_024;
 /// Time after which a request is repeated, in milliseconds.
 const ASK_AGAIN_MS: u64 = 1_000;
 /// Number of times that a request is sent before the comparison is abandoned.
@@ -335,15 +336,16 @@ pub(crate) fn fetch<R: Rows>(
     state: &State,
     rows: &R,
 ) -> Result<Message, ReplicaFailure<R::Error>> {
-    let (mut leaves, mut bytes) = (Vec::new(), 0);
+    let (mut leaves, mut bytes, mut keys) = (Vec::new(), 0, 0);
     for (leaf, prints) in asked.into_iter().take(LEAVES_AT_ONCE) {
-        if bytes >= bytes_max {
+        if bytes >= bytes_max || keys >= PRINTS_AT_ONCE {
             break;
         }
         let mut unknown: BTreeSet<u64> = prints.into_iter().collect();
         let (mut values, mut more) = (Vec::new(), false);
         let mut damaged = None;
         state.leaf(rows, leaf, &mut |key, print| {
+            keys += 1;
             if unknown.remove(&print) {
                 return true;
             }
