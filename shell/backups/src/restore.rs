@@ -49,7 +49,7 @@ pub struct Target<'a> {
 /// If the records are invalid here, or the keyspace has other keys. It is safe to send the section again.
 pub fn restore_shard<'a>(
     target: &'a Target<'a>,
-    section: &'a Section,
+    section: Section,
 ) -> BoxFuture<'a, Result<SectionReport, Problem>> {
     Box::pin(async move {
         let mut report = SectionReport::default();
@@ -58,8 +58,8 @@ pub fn restore_shard<'a>(
     })
 }
 
-async fn take(target: &Target<'_>, section: &Section, report: &mut SectionReport) -> Result<u64, Problem> {
-    let skipped = &mut report.skipped;
+async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -> Result<u64, Problem> {
+    let (section, skipped) = (&owned, &mut report.skipped);
     let info = target.info().await?;
     let replication = info.contract.replication;
     if target.shard >= info.contract.shards {
@@ -109,7 +109,7 @@ async fn take(target: &Target<'_>, section: &Section, report: &mut SectionReport
         Subject::Leases => leases::restore(target, section).await,
         Subject::Redis => redis::restore(target, &info, section).await,
         Subject::Idempotency => idempotency::restore(target, section).await,
-        Subject::Streams => streams::restore(target, section).await,
+        Subject::Streams => streams::restore(target, owned).await,
         Subject::Provisional => provisional::restore(target, &info.contract, section, skipped).await,
         Subject::LeaseTimes => leases::restore_times(target, section).await,
         Subject::Frame | Subject::Cluster => Err(misplaced()),

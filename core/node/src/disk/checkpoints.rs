@@ -28,7 +28,7 @@ impl Disk {
         logged_bytes: u64,
         is_requested: bool,
     ) -> bool {
-        let wanted = self.store.memtable_bytes().max(self.store.tail_bytes()) >= limits.overlay_bytes
+        let wanted = self.store.memtable_bytes() + self.store.tail_bytes() >= limits.overlay_bytes
             || logged_bytes >= limits.log_bytes_per_checkpoint
             || is_requested
             || self.checkpoint_grows_too_long();

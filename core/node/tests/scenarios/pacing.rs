@@ -1,11 +1,13 @@
 //! Checkpoints that are slower than the writes.
 
 use node::{CatalogOp, Op};
+use stream::Change;
 use types::{
     Applied, Contract, ErrorCode, Limits, NodeId,
     contract::{Ack, OnPartition, Read, Replication, Values},
 };
 
+use super::streams::{append, change};
 use crate::cluster::{Cluster, get, put};
 
 const NODE: NodeId = NodeId(0);
@@ -81,5 +83,19 @@ fn overload_is_refused_soon_while_reads_and_other_keyspaces_continue() {
         assert_eq!((refused.code, refused.applied), (ErrorCode::Overloaded, Applied::NotApplied));
         cluster.run_ms(10_000);
         assert!(flood[..64].iter().all(|token| cluster.answer(NODE, *token).is_some_and(Result::is_ok)));
+    }
+}
+
+#[test]
+fn batches_share_their_memory_with_the_rows_of_a_running_checkpoint() {
+    // Eight batches fill a memtable. Rows take their place in the first memtable, and in three quarters of the second.
+    for (rows, expected) in [(0, 8 + 8), (4, 4 + 4), (8, 2)] {
+        let mut cluster = node(Replication::Raft, 60_000);
+        cluster.call(NODE, change(Change::Create { stream: "s".into(), contract: Box::default() })).unwrap();
+        for number in 0..rows {
+            cluster.call(NODE, put(&format!("k{number}"), &"v".repeat(64 * 1024))).unwrap();
+        }
+        let accepted = (0..30).take_while(|_| cluster.call(NODE, append(64 * 1024)).is_ok()).count();
+        assert_eq!(accepted, expected, "after {rows} rows");
     }
 }

@@ -218,6 +218,11 @@ impl Store {
         self.active.bytes() + self.elsewhere.bytes
     }
 
+    /// Like [`Store::memtable_bytes`], for the memtable that a checkpoint is writing.
+    pub fn frozen_bytes(&self) -> u64 {
+        self.frozen.as_ref().map_or(0, |frozen| frozen.memtable.bytes())
+    }
+
     /// Returns the memory that the active memtable would have if all its groups had as many changes as this group.
     pub fn memtable_bytes_at_pace_of(&self, group: GroupId) -> u64 {
         self.active.group_bytes(group) * (self.active.groups.len() + self.elsewhere.groups) as u64
@@ -232,7 +237,7 @@ impl Store {
     pub fn checkpoint_bytes_required(&self) -> u64 {
         let frozen = |size: fn(&Memtable) -> u64| self.frozen.as_ref().map_or(0, |at| size(&at.memtable));
         let rows = self.active_changes() + frozen(Memtable::changes);
-        let bytes = self.memtable_bytes() + frozen(Memtable::bytes);
+        let bytes = self.memtable_bytes() + self.frozen_bytes();
         required_bytes(rows, bytes, self.file_bytes()) + self.tail_bytes() + frozen(Memtable::tail_bytes)
     }
 

@@ -195,6 +195,8 @@ async fn restore(
     node.check(&[Need::Admin(keyspace.as_str().into())]).await?;
     let body = body::read(&state, &headers, body, deadline, CONTENT_BYTES_MAX).await?;
     let section = one_section(&body.bytes)?;
+    // The reservation of memory stays until the section is restored.
+    drop(body.bytes);
     if state.is_enforced() && section.kind() == Kind::Users {
         let skipped =
             "the etcd API's users: this cluster enforces its own users; add them with `quorate user add`";
@@ -205,7 +207,7 @@ async fn restore(
         }));
     }
     let target = Target { node: &node, keyspace, shard, backup: crate::list::hex(&id), replace, deadline };
-    Ok(Json(backups::restore_shard(&target, &section).await?))
+    Ok(Json(backups::restore_shard(&target, section).await?))
 }
 
 /// Reads the parameter [`READ`].

@@ -33,9 +33,11 @@ pub(crate) fn export(
 }
 
 /// Restores a section of streams, and returns the number of its records.
-pub(crate) async fn restore(target: &Target<'_>, section: &Section) -> Result<u64, Problem> {
+pub(crate) async fn restore(target: &Target<'_>, section: Section) -> Result<u64, Problem> {
     let run = if section.kind() == Kind::StreamCounters { run_of(target).await? } else { 0 };
-    let (steps, records) = RestoreStep::of_section(section, run)?;
+    let (steps, records) = RestoreStep::of_section(&section, run)?;
+    // The steps have their own copy of the batches, and may wait long for a checkpoint.
+    drop(section);
     let mut runs = Vec::new();
     for step in steps {
         match step {

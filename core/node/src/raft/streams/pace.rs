@@ -147,8 +147,15 @@ impl Pace {
         (is_first || unapplied_bytes + bytes as u64 <= limits.unapplied_bytes_max / part)
             && self.used_us < share_us(context)
             && self.is_within_rate(&self.append_budget, bytes)
-            && context.store.tail_bytes() < limits.overlay_bytes + limits.overlay_bytes / 2
+            && context.store.tail_bytes() < tail_bytes_max(context)
     }
+}
+
+/// Most batches that may wait for the next checkpoint, in bytes. Each is also in the log cache. The rows of a running
+/// checkpoint take their place, since writing them needs as much memory again. A quarter stays for streams.
+fn tail_bytes_max(context: &EngineContext<'_>) -> u64 {
+    let full = context.config.limits.overlay_bytes;
+    full.saturating_sub(context.store.frozen_bytes()).max(full / 4)
 }
 
 fn share_us(context: &EngineContext<'_>) -> u64 {
