@@ -186,7 +186,14 @@ fn revisions_rise_in_a_keyspace_that_only_the_lost_nodes_created_again() {
 
     let plan = recover(&mut cluster, &followers[..1]);
     assert!(lost_revision > 2 * plan.jump, "the jump alone does not suffice");
-    assert!(write(&mut cluster, followers[0]) > lost_revision);
+    let recovered = write(&mut cluster, followers[0]);
+    assert!(recovered > lost_revision);
+
+    assert!(recovered > cluster.now.wall_ms * 1_000, "the revisions are ahead of the clock");
+    call(&mut cluster, followers[0], "k", Op::Catalog(CatalogOp::Delete { version: None }))
+        .expect("it exists");
+    created(call(&mut cluster, followers[0], "k", create()));
+    assert!(write(&mut cluster, followers[0]) > recovered);
 }
 
 #[test]
