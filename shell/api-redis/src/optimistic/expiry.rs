@@ -1,9 +1,6 @@
 //! Expiry of keys: each key with a time to live is bound to a lease of its own, which the keyspace's leader ends.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::sync::Arc;
 
 use access::{Action, Need};
 use bytes::Bytes;
@@ -31,21 +28,15 @@ const GRANTS_AT_ONCE: usize = 256;
 /// Maximum number of commands whose leases are being revoked. Leases of further commands expire by themselves.
 const REVOKING_MAX: usize = 256;
 
-/// Shards of keyspaces, and the leases that are being revoked.
+/// The leases that are being revoked.
 #[derive(Debug)]
 pub(crate) struct Expiries {
-    /// Shards and hash of each keyspace. A lease and its key are in the same shard.
-    shards: Mutex<BTreeMap<String, Sharding>>,
     revoking: Arc<Semaphore>,
 }
 
 impl Expiries {
     pub(crate) fn new() -> Expiries {
-        Expiries { shards: Mutex::default(), revoking: Arc::new(Semaphore::new(REVOKING_MAX)) }
-    }
-
-    fn shards(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Sharding>> {
-        self.shards.lock().expect("nothing panics while it is held")
+        Expiries { revoking: Arc::new(Semaphore::new(REVOKING_MAX)) }
     }
 }
 
@@ -78,8 +69,6 @@ impl RedisApi {
         }
         let Some(problem) = refused else { return Ok(granted) };
         self.revoke(keyspace, granted);
-        // The keyspace may have been created again with another number of shards.
-        self.expiries().shards().remove(keyspace);
         Err(problem)
     }
 
@@ -127,14 +116,11 @@ impl RedisApi {
         session: &SessionToken,
         deadline: Instant,
     ) -> Result<Sharding, Problem> {
-        let known = self.expiries().shards().get(keyspace).copied();
-        if let Some(sharding) = known {
-            return Ok(sharding);
+        if let Some(contract) = self.node()?.contract(keyspace) {
+            return Ok(contract.sharding());
         }
         let (shown, _) = self.node()?.keyspace(scope(keyspace, session, deadline)).await?;
-        let sharding = shown.contract.sharding();
-        self.expiries().shards().insert(keyspace.to_owned(), sharding);
-        Ok(sharding)
+        Ok(shown.contract.sharding())
     }
 
     /// Remaining time of a key's lease at this wall-clock time, in milliseconds; `None` if it has ended.
