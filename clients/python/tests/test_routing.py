@@ -1,5 +1,7 @@
 """Calls in a keyspace with `hash = slots` go to the leaders of their shards."""
 
+from dataclasses import replace
+
 import httpx
 import pytest
 from conftest import create_everywhere
@@ -45,12 +47,20 @@ def test_only_given_endpoints_are_used(endpoints: list[str], receivers: list[int
 
 
 def test_an_unreachable_leader_is_tried_rarely() -> None:
-    routes, request = Routes(), Request("PUT", "/v1/keyspaces/k/keys/a", str)
-    routes.learn(request, 0, "5;7")
-    routes.learn(request, 1, "7;7")
+    routes, request = Routes(), Request("GET", "/v1/keyspaces/k/keys/a", str)
+    routes.learn(request, 0, "5;7;strong")
+    routes.learn(request, 1, "7;7;strong")
     assert routes.choose(request, [0, 1], 0) == 1
     routes.forget(1, 0)
     assert [routes.choose(request, [0, 1], now) for now in (1, PROBE_EVERY_S, PROBE_EVERY_S + 1)] == [None, 1, None]
+    assert routes.choose(replace(request, changes=True), [0, 1], 9 * PROBE_EVERY_S) is None
+
+
+def test_weak_reads_go_to_any_node() -> None:
+    routes, read = Routes(), Request("GET", "/v1/keyspaces/k/keys/a", str)
+    routes.learn(read, 1, "7;7;eventual")
+    requests = read, replace(read, params={"read": "strong"}), replace(read, changes=True)
+    assert [routes.choose(request, [0, 1], 0) for request in requests] == [None, 1, 1]
 
 
 def test_only_a_whole_tag_selects_the_slot() -> None:

@@ -6,7 +6,7 @@ use types::contract::{KeyHash, Replication};
 
 use crate::{path, receipt};
 
-/// The responding node, and the leader of each shard if it is known: `1;0,2,,1`.
+/// The responding node, the leader of each shard if it is known, and the default level of reads: `1;0,2,,1;strong`.
 pub(super) const LEADERS: HeaderName = HeaderName::from_static("quorate-leaders");
 
 /// The header of a response. It needs a receipt, which proves that the client may use the keyspace.
@@ -19,5 +19,5 @@ pub(super) fn header(gateway: &Gateway, uri: &Uri, response: &HeaderMap) -> Opti
     let leader =
         |shard| view.leadership().leader(keyspace, shard).map_or(String::new(), |node| node.0.to_string());
     let leaders: Vec<String> = (0..contract.shards).map(leader).collect();
-    format!("{};{}", gateway.node_id().0, leaders.join(",")).try_into().ok()
+    format!("{};{};{}", gateway.node_id().0, leaders.join(","), contract.read).try_into().ok()
 }

@@ -11,7 +11,11 @@ use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use crate::{Client, client::lock, outgoing::Outgoing};
+use crate::{
+    Client,
+    client::lock,
+    outgoing::{Class, Outgoing},
+};
 
 const SLOTS: usize = 16_384;
 /// Most keyspaces whose leaders a client keeps. A further keyspace displaces one of them.
@@ -20,20 +24,30 @@ const KEYSPACES_MAX: usize = 256;
 /// The leaders and nodes that responses have named.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    /// For each keyspace, the leader of each shard.
-    leaders: BTreeMap<String, Vec<Option<u64>>>,
+    keyspaces: BTreeMap<String, KeyspaceRoute>,
     /// The node that last responded at each endpoint.
     nodes: BTreeMap<usize, u64>,
+}
+
+#[derive(Debug)]
+struct KeyspaceRoute {
+    /// The leader of each shard.
+    leaders: Vec<Option<u64>>,
+    /// Whether reads are strong by default. Any replica serves weaker reads.
+    reads_strongly: bool,
 }
 
 impl Routes {
     pub fn learn(&mut self, keyspace: &str, endpoint: usize, headers: &HeaderMap) {
         let header = headers.get("quorate-leaders").and_then(|header| header.to_str().ok()?.split_once(';'));
         let Some((Ok(node), leaders)) = header.map(|(node, leaders)| (node.parse(), leaders)) else { return };
-        if self.leaders.len() == KEYSPACES_MAX && !self.leaders.contains_key(keyspace) {
-            self.leaders.pop_first();
+        let Some((leaders, level)) = leaders.split_once(';') else { return };
+        if self.keyspaces.len() == KEYSPACES_MAX && !self.keyspaces.contains_key(keyspace) {
+            self.keyspaces.pop_first();
         }
-        self.leaders.insert(keyspace.to_owned(), leaders.split(',').map(|node| node.parse().ok()).collect());
+        let leaders = leaders.split(',').map(|node| node.parse().ok()).collect();
+        self.keyspaces
+            .insert(keyspace.to_owned(), KeyspaceRoute { leaders, reads_strongly: level == "strong" });
         self.nodes.insert(endpoint, node);
     }
 
@@ -43,7 +57,7 @@ impl Routes {
     }
 
     fn endpoint(&self, keyspace: &str, slot: usize) -> Option<usize> {
-        let leaders = self.leaders.get(keyspace)?;
+        let leaders = &self.keyspaces.get(keyspace)?.leaders;
         let leader = leaders[slot * leaders.len() / SLOTS]?;
         self.nodes.iter().find(|(_, node)| **node == leader).map(|(endpoint, _)| *endpoint)
     }
@@ -52,8 +66,9 @@ impl Routes {
 impl Client {
     /// The number of the endpoint that should get the call first.
     pub(crate) fn leader_of(&self, outgoing: &Outgoing) -> Option<usize> {
-        let is_weak = outgoing.query.iter().any(|(name, level)| *name == "read" && level != "strong");
-        if is_weak || !lock(&self.shared.routes).leaders.contains_key(&outgoing.keyspace) {
+        let reads_strongly = lock(&self.shared.routes).keyspaces.get(&outgoing.keyspace)?.reads_strongly;
+        let level = outgoing.query.iter().find(|(name, _)| *name == "read");
+        if outgoing.class == Class::Read && !level.map_or(reads_strongly, |(_, level)| level == "strong") {
             return None;
         }
         let slot = slot_of(&key_of(outgoing)?);

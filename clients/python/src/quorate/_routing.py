@@ -19,7 +19,7 @@ SLOTS = 16384
 KEYSPACES_MAX = 256
 """Most keyspaces whose leaders a client keeps. A further keyspace displaces one of them."""
 PROBE_EVERY_S = 30.0
-"""Interval at which an endpoint with an unknown node may get a call, while no known endpoint is the leader's."""
+"""Interval at which an endpoint with an unknown node may get a read, while no known endpoint is the leader's."""
 
 _PATH = re.compile(r"/v1/keyspaces/([^/]+)/(?:txn$|(?:keys|values|locks|elections)/([^/]+))")
 _KEY_OF_TRANSACTION = re.compile(rb'"key_base64":"((?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]{2})+)"')
@@ -35,7 +35,8 @@ class Routes:
     """The leaders and nodes that responses have named."""
 
     def __init__(self) -> None:
-        self._leaders: dict[str, list[str]] = {}
+        self._leaders: dict[str, tuple[list[str], str]] = {}
+        """For each keyspace, the leader of each shard, and the default level of reads."""
         self._nodes: dict[int, str] = {}
         """The node that last responded at each endpoint."""
         self._next_probe: dict[int, float] = {}
@@ -44,8 +45,9 @@ class Routes:
         """Takes the header `Quorate-Leaders` of a response."""
         if not header or request.endpoint or not (path := _PATH.match(request.path)):
             return
-        self._nodes[endpoint], _, leaders = header.partition(";")
-        self._leaders[path[1]] = leaders.split(",")
+        self._nodes[endpoint], _, rest = header.partition(";")
+        leaders, _, level = rest.partition(";")
+        self._leaders[path[1]] = leaders.split(","), level
         if len(self._leaders) > KEYSPACES_MAX:
             del self._leaders[next(iter(self._leaders))]
 
@@ -62,15 +64,18 @@ class Routes:
             if self._nodes.get(endpoint) == leader:
                 return endpoint
         for endpoint in in_use:
-            if endpoint not in self._nodes and self._next_probe.get(endpoint, now) <= now:
+            # A client that only writes must learn the nodes too, but a write never tries a silent endpoint again.
+            is_due = endpoint not in self._next_probe or (not request.changes and self._next_probe[endpoint] <= now)
+            if endpoint not in self._nodes and is_due:
                 self._next_probe[endpoint] = now + PROBE_EVERY_S
                 return endpoint
         return None
 
     def _leader_of(self, request: Request[Any]) -> str | None:
-        if request.endpoint or request.params.get("read") not in (None, "strong"):
+        if request.endpoint or not (path := _PATH.match(request.path)) or path[1] not in self._leaders:
             return None
-        if not (path := _PATH.match(request.path)) or not (leaders := self._leaders.get(path[1])):
+        leaders, level = self._leaders[path[1]]
+        if not request.changes and (request.params.get("read") or level) != "strong":
             return None
         if path[2]:
             key = urllib.parse.unquote_to_bytes(path[2])
