@@ -197,7 +197,7 @@ def access(options: argparse.Namespace, folder: str, _dice: random.Random) -> st
             events = [each["event"] for each in cluster.admin("GET", "/v1/audit")["records"]]
             return {(event["user"], event["action"]) for event in events if event["api"] == "redis"}
 
-        wait_until("the audit records", lambda: {("ann", "read"), ("admin", "delete all keys")} <= audited(), every=0.2)
+        wait_until("the audit records", lambda: {("ann", "use"), ("admin", "delete all keys")} <= audited(), every=0.2)
     return "permissions, limits and the audit log apply"
 
 
