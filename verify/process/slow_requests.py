@@ -113,6 +113,8 @@ def apis(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         ((_, _, _, words, _, _),) = cluster.redis(watcher, node).one("SLOWLOG", "GET", "1")
         assert b"b/redis" not in words
 
+        redis.all(["SLOWLOG", "RESET"], ["KEYS", "*"], ["FLUSHDB"])
+        assert [entry[3][0] for entry in redis.one("SLOWLOG", "GET")] == [b"FLUSHDB", b"KEYS"]
         for _ in range(SLOW_REQUESTS_MAX + 1):
             redis.one("GET", "plain")
         counts = redis.all(["SLOWLOG", "LEN"], ["SLOWLOG", "RESET"], ["SLOWLOG", "LEN"])
@@ -146,6 +148,8 @@ def causes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         cluster.kill(leader)
         cluster.ask(node, "PUT", key_path("alone"), b"", {**limit, "Idempotency-Key": '"alone"'})
         assert outcome("alone")[1] == "leader", listed(cluster, node)
+        cluster.ask(node, "POST", "/v1/keyspaces/default/locks/door", b'{"ttl_ms": 10000}', limit)
+        assert outcome("door/")[1] == "leader", listed(cluster, node)
         assert "a request was slow" in Path(cluster.log_path(node)).read_text()
     return "a script, a paused follower, a cancelled write and a lost majority have their phases; BLPOP is not slow"
 

@@ -62,7 +62,7 @@ fn in_body(node: u64, request: slow::SlowRequest) -> SlowRequest {
         key: request.name.map(|name| Text(name.bytes)),
         trace_id: request.trace,
         error: request.error,
-        cause: request.phases.longest().map(|phase| phase.name().to_owned()),
+        cause: slow::unwanted(request.phases).longest().map(|phase| phase.name().to_owned()),
         phases_us: receipt::phases_us(request.phases),
     }
 }

@@ -207,6 +207,33 @@ impl Session {
                 return Ok(Reply::Several(done.replies));
             }
         }
+        let walks = matches!(command.name, "dbsize" | "flushall" | "flushdb" | "keys" | "randomkey" | "scan");
+        let call = self
+            .api
+            .node()
+            .ok()
+            .filter(|_| walks)
+            .map(|node| Box::new(node.timed_call(command.name, session.keyspace)));
+        let usual = call.as_ref().map(|call| {
+            let timed = self.api.on_behalf_of(call.caller().clone());
+            Box::new(std::mem::replace(&mut self.api, timed))
+        });
+        let answer = self.carry_out(command, server_command, arguments).await;
+        if let Some((call, usual)) = call.zip(usual) {
+            self.api = *usual;
+            call.end(answer.is_err());
+        }
+        answer
+    }
+
+    /// Runs a permitted command that names no keys.
+    async fn carry_out(
+        &mut self,
+        command: &'static Command,
+        server_command: ServerCommand,
+        arguments: &[Bytes],
+    ) -> Answer {
+        let session = self.in_keyspace();
         match server_command {
             ServerCommand::Acl => Box::pin(self.api.acl(session.keyspace, arguments)).await,
             ServerCommand::Auth => match &arguments[1..] {

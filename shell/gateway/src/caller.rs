@@ -2,12 +2,13 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, atomic::AtomicU64},
+    sync::{Arc, Mutex, atomic::AtomicU64},
 };
 
 use access::{Api, Credential, Secret};
 use axum::http::HeaderMap;
 use host::admission::{Priority, QueueKey};
+use types::{ErrorCode, Phases};
 
 use crate::{
     tls::CommonName,
@@ -30,6 +31,15 @@ pub struct Caller {
     reads_are_calls: bool,
     trace: Option<Arc<Trace>>,
     wants_phases: bool,
+    /// Set during a call that is timed as a whole.
+    pub(crate) steps: Option<Arc<Mutex<FinishedSteps>>>,
+}
+
+/// The requests that a call has finished so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FinishedSteps {
+    pub(crate) phases: Phases,
+    pub(crate) last_error: Option<ErrorCode>,
 }
 
 /// The facts of a client's connection.
@@ -95,6 +105,7 @@ impl Caller {
             reads_are_calls: false,
             trace: None,
             wants_phases: false,
+            steps: None,
         }
     }
 
@@ -110,6 +121,7 @@ impl Caller {
             priority,
             reads_are_calls: true,
             trace: self.trace.clone(),
+            steps: None,
             ..*self
         }
     }

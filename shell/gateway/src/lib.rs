@@ -67,7 +67,7 @@ pub use host::{
 };
 pub use join_token::{JoinToken, JoinTokenError};
 pub use mismatch::unexpected;
-pub use observe::{RequestSpan, Tracer};
+pub use observe::{RequestSpan, TimedCall, Tracer};
 pub use peers::{ClusterPort, PeerInbox, StatusSource, SubscribersSink};
 pub use slow_reports::SlowReports;
 pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};

@@ -3,7 +3,10 @@
 use std::{
     collections::VecDeque,
     net::SocketAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -49,6 +52,12 @@ pub struct SlowRequest {
     pub(crate) awaits_phases: Option<Instant>,
 }
 
+/// The phases without the wait that the client has asked for.
+pub fn unwanted(mut phases: Phases) -> Phases {
+    phases.0[Phase::Wait as usize] = 0;
+    phases
+}
+
 /// A key, a stream, a group or a transactional ID.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RequestName {
@@ -83,12 +92,14 @@ pub struct SlowReport {
 pub(crate) struct SlowList {
     pub(crate) threshold: Duration,
     report: Mutex<SlowReport>,
+    /// Number of listed requests that await their phases. Without any, the node's rounds need no lock.
+    awaiting: AtomicUsize,
 }
 
 impl SlowList {
     pub(crate) fn new(threshold_ms: u64) -> SlowList {
         let report = Mutex::new(SlowReport { threshold_ms, total: 0, requests: VecDeque::new() });
-        SlowList { threshold: Duration::from_millis(threshold_ms), report }
+        SlowList { threshold: Duration::from_millis(threshold_ms), report, awaiting: AtomicUsize::new(0) }
     }
 
     fn lock(&self) -> MutexGuard<'_, SlowReport> {
@@ -101,19 +112,33 @@ impl SlowList {
         requests.truncate(SLOW_REQUESTS_MAX - 1);
         requests.push_front(SlowRequest { number: *total, ..request });
         *total += 1;
+        self.count_awaiting(requests);
+    }
+
+    fn count_awaiting(&self, requests: &VecDeque<SlowRequest>) {
+        self.awaiting.store(
+            requests.iter().filter(|request| request.awaits_phases.is_some()).count(),
+            Ordering::Relaxed,
+        );
     }
 
     /// Gives its phases to the cancelled request with this deadline, if it is listed.
     pub(crate) fn complete(&self, deadline: Instant, mut phases: Phases) {
+        if self.awaiting.load(Ordering::Relaxed) == 0 {
+            return;
+        }
         let requests = &mut self.lock().requests;
         if let Some(request) = requests.iter_mut().find(|request| request.awaits_phases == Some(deadline)) {
             phases.fill(Phase::Admission, request.took_us);
             (request.phases, request.took_us, request.awaits_phases) = (phases, phases.total_us(), None);
+            self.awaiting.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
     pub(crate) fn clear(&self, api: Api) {
-        self.lock().requests.retain(|request| request.api != api);
+        let requests = &mut self.lock().requests;
+        requests.retain(|request| request.api != api);
+        self.count_awaiting(requests);
     }
 
     pub(crate) fn report(&self) -> SlowReport {

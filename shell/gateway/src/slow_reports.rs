@@ -7,12 +7,19 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use types::{ClusterVersion, Feature, NodeId, Problem};
 
-use crate::{caller::Caller, handle::NodeHandle, peers::Question, slow::SlowReport, state::Gateway};
+use crate::{
+    caller::Caller, handle::NodeHandle, observe::TimedCall, peers::Question, slow::SlowReport, state::Gateway,
+};
 
 /// The report of each node; `None` if the node has not answered.
 pub type SlowReports = BTreeMap<NodeId, Option<SlowReport>>;
 
 impl NodeHandle {
+    /// Begins a call of many requests that is timed as a whole.
+    pub fn timed_call(&self, operation: &'static str, keyspace: &str) -> TimedCall {
+        TimedCall::new(self.running().recorders.clone(), self.caller(), operation, keyspace)
+    }
+
     /// This node's slow requests.
     pub fn slow_requests(&self) -> BoxFuture<'_, Result<SlowReport, Problem>> {
         Box::pin(async move {

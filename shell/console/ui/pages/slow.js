@@ -44,7 +44,7 @@ function causes(requests) {
 function phases(request) {
   const entered = Object.entries(request.phases_us).filter(([, us]) => us > 0);
   entered.sort(([, a], [, b]) => b - a);
-  const share = request.cause ? ` ${Math.round((100 * entered[0][1]) / request.took_us)} %` : '';
+  const share = request.cause ? ` ${Math.round((100 * request.phases_us[request.cause]) / request.took_us)} %` : '';
   return h(
     'details',
     h('summary', causeOf(request) + share),

@@ -3,12 +3,13 @@
 //!
 //! A fast request needs no allocation and no lock here, unless it is traced or asks for its phases.
 
+mod calls;
 mod spans;
 mod subject;
 
 use std::{
     borrow::Cow,
-    sync::Arc,
+    sync::{Arc, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -17,16 +18,17 @@ use host::{
     log_limit::LogLimit,
     run::{Observer, RequestTimes},
 };
-use node::{Op, Reply, Request, api::ForwardedSpan, shared_keep_alives};
+use node::{CatalogOp, Op, Reply, Request, api::ForwardedSpan, shared_keep_alives};
 use tokio::time::Instant;
 use types::{ErrorCode, Phase, Phases, Problem, SpanIds};
 
+pub use calls::TimedCall;
 pub use spans::{RequestSpan, Tracer};
 
 use crate::{
     caller::Caller,
     gate::waits,
-    slow::{SlowList, SlowRequest},
+    slow::{SlowList, SlowRequest, unwanted},
     traffic::CountedRequest,
 };
 use subject::Subject;
@@ -84,6 +86,8 @@ pub(crate) struct Observation<'a> {
     span: Option<Box<SpanIds>>,
     /// Whether the client has asked to wait, so that the duration says nothing about the cluster.
     may_wait: bool,
+    /// Whether the wait is for replicas.
+    counts_copies: bool,
     /// Set for a client's request for data, which the gate has allowed.
     pub(crate) traffic: Option<CountedRequest>,
 }
@@ -108,6 +112,7 @@ impl<'a> Observation<'a> {
             subject: Subject::EMPTY,
             span: None,
             may_wait: false,
+            counts_copies: false,
             traffic: None,
         }
     }
@@ -119,9 +124,10 @@ impl<'a> Observation<'a> {
         }
         (self.api, self.may_wait) = (api, waits(&request.op) || matches!(request.op, Op::Copies(_)));
         self.subject.set(request);
-        if matches!(request.op, Op::Catalog(_)) {
-            // After its steps, a change waits until this node follows it.
-            self.times.rest = Phase::Apply;
+        self.counts_copies = matches!(request.op, Op::Copies(_));
+        if let Op::Catalog(op) = &request.op {
+            // After its steps, a change waits until this node follows it, and a new keyspace waits for its leaders.
+            self.times.rest = if matches!(op, CatalogOp::Create(_)) { Phase::Leader } else { Phase::Apply };
         }
         let Some(tracer) = &self.recorders.tracer else { return };
         let given = self.caller.trace();
@@ -148,20 +154,35 @@ impl<'a> Observation<'a> {
         if let Some(traffic) = self.traffic.take() {
             traffic.end((!self.may_wait).then_some(took), problem);
         }
-        if !(self.caller.wants_phases() || self.span.is_some() || self.is_slow(took)) {
+        if !(self.caller.wants_phases()
+            || self.span.is_some()
+            || self.caller.steps.is_some()
+            || took >= self.recorders.slow.threshold)
+        {
             return;
         }
         let RequestTimes { mut phases, rest } = self.times;
         phases.add_us(Phase::Admission, self.admission_us);
-        phases.fill(rest, took.as_micros() as u64);
+        if self.may_wait {
+            // A leader that has not responded, or is of an older release, has not reported its part of the wait.
+            let awaited = if self.counts_copies { Phase::Quorum } else { Phase::Forward };
+            phases.0[awaited as usize] = 0;
+        }
+        phases.fill(if self.may_wait { Phase::Wait } else { rest }, took.as_micros() as u64);
+        if let Some(steps) = &self.caller.steps {
+            let mut steps = steps.lock().unwrap_or_else(PoisonError::into_inner);
+            phases.times_us().for_each(|(phase, time_us)| steps.phases.add_us(phase, time_us));
+            steps.last_error = problem.map(|problem| problem.code);
+        }
         self.record(api, took, phases, problem.map(|problem| problem.code.name()));
         if let (Ok(reply), true) = (result, self.caller.wants_phases()) {
             reply.receipt.phases_us = Some(Box::new(phases));
         }
     }
 
-    fn is_slow(&self, took: Duration) -> bool {
-        took >= self.recorders.slow.threshold && !self.may_wait
+    fn is_slow(&self, took: Duration, phases: Phases) -> bool {
+        let delay = if self.may_wait { Duration::from_micros(unwanted(phases).total_us()) } else { took };
+        delay >= self.recorders.slow.threshold && self.caller.steps.is_none()
     }
 
     #[cold]
@@ -174,12 +195,12 @@ impl<'a> Observation<'a> {
             let keyspace = self.subject.keyspace();
             tracer.export(RequestSpan { ids, parent, call, keyspace, user, took_us, phases, error });
         }
-        if !self.is_slow(took) {
+        if !self.is_slow(took, phases) {
             return;
         }
         let keyspace = self.subject.keyspace();
         if let Some(omitted) = logged.admit(std::time::Instant::now()) {
-            let cause = phases.longest().map(Phase::name);
+            let cause = unwanted(phases).longest().map(Phase::name);
             tracing::info!(
                 operation,
                 ?keyspace,

@@ -75,6 +75,12 @@ impl Subject {
         self.name.set(key);
     }
 
+    /// Names a call that has no single key.
+    pub(super) fn set_call(&mut self, operation: &'static str, keyspace: &str) {
+        self.operation = operation;
+        self.keyspace.set(keyspace.as_bytes());
+    }
+
     pub(super) fn keyspace(&self) -> String {
         String::from_utf8_lossy(self.keyspace.get()).into_owned()
     }
