@@ -1,6 +1,6 @@
 //! Counters of clients' requests over all APIs. A reader computes rates and latencies from their differences.
 
-mod keyspaces;
+mod metrics;
 
 use std::{
     sync::{
@@ -14,7 +14,7 @@ use access::Api;
 use host::{metrics::Metrics, run::NodeView};
 use types::{ErrorCode, Problem};
 
-use keyspaces::{KeyspaceLatencies, LatencyTable};
+use metrics::{KeyspaceLatencies, LatencyTable};
 
 /// End of the first bucket of latencies. Each further bucket ends at twice the previous end.
 const FIRST_BUCKET_US: u64 = 250;
