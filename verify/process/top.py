@@ -90,7 +90,14 @@ def largest(options: argparse.Namespace, scratch: str, _dice: random.Random) -> 
     contracts = {
         "wide": {"shards": 4},
         "paxos": {"replication": "paxos"},
-        "spread": {"replication": "leaderless", "replicas": 1, "shards": 3},
+        "spread": {
+            "replication": "leaderless",
+            "on_partition": "accept",
+            "ack": "leader",
+            "read": "causal",
+            "replicas": 1,
+            "shards": 3,
+        },
     }
     with AccessCluster(options.binary, scratch, nodes=3) as cluster:
 

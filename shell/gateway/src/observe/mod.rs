@@ -234,6 +234,9 @@ impl Drop for Observation<'_> {
     #[inline]
     fn drop(&mut self) {
         if let Some(api) = self.api {
+            if let Some(traffic) = self.traffic.take().filter(|_| !self.may_wait) {
+                traffic.cancel(self.begun.elapsed());
+            }
             self.record(api, self.begun.elapsed(), Phases::default(), Some(CANCELLED));
         }
     }

@@ -27,6 +27,8 @@ use crate::tasks;
 
 /// Longest time that a request waits for scans. It is below the time limit of a peer's question.
 const SCAN_WAIT: Duration = Duration::from_secs(1);
+/// Further time in which a request measures the keys of earlier scans.
+const MEASURE_WAIT: Duration = Duration::from_millis(300);
 /// Length of the pause after steps, as a multiple of their time.
 const PAUSE_FACTOR: u32 = 9;
 /// Shortest pause, since timers are not exact. Shorter pauses add up.
@@ -111,8 +113,11 @@ impl Scans {
                 break;
             }
             let keyspace = keyspaces[index].clone();
-            let measured =
-                if is_current { Some((size.bytes, false)) } else { self.measure(&keyspace, &size).await };
+            let measured = if is_current {
+                Some((size.bytes, false))
+            } else {
+                self.measure(&keyspace, &size, asked + SCAN_WAIT + MEASURE_WAIT).await
+            };
             shrunk[index] += usize::from(measured.is_none_or(|(bytes, _)| bytes < size.bytes / 2));
             if shrunk[index] > SPARE_KEYS {
                 states[index].send_modify(|state| state.rests_until = None);
@@ -136,10 +141,16 @@ impl Scans {
     }
 
     /// The size of a key now, and whether that is an estimate. `None` if the key was deleted.
-    async fn measure(&self, keyspace: &str, earlier: &KeySize) -> Option<(u64, bool)> {
-        match self.step(keyspace, Box::new(SizeScan::of_key(earlier.key.clone()))).await {
-            Ok(scan) if scan.is_done || scan.keys > 0 => scan.largest.first().map(|size| (size.bytes, false)),
-            // The collection is too large for one step, or the node cannot read it now.
+    async fn measure(&self, keyspace: &str, earlier: &KeySize, deadline: Instant) -> Option<(u64, bool)> {
+        if Instant::now() >= deadline {
+            return Some((earlier.bytes, true));
+        }
+        match timeout_at(deadline, self.step(keyspace, Box::new(SizeScan::of_key(earlier.key.clone())))).await
+        {
+            Ok(Ok(scan)) if scan.is_done || scan.keys > 0 => {
+                scan.largest.first().map(|size| (size.bytes, false))
+            }
+            // The collection is too large for one step, or the node cannot read it in time.
             _ => Some((earlier.bytes, true)),
         }
     }

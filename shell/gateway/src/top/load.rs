@@ -132,8 +132,11 @@ impl Load {
             if name.len() <= KEY_BYTES_MAX {
                 slice.keys.add((UsedKey { kind, key: Some(name.into()) }, keyspace.clone()), counts);
             }
-            let own = sharding.shard_of(name);
-            for shard in if kind == UsedKind::Range { 0..sharding.shards } else { own..own + 1 } {
+            let only =
+                if kind == UsedKind::Range { request.options.shard } else { Some(sharding.shard_of(name)) };
+            for shard in
+                only.map_or(0..sharding.shards, |only| only..sharding.shards.min(only.saturating_add(1)))
+            {
                 slice.shards.add((UsedShard { shard }, keyspace.clone()), counts);
             }
         }

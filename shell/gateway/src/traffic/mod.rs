@@ -98,6 +98,14 @@ pub(crate) struct CountedRequest {
 }
 
 impl CountedRequest {
+    /// Ends a request whose client has left. Only its keyspace's histogram has it, since it was not answered.
+    #[cold]
+    pub(crate) fn cancel(self, took: Duration) {
+        if let Some(keyspace) = self.keyspace {
+            keyspace.by_api[self.api as usize].add(took.as_micros() as u64);
+        }
+    }
+
     /// A request that may wait for an event has no duration.
     pub(crate) fn end(self, took: Option<Duration>, problem: Option<&Problem>) {
         let CountedRequest { counters, api, keyspace } = self;
