@@ -24,7 +24,7 @@ def revisions(cluster: BackupCluster, keyspace: str) -> dict[str, int]:
 
 
 def contract(cluster: BackupCluster, keyspace: str) -> Any:
-    return cluster.admin("GET", f"/v1/keyspaces/{keyspace}")["keyspace"]["contract"]
+    return cluster.admin("GET", f"/v1/keyspaces/{keyspace}")["contract"]
 
 
 def redis_values(options: argparse.Namespace, folder: str, dice: Random) -> str:
