@@ -19,6 +19,16 @@ NAMES = [f"key-{number}" for number in range(32)]
 LISTS = [f"LRANGE {name} 0 -1" for name in NAMES]
 
 
+class ReleasedCluster(BackupCluster):
+    """A cluster with only those settings that release 0.1.0 accepts."""
+
+    def member_settings(self, member: int) -> list[str]:
+        return [line for line in super().member_settings(member) if not line.startswith(("etcd", "kafka"))]
+
+    def _api_tables(self, node: int) -> str:
+        return '[redis]\nlisten = "{}:{}"'.format(*self.redis_address(node))
+
+
 def revisions(cluster: BackupCluster, keyspace: str) -> dict[str, int]:
     return {item.key: item.mod_revision for item in cluster.client().keyspace(keyspace).scan("")}
 
@@ -133,7 +143,7 @@ def releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     since, reads = time.monotonic(), ["HGETALL hash", "TTL hash", *(f"GET {name}" for name in NAMES)]
     with BackupCluster(options.binary, folder, "new", databases=("default", "wide")) as new:
         for number, binary in enumerate(options.releases):
-            with BackupCluster(binary, folder, f"old-{number}", version=0) as old:
+            with ReleasedCluster(binary, folder, f"old-{number}", version=0) as old:
                 send(old, "HSET hash a b", *(f"SET {name} {number} PX {HOUR_MS}" for name in NAMES))
                 saved = send(old, *reads)
                 if has_backups := "  backup " in old.cli.run("--help")[0]:
