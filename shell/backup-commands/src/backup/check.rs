@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup::{
-    Contents, Kind, LocatedSection, ShardContent,
+    Contents, Kind, LocatedSection, ShardContent, ShardEnd,
     stream_records::{GroupRecord, StreamCounts, StreamRecord},
 };
 use cli_support::{failure::Failure, output::say, progress::Progress, provisional::words::counted};
@@ -37,6 +37,8 @@ pub struct KeyspaceDetails {
     pub cluster_version: u32,
     /// Size of all sections in bytes.
     pub bytes: u64,
+    /// The highest revision of a key.
+    pub newest_key_revision: u64,
     /// The amounts that pending writes take from reservations.
     pub draws: PendingDraws,
 }
@@ -48,7 +50,8 @@ impl VerifiedBackup {
             self.cluster_state_version =
                 self.cluster_state_version.max(Some(section.kind().cluster_version()));
         }
-        let Some(keyspace) = self.contents.keyspaces.last().filter(|_| !self.contents.is_whole()) else {
+        let is_of_shard = !self.contents.is_whole() || section.kind() == Kind::ShardEnd;
+        let Some(keyspace) = self.contents.keyspaces.last().filter(|_| is_of_shard) else {
             return;
         };
         let details = self.details.entry(keyspace.name.clone()).or_default();
@@ -62,6 +65,10 @@ impl VerifiedBackup {
             }
             Kind::Groups => {
                 details.groups.extend(section.records::<GroupRecord>().flatten().map(|group| group.name));
+            }
+            Kind::ShardEnd => {
+                let revision = section.record::<ShardEnd>().map_or(0, |end| end.revision);
+                details.newest_key_revision = details.newest_key_revision.max(revision);
             }
             Kind::Pending => details.draws.add(section),
             Kind::ProvisionalEnd => details.draws.add_disks(section),

@@ -13,6 +13,7 @@ mod input;
 mod interruption;
 mod output;
 mod parts;
+mod paxos_floors;
 mod prepare;
 mod reshard;
 mod restore;

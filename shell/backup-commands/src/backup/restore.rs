@@ -19,6 +19,7 @@ use super::{
     changes::Changes,
     check::{self, VerifiedBackup},
     input::Input,
+    paxos_floors,
     prepare::{KeyspaceRestore, prepare},
     reshard::{Census, KeyspaceFilter, Moves, Pass, Resharding, RoutedSection, Router},
     restrictions::{RestoredAccess, Restrictions},
@@ -136,10 +137,16 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     let passes = moves.map_or(1, |moves| moves.passes().len() as u64);
     let progress =
         Progress::of_bytes("restore", chosen.iter().map(|chosen| chosen.details.bytes * passes).sum(), json);
-    let sent = match moves {
-        Some(moves) => interruption.guard(Box::pin(transfer.send_moved(&input, moves, &progress))).await,
-        None => interruption.guard(transfer.send(&input, &progress)).await,
-    };
+    let sending = Box::pin(async {
+        for chosen in &chosen {
+            transfer.notes.extend(paxos_floors::raise(&target, chosen).await?);
+        }
+        match moves {
+            Some(moves) => transfer.send_moved(&input, moves, &progress).await,
+            None => transfer.send(&input, &progress).await,
+        }
+    });
+    let sent = interruption.guard(sending).await;
     progress.finish();
     // After a failure too, since the keys are restored before the users.
     if sends_users {

@@ -138,7 +138,6 @@ impl<'a> Census<'a> {
 
     /// Returns the key's new shard; `None` if the key is dropped with its lease.
     fn add_key(&mut self, row: &Row, page_bytes: u64, sharding: Sharding) -> Option<u32> {
-        self.moves.newest_key_revision = self.moves.newest_key_revision.max(row.mod_revision);
         if row.lease != 0 && !self.expiries.contains_key(&row.lease) {
             self.granted.add_key(&row.key);
             return None;

@@ -4,7 +4,7 @@
 //! keys therefore follow in a second pass over the backup.
 
 use backup::{
-    KeyspaceContent, Kind, Row, Section, SectionBuilder, Shard, ShardEnd, Subject,
+    KeyspaceContent, Kind, Row, Section, SectionBuilder, Shard, Subject,
     redis_records::{Page, RedisKey},
     state_records::{ProvisionalEnd, ProvisionalStart},
 };
@@ -28,8 +28,6 @@ pub struct Moves {
     pub(super) expiries: FileIndex,
     pub(super) has_redis_keys: bool,
     pub(super) has_provisional_state: bool,
-    /// The highest revision of a key, from which Paxos shards continue.
-    pub(super) newest_key_revision: u64,
 }
 
 /// The records that one pass over the backup restores.
@@ -46,7 +44,6 @@ impl Moves {
             expiries: FileIndex::new()?,
             has_redis_keys: false,
             has_provisional_state: false,
-            newest_key_revision: 0,
         })
     }
 
@@ -64,17 +61,12 @@ impl Moves {
         heads.map(|head| (head.shard, Section::of(Kind::Shard, &head))).collect()
     }
 
-    /// The sections after the last pass.
+    /// The sections after the last pass, which remove the reservations of a keyspace that was only emptied.
     pub fn last_sections(&self, content: &KeyspaceContent) -> Vec<RoutedSection> {
         let mut sections = Vec::new();
-        for it in &content.shards {
-            if self.has_provisional_state {
-                // These remove the reservations of a keyspace that was only emptied.
-                sections.push((it.shard, Section::of(Kind::ProvisionalStart, &ProvisionalStart::default())));
-                sections.push((it.shard, Section::of(Kind::ProvisionalEnd, &ProvisionalEnd::default())));
-            }
-            let end = ShardEnd { keys: it.keys, bytes: it.bytes, revision: self.newest_key_revision };
-            sections.push((it.shard, Section::of(Kind::ShardEnd, &end)));
+        for it in content.shards.iter().filter(|_| self.has_provisional_state) {
+            sections.push((it.shard, Section::of(Kind::ProvisionalStart, &ProvisionalStart::default())));
+            sections.push((it.shard, Section::of(Kind::ProvisionalEnd, &ProvisionalEnd::default())));
         }
         sections
     }
