@@ -140,7 +140,8 @@ def redis_types(tab: Tab, cluster: AccessCluster) -> None:
 
 
 def redis_pages(tab: Tab, cluster: AccessCluster) -> None:
-    client, names = cluster.redis(cluster.root), [f"{HTML} {number:02}".ljust(200, "x") for number in range(30)]
+    # A hash or a set has several pages only above 1.5 MiB.
+    client, names = cluster.redis(cluster.root), [f"{HTML} {number:02}".ljust(56_000, "x") for number in range(30)]
     for number, name in enumerate(names, 1):
         client.all(["RPUSH", "list", name], ["SADD", "set", name], ["HSET", "hash", name, number])
         client.all(["ZADD", "zset", number, name], ["XADD", "stream", f"{number}-0", "name", name])
@@ -153,14 +154,14 @@ def redis_pages(tab: Tab, cluster: AccessCluster) -> None:
         while pages[-1]["next"]:
             pages.append(cluster.admin("GET", f"{url}&cursor={pages[-1]['next']}"))
         rows = [row for page in pages for row in page["rows"]]
-        assert len(pages) > 1 and (sorted(rows) if kind in ("set", "hash") else rows) == expected, pages
+        assert len(pages) > 1 and (sorted(rows) if kind in ("set", "hash") else rows) == expected, kind
         assert cluster.http(cluster.root, "GET", f"{url}&cursor=x").status == 400
     assert cluster.http(cluster.root, "GET", "/v1/keyspaces/default/collections/none").status == 404
     tab.go("keys", key="list")
     content = tab.page.get_by_role("table", name="Content of the value").locator("tbody tr")
     expect(content).to_have_count(25)
     tab.page.locator(".card", has=content).get_by_role("button", name="Next").click()
-    expect(content).to_have_text([f"{index}{names[index]}" for index in range(25, 30)])
+    expect(content).to_have_text([f"{index}{names[index][:400]}…" for index in range(25, 30)])
     tab.review("keys-redis-list")
 
 

@@ -22,8 +22,8 @@ const FREE_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 pub(super) struct EventFile {
     files: Arc<dyn Files>,
-    /// `None` until the file is created.
-    file: Option<Arc<dyn File>>,
+    /// A missing file is created. A file that cannot be opened is left for the next start, since it may be intact.
+    file: Result<Arc<dyn File>, DiskError>,
 }
 
 impl EventFile {
@@ -32,14 +32,13 @@ impl EventFile {
         let (mut rings, mut damaged) = (Rings::new(), 0);
         let file = match files.open(EVENTS_FILE) {
             Ok(file) => file,
-            Err(DiskError::NotFound(_)) => return (EventFile { files, file: None }, rings, 0),
-            Err(_) => return (EventFile { files, file: None }, rings, SLOTS),
+            Err(error) => return (EventFile { files, file: Err(error) }, rings, 0),
         };
         let mut line = [0; SLOT_BYTES];
         for slot in 0..SLOTS {
             match file.read_at((slot * SLOT_BYTES) as u64, &mut line).ok().and_then(|()| decode(slot, &line))
             {
-                Some(Some(event)) => _ = rings.place(event),
+                Some(Some(event)) => rings.place(event),
                 Some(None) => {}
                 None => {
                     damaged += 1;
@@ -47,15 +46,15 @@ impl EventFile {
                 }
             }
         }
-        (EventFile { files, file: Some(file) }, rings, damaged)
+        (EventFile { files, file: Ok(file) }, rings, damaged)
     }
 
     /// Writes these slots durably.
     pub(super) fn write(&mut self, slots: &[(usize, Option<Event>)]) -> Result<(), DiskError> {
-        let file = match &self.file {
-            Some(file) => file,
-            None => self.file.insert(create(&*self.files)?),
-        };
+        if matches!(self.file, Err(DiskError::NotFound(_))) {
+            self.file = Ok(create(&*self.files)?);
+        }
+        let file = self.file.clone()?;
         for (slot, event) in slots {
             file.write_at((slot * SLOT_BYTES) as u64, &encode(*slot, event.clone()))?;
         }

@@ -18,6 +18,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use storage::Files;
+use types::GroupId;
 
 pub use event::{Event, Kind};
 use file::EventFile;
@@ -61,11 +62,11 @@ impl Timeline {
         if last_run == Some(Kind::Started) {
             text += "; its last run recorded no orderly stop";
         }
-        rings.add(Event::new(wall_ms, Kind::Started, text));
+        rings.add(Event::new(wall_ms, Kind::Started, text), &[]);
         if damaged > 0 {
             tracing::warn!(slots = damaged, "the timeline's file is damaged; its intact events are kept");
             let text = format!("found its timeline damaged, and lost up to {damaged} earlier events");
-            rings.add(Event::new(wall_ms, Kind::HistoryLost, text));
+            rings.add(Event::new(wall_ms, Kind::HistoryLost, text), &[]);
         }
         let state = State { rings, save_error: None, is_closed: false };
         let timeline = Timeline(Arc::new((Mutex::new(state), Condvar::new())));
@@ -98,11 +99,15 @@ impl Timeline {
     }
 
     fn add(&self, event: Event) {
+        self.add_of(&[], event);
+    }
+
+    fn add_of(&self, groups: &[GroupId], event: Event) {
         let mut state = self.state();
         if state.rings.is_saved() {
             self.0.1.notify_one();
         }
-        state.rings.add(event);
+        state.rings.add(event, groups);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

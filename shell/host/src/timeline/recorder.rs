@@ -117,11 +117,12 @@ impl Recorder {
             }
             _ => return,
         };
-        self.timeline.add(match group.map(|group| self.keyspaces.get(group).ok_or(group)) {
+        let event = match group.map(|group| self.keyspaces.get(group).ok_or(group)) {
             Some(Ok(keyspace)) => event.in_keyspace(keyspace),
             Some(Err(group)) => event.in_keyspace(&format!("group {}", group.0)),
             None => event,
-        });
+        };
+        self.timeline.add_of(group.copied().as_slice(), event);
     }
 
     fn note_topology(&self, wall_ms: u64, before: &Topology, after: &Topology) {
@@ -172,8 +173,11 @@ impl Recorder {
             }
         }
         for keyspace in without_leader.difference(&last.without_leader) {
-            self.timeline
-                .add(Event::new(now.wall_ms, Kind::NoLeader, "finds no leader of").in_keyspace(keyspace));
+            let groups = node.keyspace_groups(keyspace).unwrap_or_default();
+            self.timeline.add_of(
+                &groups,
+                Event::new(now.wall_ms, Kind::NoLeader, "finds no leader of").in_keyspace(keyspace),
+            );
         }
         (last.now, last.cluster_version, last.without_leader) = (now, cluster_version, without_leader);
         // The messages that arrived during a pause may still be unread.

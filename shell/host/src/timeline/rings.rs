@@ -1,8 +1,9 @@
 //! The events in memory: one ring of slots for each topic, in the order of the file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use types::GroupId;
 
 use super::event::{Event, TOPICS};
 
@@ -29,6 +30,8 @@ pub(super) struct Rings {
     slots: Vec<Option<Event>>,
     /// The number of each topic's next event.
     next: [u64; TOPICS.len()],
+    /// For each topic, the number of the last event of each group that has had one recently.
+    latest: [BTreeMap<GroupId, u64>; TOPICS.len()],
     /// The slots that differ from the file.
     unsaved: BTreeSet<usize>,
 }
@@ -39,25 +42,42 @@ fn slot_of(topic: usize, number: u64) -> usize {
 
 impl Rings {
     pub(super) fn new() -> Rings {
-        Rings { slots: vec![None; SLOTS], next: [0; TOPICS.len()], unsaved: BTreeSet::new() }
+        Rings {
+            slots: vec![None; SLOTS],
+            next: [0; TOPICS.len()],
+            latest: Default::default(),
+            unsaved: BTreeSet::new(),
+        }
     }
 
-    /// Puts a numbered event into its slot, and returns that slot.
-    pub(super) fn place(&mut self, event: Event) -> usize {
+    /// Puts a numbered event into its slot.
+    pub(super) fn place(&mut self, event: Event) {
         let topic = event.kind.topic();
         let slot = slot_of(topic, event.number);
         self.next[topic] = self.next[topic].max(event.number.saturating_add(1));
         self.slots[slot] = Some(event);
-        slot
     }
 
-    pub(super) fn add(&mut self, event: Event) {
+    /// Adds an event of these groups. It joins no series from before their last events, so each group's events stay in
+    /// order.
+    pub(super) fn add(&mut self, event: Event, groups: &[GroupId]) {
         let topic = event.kind.topic();
-        let number = self.next[topic];
-        let mut open = (number.saturating_sub(OPEN_SERIES_MAX)..number).rev().map(|at| slot_of(topic, at));
-        let series = open.find(|slot| self.slots[*slot].as_mut().is_some_and(|series| series.absorb(&event)));
-        let slot = series.unwrap_or_else(|| self.place(Event { number, ..event }));
-        self.mark_unsaved(slot);
+        let next = self.next[topic];
+        let oldest_open = next.saturating_sub(OPEN_SERIES_MAX);
+        let first = groups
+            .iter()
+            .filter_map(|group| self.latest[topic].get(group).copied())
+            .fold(oldest_open, u64::max);
+        let series = (first..next).rev().find(|number| {
+            self.slots[slot_of(topic, *number)].as_mut().is_some_and(|series| series.absorb(&event))
+        });
+        let number = series.unwrap_or(next);
+        if series.is_none() {
+            self.place(Event { number, ..event });
+            self.latest[topic].retain(|_, latest| *latest > oldest_open);
+        }
+        self.latest[topic].extend(groups.iter().map(|group| (*group, number)));
+        self.mark_unsaved(slot_of(topic, number));
     }
 
     pub(super) fn events(&self) -> impl Iterator<Item = &Event> {

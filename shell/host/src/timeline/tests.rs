@@ -64,6 +64,18 @@ fn endless_elections_replace_only_elections_and_the_loss_is_stated() {
 }
 
 #[test]
+fn quick_changes_of_one_shard_keep_their_order() {
+    let directory = tempfile::tempdir().unwrap();
+    let kept = run(directory.path(), |recorder, _| {
+        for (wall_ms, leader) in [(10, 1), (20, 2), (30, 1)] {
+            (1..=1_000).for_each(|group| elect(recorder, wall_ms, group, leader));
+        }
+    });
+    let followed = Vec::from_iter(of(&kept, Kind::Follows).iter().map(|event| (event.peer, event.count)));
+    assert_eq!(followed, [1, 2, 1].map(|leader| (Some(leader), 1_000)));
+}
+
+#[test]
 fn the_longest_event_is_saved() {
     let directory = tempfile::tempdir().unwrap();
     run(directory.path(), |_, timeline| {
