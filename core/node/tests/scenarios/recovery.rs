@@ -529,7 +529,8 @@ fn an_undone_recovery_returns_the_lost_writes_and_repeats_no_revision() {
 
     cluster.kill(survivor);
     disks.0.insert(survivor, copy);
-    let request = PlanRequest { undone: 1, ..PlanRequest::new(Vec::new(), 0) };
+    // This clock is 15 minutes behind that of the first plan.
+    let request = PlanRequest { undone: 1, ..PlanRequest::new(Vec::new(), 1_699_999_200_000) };
     let plan = recovery::plan(&disks.inspect(&all), &request).expect("the numbers must jump");
     all.iter().for_each(|node| assert_eq!(disks.apply(*node, &plan), Ok(ApplyOutcome::Applied)));
     disks.start(&mut cluster, &all);
