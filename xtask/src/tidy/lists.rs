@@ -8,7 +8,7 @@ struct Part {
     path: &'static str,
     /// The texts before and after the part. An empty end stands for the end of the file.
     between: (&'static str, &'static str),
-    /// Form of an entry, with `*` in the place of its name.
+    /// Form of an entry, with `*` in the place of its name. In a copy, ` or ` separates alternatives.
     form: &'static str,
 }
 
@@ -42,7 +42,12 @@ const LISTS: [List; 3] = [
         entry: "the field of contracts",
         source: part("core/types/src/contract/fields.rs", "\ncontract! {", "\n}", "\n    *: "),
         copies: &[
-            part("shell/api-types/src/keyspaces.rs", "pub struct Contract {", "\n}", "\n    pub *: "),
+            part(
+                "shell/api-types/src/keyspaces.rs",
+                "pub struct Contract {",
+                "\npub struct ",
+                "\n    pub *: or [\"properties\"][\"*\"]",
+            ),
             part("docs/reference/contracts.md", "\n## Fields", "\n## ", "\n| `*` | "),
         ],
     },
@@ -66,7 +71,9 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
                 findings.push(format!("{}: `{}` is not there", copy.path, copy.between.0.trim()));
                 continue;
             };
-            let missing = names.iter().filter(|name| !text.contains(&copy.form.replace('*', name)));
+            let has =
+                |name: &str| copy.form.split(" or ").any(|form| text.contains(&form.replace('*', name)));
+            let missing = names.iter().filter(|name| !has(name));
             findings.extend(missing.map(|name| format!("{}: {entry} `{name}` is missing", copy.path)));
         }
     }
