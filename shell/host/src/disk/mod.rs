@@ -4,6 +4,8 @@ mod direct;
 mod lock;
 pub(crate) mod patience;
 mod private;
+#[cfg(target_os = "linux")]
+mod read_ahead;
 mod read_only;
 mod real_files;
 mod shortage;

@@ -175,16 +175,7 @@ impl File for RealFile {
 
     #[cfg(target_os = "linux")]
     fn read_ahead(&self, part: std::ops::Range<u64>) {
-        use rustix::fs::{Advice, fadvise};
-        /// Linux shortens a request to the device's read-ahead, and this is its default.
-        const REQUEST_BYTES: usize = 128 * 1024;
-        // Errors are left to the reads that need these bytes.
-        for offset in part.clone().step_by(REQUEST_BYTES) {
-            let _ =
-                fadvise(&self.file, offset, std::num::NonZero::new(REQUEST_BYTES as u64), Advice::WillNeed);
-        }
-        // Waiting for the last byte keeps the disk's queue short, which the log's syncs share.
-        let _ = self.file.read_at(&mut [0], part.end.saturating_sub(1));
+        super::read_ahead::load(&self.file, part);
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
