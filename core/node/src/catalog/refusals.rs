@@ -48,7 +48,8 @@ pub(super) fn fixed(found: &KeyspaceInfo, field: &str, reason: &str) -> Problem 
         found.contract.values == Values::Register && found.contract.replication != Replication::Paxos;
     let next_step = match is_exportable {
         _ if matches!(field, "shards" | "hash") => {
-            "stop the writers, run quorate backup, and then quorate restore with --shards or --hash"
+            "stop the writers, back up, and run quorate restore --as NEW with --shards or --hash; then name NEW \
+             in clients and configurations"
         }
         true => {
             "create a keyspace with the other contract, and copy the keys (quorate export, quorate import)"
