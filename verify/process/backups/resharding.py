@@ -137,7 +137,7 @@ def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    """Release 0.1.0 has no backups, so the present command reads its data directory."""
+    """Release 0.1.0 has no backups, so its node is upgraded first."""
     if not options.releases:
         raise harness.NotRun("--releases names no binaries")
     since, reads = time.monotonic(), ["HGETALL hash", "TTL hash", *(f"GET {name}" for name in NAMES)]
@@ -146,10 +146,11 @@ def releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             with ReleasedCluster(binary, folder, f"old-{number}", version=0) as old:
                 send(old, "HSET hash a b", *(f"SET {name} {number} PX {HOUR_MS}" for name in NAMES))
                 saved = send(old, *reads)
-                if has_backups := "  backup " in old.cli.run("--help")[0]:
-                    old.cli.run("backup old.qbk")
-            if not has_backups:
-                new.cli.run(f"backup old.qbk --data-dir {old.data_dir()}")
+                if "  backup " not in old.cli.run("--help")[0]:
+                    old.kill(0)
+                    old.binary = old.cli.binary = new.binary
+                    old.start().wait_ready()
+                old.cli.run("backup old.qbk")
             new.cli.run(f"restore old.qbk --keyspace default --as wide --replace --shards 3 {DROP}")
             equal(send(new, *reads, database=1), saved)
             for name in NAMES:
