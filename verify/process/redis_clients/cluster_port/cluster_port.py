@@ -21,7 +21,7 @@ sys.path[1:1] = [str(HERE.parents[1] / folder) for folder in ("", "access", "red
 
 import harness
 import programs
-from clients import RUN_SECONDS, benchmark
+from clients import RUN_SECONDS, benchmark  # type: ignore[attr-defined]  # mypy finds the module of Kafka's tests.
 from cluster import Cluster, free_base, wait_until
 from fixture import REDIS_CLUSTER_PORT_OFFSET, REDIS_PORT_OFFSET, AccessCluster
 from redis_server import find
