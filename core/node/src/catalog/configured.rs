@@ -23,7 +23,7 @@ impl Catalog {
             return;
         }
         let creation = records::Creation {
-            revisions_from: self.revisions_from_now(directory.topology(), clock),
+            revisions_from: self.revisions_from_now(clock),
             version: config.newest_version,
         };
         let meta = raft.meta().raft();

@@ -10,7 +10,7 @@
 //! stays when its contract is altered.
 
 use storage::{ReadRows, Store};
-use types::{ClusterVersion, Feature, GroupId, Topology};
+use types::{ClusterVersion, Feature, GroupId};
 
 use super::{Catalog, facts, records};
 use crate::{
@@ -18,10 +18,6 @@ use crate::{
     clock::NodeClock,
 };
 
-/// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery.
-const JUMP: u64 = 1_000_000_000;
-/// Most times that the distance is doubled, so that terms still fit Kafka's leader epochs.
-const DOUBLINGS_MAX: usize = 10;
 /// The fact that a keyspace was deleted.
 const DELETED: &str = "keyspaces/deleted";
 
@@ -30,22 +26,10 @@ pub(crate) fn deleted_key() -> Vec<u8> {
     facts::key(DELETED)
 }
 
-/// The distance of a recovery's jump, after this number of earlier recoveries.
-pub(crate) fn recovery_jump(earlier: usize) -> u64 {
-    JUMP << earlier.min(DOUBLINGS_MAX)
-}
-
 impl Catalog {
-    /// The number above which revisions begin in a keyspace that is created now. Recoveries may have put
-    /// revisions ahead of the clock, by at most the sum of their jumps.
-    pub(super) fn revisions_from_now(&self, topology: &Topology, clock: &mut NodeClock) -> u64 {
-        let recoveries = topology.stages.iter().filter(|stage| stage.is_recovery).count();
-        let jumps: u64 = (0..recoveries).map(recovery_jump).sum();
-        if self.cluster_version().has(Feature::FirstRevisions) {
-            clock.rising_ms() * 1_000 + jumps
-        } else {
-            0
-        }
+    /// The number above which revisions begin in a keyspace that is created now.
+    pub(super) fn revisions_from_now(&self, clock: &mut NodeClock) -> u64 {
+        if self.cluster_version().has(Feature::FirstRevisions) { clock.rising_ms() * 1_000 } else { 0 }
     }
 
     /// The request that records this cluster's first deletion. `None` if it is already recorded, or the cluster's

@@ -67,12 +67,12 @@ enum CatchUpState {
 }
 
 impl Catalog {
-    /// Accepts a client's [`Op::Catalog`] in a cluster with this topology. Returns the first request to the meta
+    /// Accepts a client's [`Op::Catalog`] in a cluster with this many nodes. Returns the first request to the meta
     /// group. Only a request about the topology needs `facts`.
     pub fn take(
         &mut self,
         config: &NodeConfig,
-        (known, facts): (&Topology, ChangeFacts),
+        (nodes, facts): (u32, ChangeFacts),
         clock: &mut NodeClock,
         token: u64,
         request: Request,
@@ -81,7 +81,6 @@ impl Catalog {
         let Request { keyspace: name, op: Op::Catalog(op), options } = request else {
             unreachable!("the caller matched the operation")
         };
-        let nodes = known.size();
         let fixed_replicas = match &op {
             CatalogOp::Create(contract) if contract.replication == Replication::Leaderless => {
                 contract.replicas
@@ -116,7 +115,7 @@ impl Catalog {
                 contract,
                 fixed_replicas.is_some(),
                 records::Creation {
-                    revisions_from: self.revisions_from_now(known, clock),
+                    revisions_from: self.revisions_from_now(clock),
                     version: config.newest_version,
                 },
             )),

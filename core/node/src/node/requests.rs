@@ -34,7 +34,7 @@ impl Node {
         let Some(facts) = facts else {
             return self.submit(Submission::new(Origin::Client { token }, request, deadline_ms));
         };
-        let cluster = (&**self.directory.topology(), facts);
+        let cluster = (self.directory.topology().size(), facts);
         match self.catalog.take(&self.config, cluster, &mut self.clock, token, request, deadline_ms) {
             Ok(step) => self.admit(step),
             Err(problem) => self.outbox.reply(token, Err(problem)),

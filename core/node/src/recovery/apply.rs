@@ -145,7 +145,7 @@ impl Survivor<'_> {
                 revision,
                 has_streams: keyspace.is_some_and(|keyspace| keyspace.contract.shards == 1),
                 by: self.plan.jump,
-                ids_from: keyspace.map_or(0, |keyspace| self.plan.request.jump_from(keyspace)),
+                ids_from,
                 wall_ms: self.plan.request.wall_ms,
             };
             keyspace::recovery::jump(store, group, &jump, unproven)

@@ -14,10 +14,14 @@ use types::{
 };
 
 use super::{FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, risks};
-use crate::{catalog::first_revisions::recovery_jump, directory::META_NAME};
+use crate::directory::META_NAME;
 
-/// Ratio of the jump of revisions to the distance by which terms and replica IDs jump.
+/// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery.
+const JUMP: u64 = 1_000_000_000;
+/// Ratio of that distance to the distance by which terms and replica IDs jump.
 const JUMP_PER_TERM: u64 = 1_000_000;
+/// Most times that the distance is doubled, so that terms still fit Kafka's leader epochs.
+const DOUBLINGS_MAX: usize = 10;
 /// Highest number in an inspection, so that no jump overflows.
 const NUMBER_MAX: u64 = u64::MAX / 4 * 3;
 
@@ -48,17 +52,6 @@ impl PlanRequest {
             #[cfg(feature = "planted")]
             planted: None,
         }
-    }
-
-    /// The lowest number from which a keyspace's revisions and stream IDs jump. The lost nodes may have created the
-    /// keyspace again, with [first revisions](crate::catalog::first_revisions) at the time in microseconds. A first
-    /// jump ends at that time. A later jump also covers the earlier jumps, which such first revisions include.
-    pub(super) fn jump_from(&self, keyspace: &KeyspaceSummary) -> u64 {
-        types::planted!(if self.planted == Some(types::Planted::RecoveryReusesNumbers) {
-            return keyspace.revisions_from;
-        });
-        let now_us = self.wall_ms.saturating_mul(1_000).min(NUMBER_MAX);
-        keyspace.revisions_from.max(now_us.saturating_sub(recovery_jump(0)))
     }
 }
 
@@ -191,7 +184,7 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
         let (has_quorum, is_empty, risks) = if keyspace.contract.replication == Replication::Raft {
             let shards: Vec<GroupPlan> = keyspace
                 .groups()
-                .map(|group| planner.raft_group(group, request.jump_from(keyspace), known))
+                .map(|group| planner.raft_group(group, keyspace.revisions_from, known))
                 .collect();
             raft_groups.extend(keyspace.groups().zip(shards.iter().copied()));
             let is_empty = shards.iter().any(|shard| !shard.has_quorum && shard.last_index == 0);
@@ -297,7 +290,7 @@ fn jump(inspections: &[Inspection], undone: usize, _request: &PlanRequest) -> u6
     });
     let recoveries =
         |found: &Inspection| found.topology.stages.iter().filter(|stage| stage.is_recovery).count();
-    recovery_jump(inspections.iter().map(recoveries).max().unwrap_or(0) + undone)
+    JUMP << (inspections.iter().map(recoveries).max().unwrap_or(0) + undone).min(DOUBLINGS_MAX)
 }
 
 struct Planner<'a> {
