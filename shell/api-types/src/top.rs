@@ -16,6 +16,7 @@ pub const TOP_WAIT: Duration = Duration::from_millis(1_500);
 
 /// The operations of about the last minute, over all nodes and APIs. All numbers are estimates from samples.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Busiest {
     /// The nodes that have not answered. The operations of their clients are missing.
     pub missing_nodes: Vec<u64>,
@@ -32,6 +33,7 @@ pub struct Busiest {
 /// A key, shard or user with its operations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Busy<T> {
     /// The keyspace.
     pub keyspace: String,
@@ -44,6 +46,7 @@ pub struct Busy<T> {
 
 /// Estimated numbers of operations. A request has one operation for each key that it names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct LoadEstimate {
     /// Number of reads.
     pub reads: u64,
@@ -56,6 +59,7 @@ pub struct LoadEstimate {
 /// The target of operations.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct UsedKey {
     /// The kind of target.
     pub kind: UsedKind,
@@ -68,6 +72,7 @@ pub struct UsedKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub enum UsedKind {
     /// One key.
     Key,
@@ -86,6 +91,7 @@ pub enum UsedKind {
 /// A shard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct UsedShard {
     /// Number of the shard.
     pub shard: u32,
@@ -94,6 +100,7 @@ pub struct UsedShard {
 /// The origin of operations.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ActiveUser {
     /// The user. Without a login, this is the client's name for itself, or its address.
     pub name: String,
@@ -105,6 +112,7 @@ pub struct ActiveUser {
 
 /// The keys with the largest values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct LargestKeys {
     /// The nodes that were asked for their replicas, and have not answered.
     pub missing_nodes: Vec<u64>,
@@ -117,6 +125,7 @@ pub struct LargestKeys {
 /// A key with its size.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct LargeKey {
     /// The keyspace.
     pub keyspace: String,
@@ -134,6 +143,7 @@ pub struct LargeKey {
 /// A keyspace whose list is from an earlier scan, or is missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct IncompleteScan {
     /// The keyspace.
     pub keyspace: String,
