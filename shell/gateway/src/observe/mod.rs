@@ -162,7 +162,10 @@ impl<'a> Observation<'a> {
             return;
         }
         let RequestTimes { mut phases, rest } = self.times;
-        phases.add_us(Phase::Admission, self.admission_us);
+        // The gate refuses a request with this error after it has waited for a majority to confirm the users.
+        let lacks_majority =
+            phases.total_us() == 0 && problem.is_some_and(|problem| problem.code == ErrorCode::NoQuorum);
+        phases.add_us(if lacks_majority { Phase::Leader } else { Phase::Admission }, self.admission_us);
         if self.may_wait {
             // A leader that has not responded, or is of an older release, has not reported its part of the wait.
             let awaited = if self.counts_copies { Phase::Quorum } else { Phase::Forward };
