@@ -186,7 +186,10 @@ impl World {
         let mut removed = self.spares();
         removed.retain(|node| {
             let host = &self.hosts[node.0 as usize];
-            host.labels.own.is_some() && self.oracle.membership.newest().is_removed(host.own())
+            // An emptied disk was never a member, and rightly waits for an invitation.
+            let is_emptied =
+                host.forgot.is_some() && !host.labels.records.as_ref().is_some_and(|own| own.formed);
+            host.labels.own.is_some() && !is_emptied && self.oracle.membership.newest().is_removed(host.own())
         });
         let Some(node) = self.any_of(removed) else { return false };
         self.hosts[node.0 as usize].gone = false;
