@@ -79,13 +79,13 @@ def growing_numbers(options: argparse.Namespace, folder: str, _dice: Random) -> 
             cluster.cli.run(f"keyspace create {replication}-2 --replication {replication} --shards 2")
             for old, new in (2, 3), (3, 4):
                 source, target = (cluster.client().keyspace(f"{replication}-{shards}") for shards in (old, new))
-                highest = max(source.put(name, f"{old} {name}").revision for name in NAMES + NAMES[:1] * 40)
+                highest = max(source.put(name, f"{old} {name}").revision or 0 for name in NAMES + NAMES[:1] * 40)
                 cluster.cli.run("backup all.qbk")
                 names = f"--keyspace {replication}-{old} --as {replication}-{new}"
                 cluster.cli.run(f"restore all.qbk {names} --shards {new} {DROP}")
                 for name in NAMES:
                     equal(target.get(name).value, f"{old} {name}".encode())
-                    revision = target.put(f"{new}-{name}", "x").revision
+                    revision = target.put(f"{new}-{name}", "x").revision or 0
                     assert revision > highest + 10**9, (replication, revision, highest)
     return "every new Raft and Paxos shard continues above the highest revision"
 
