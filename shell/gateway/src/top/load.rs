@@ -1,7 +1,8 @@
 //! Samples of the operations of this node's clients in the last minute.
 //!
-//! Each slice of time counts its first operations exactly, and then samples ever fewer requests. A sample counts for
-//! the requests that it stands for. A request that is no sample takes no lock, and writes no shared memory.
+//! Each slice of time counts its first operations exactly, and then samples ever fewer. A request's chance grows with
+//! its operations, so a sample of a batch stands for no more of them than any other sample.
+//! A request that is no sample takes no lock, and writes no shared memory.
 
 use std::{
     cell::Cell,
@@ -33,8 +34,10 @@ const SLICES: usize = 6;
 const NAMES_MAX: usize = 256;
 /// Number of sampled operations after which the rate of samples halves. One request adds at most about as many.
 const SAMPLES_PER_RATE: u64 = 64;
-/// The rate falls to one of 512 requests.
-const HALVINGS_MAX: u64 = 9;
+/// The rate falls to one of 512 operations.
+const HALVINGS_MAX: u32 = 9;
+/// A request of this size is always a sample. Its operations share the cost.
+const LARGE_BATCH: u64 = 64;
 /// Rows of each list in a node's report. A row that is not among one node's first can be so in the sum.
 const REPORTED_ROWS: usize = 2 * TOP_ROWS_MAX as usize;
 
@@ -52,7 +55,8 @@ type Tallies<T, const CAPACITY: usize> = Tally<(T, String), CAPACITY>;
 
 #[derive(Debug, Default)]
 struct Slice {
-    samples: u64,
+    /// Estimated number of operations.
+    operations: u64,
     keys: Tallies<UsedKey, NAMES_MAX>,
     users: Tallies<ActiveUser, NAMES_MAX>,
     shards: Tallies<UsedShard, { GROUPS_MAX as usize }>,
@@ -62,7 +66,7 @@ struct Slice {
 /// The recent operations of a node's clients.
 #[derive(Debug)]
 pub(crate) struct Load {
-    /// Number of requests that a sample stands for, which is a power of two.
+    /// Number of operations that a sample stands for, which is a power of two.
     weight: AtomicU64,
     /// The slices with their starts, the newest first.
     slices: Mutex<VecDeque<(Instant, Slice)>>,
@@ -88,17 +92,20 @@ impl Load {
     /// Counts a request that the gate has allowed.
     #[inline]
     pub(crate) fn count(&self, view: &NodeView, caller: &Caller, request: &Request) {
-        if let Some(weight) = self.draw()
+        if let Some(weight) = self.draw(batch_size(request))
             && let Some(contract) = view.contract(&request.keyspace)
         {
             self.sample(caller, request, contract.sharding(), weight);
         }
     }
 
-    /// The weight of the next request, if it is a sample.
+    /// The number of requests that a request of this size stands for, if it is a sample.
     #[inline]
-    fn draw(&self) -> Option<u64> {
-        let weight = self.weight.load(Ordering::Relaxed);
+    fn draw(&self, size: u64) -> Option<u64> {
+        if size >= LARGE_BATCH {
+            return Some(1);
+        }
+        let weight = (self.weight.load(Ordering::Relaxed) / size.next_power_of_two()).max(1);
         (random() & (weight - 1) == 0).then_some(weight)
     }
 
@@ -121,13 +128,17 @@ impl Load {
             logged_in: caller.user().is_some(),
             api: caller.api().map_or("", Api::name).to_owned(),
         };
-        let stride = (operations.len() as u64).div_ceil(SAMPLES_PER_RATE);
+        let stride =
+            (operations.len() as u64).div_ceil(SAMPLES_PER_RATE).max(self.weight.load(Ordering::Relaxed));
         let mut slices = self.slices();
         let slice = &mut slices[0].1;
         slice.users.add((user, keyspace.clone()), all);
         slice.keyspaces.add(((), keyspace.clone()), all);
-        for operation in operations.iter().filter(|_| random().is_multiple_of(stride)) {
-            let ((kind, name), counts) = (operation.target(), counts_of(operation.is_write, weight * stride));
+        // One operation stands for each run, so the keys' counts add up to the request's.
+        for run in operations.chunks(stride as usize) {
+            let operation = &run[random() as usize % run.len()];
+            let ((kind, name), counts) =
+                (operation.target(), counts_of(operation.is_write, weight * run.len() as u64));
             // The node rejects a longer key.
             if name.len() <= KEY_BYTES_MAX {
                 slice.keys.add((UsedKey { kind, key: Some(name.into()) }, keyspace.clone()), counts);
@@ -140,8 +151,9 @@ impl Load {
                 slice.shards.add((UsedShard { shard }, keyspace.clone()), counts);
             }
         }
-        slice.samples += (operations.len() as u64).clamp(1, SAMPLES_PER_RATE);
-        self.weight.store(1 << HALVINGS_MAX.min(slice.samples / SAMPLES_PER_RATE), Ordering::Relaxed);
+        slice.operations += all[0] + all[1];
+        let halvings = (slice.operations / SAMPLES_PER_RATE + 1).ilog2();
+        self.weight.store(1 << HALVINGS_MAX.min(halvings), Ordering::Relaxed);
     }
 
     /// The operations in one keyspace, or in all.
@@ -225,6 +237,13 @@ impl Operation<'_> {
     }
 }
 
+/// About the number of a request's operations, without collecting them.
+fn batch_size(request: &Request) -> u64 {
+    let mut size = 0;
+    visit_needs(request, &mut |need| size += u64::from(matches!(need, Need::Named { .. })));
+    size
+}
+
 /// The operations of a request, from its permissions. A write that also needs `read` is one operation.
 fn operations_of(request: &Request) -> Vec<Operation<'_>> {
     let (mut operations, mut follows_write) = (Vec::<Operation<'_>>::new(), false);
@@ -247,11 +266,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn batches_count_by_their_operations() {
+        let (start, caller) = (Instant::now(), Caller::server("test"));
+        let load = Load::new(start);
+        for (key, size, requests, error_max) in [
+            ("single", 1, 2_000, 800),
+            ("pipeline", 100, 50, 0),
+            ("large", 1_000, 200, 0),
+            ("small", 10, 20_000, 40_000),
+        ] {
+            let gets = (0..size).map(|_| Op::Query(Query::Get { key: key.to_owned().into() }));
+            let request = Request::new(key, Op::Each(gets.collect()));
+            for weight in (0..requests).filter_map(|_| load.draw(batch_size(&request))) {
+                load.sample(&caller, &request, Sharding::xxh3(4), weight);
+            }
+            let Busiest { estimate, keys, .. } = load.report(start, Some(key));
+            assert!(estimate.reads.abs_diff(size * requests) <= error_max, "{key}: {estimate:?}");
+            assert_eq!(keys[0].estimate.reads, estimate.reads, "{key}");
+        }
+    }
+
+    #[test]
     fn a_hot_key_is_found_among_a_million_by_few_samples_and_then_forgotten() {
         let (start, caller) = (Instant::now(), Caller::server("test"));
         let (load, mut samples) = (Load::new(start), 0);
         for number in 0..1_000_000 {
-            let Some(weight) = load.draw() else { continue };
+            let Some(weight) = load.draw(1) else { continue };
             let key = if number % 8 == 0 { "hot".to_owned() } else { number.to_string() };
             load.sample(
                 &caller,
@@ -269,6 +309,6 @@ mod tests {
         assert!((90_000.0..110_000.0).contains(&estimate.per_s), "{estimate:?}");
         assert_eq!(load.report(start, Some("other")), Busiest::default());
         (0..SLICES).for_each(|_| load.advance(start));
-        assert_eq!((load.report(start, None), load.draw()), (Busiest::default(), Some(1)));
+        assert_eq!((load.report(start, None), load.draw(1)), (Busiest::default(), Some(1)));
     }
 }
