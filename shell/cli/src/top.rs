@@ -49,7 +49,11 @@ pub async fn run(args: &Top, has_keyspace: bool, json: bool) -> Result<(), Failu
     }
     for node in busiest.missing_nodes.iter().chain(&largest.missing_nodes).collect::<BTreeSet<_>>() {
         note(
-            &format!("the lists lack the part of node {node}, which has sent none; see `quorate status`"),
+            &format!(
+                "the lists lack the part of node {node}, which has sent none; see `quorate status`. \
+                 After an upgrade from 0.3.0, nodes send their parts only once it is finalized; \
+                 see `quorate upgrade status`"
+            ),
             None,
         );
     }
