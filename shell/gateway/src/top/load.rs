@@ -239,6 +239,10 @@ impl Operation<'_> {
 
 /// About the number of a request's operations, without collecting them.
 fn batch_size(request: &Request) -> u64 {
+    // Finding the keys of a Redis command takes a lookup and an allocation.
+    if let Op::Redis(RedisOp::Run { program, .. }) = &request.op {
+        return program.commands.iter().map(|arguments| arguments.len() as u64 / 2).sum();
+    }
     let mut size = 0;
     visit_needs(request, &mut |need| size += u64::from(matches!(need, Need::Named { .. })));
     size
