@@ -102,7 +102,7 @@ def apis(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert found["etcd", "put", "a/etcd"]["trace_id"] == "7" * 32
         assert found["redis", "rpush", "b/redis"]["user"] == "admin"
         assert found["kafka", "append", "topic"]["phases_us"]["sync"] > 0
-        assert "escape\\u{1b}[2J" in command(cluster, leader, "slow", "--limit", "1000")
+        assert "escape\\x1b[2J" in command(cluster, leader, "slow", "--limit", "1000")
 
         # The second grant covers the listed beginning of a long key, but not that key.
         cluster.admin("PUT", key_path("x" * 200), b"", node)
@@ -117,6 +117,7 @@ def apis(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert [entry[3][0] for entry in redis.one("SLOWLOG", "GET")] == [b"FLUSHDB", b"KEYS"]
         for _ in range(SLOW_REQUESTS_MAX + 1):
             redis.one("GET", "plain")
+        assert "the nodes have dropped" in command(cluster, node, "slow")
         counts = redis.all(["SLOWLOG", "LEN"], ["SLOWLOG", "RESET"], ["SLOWLOG", "LEN"])
         assert counts == [SLOW_REQUESTS_MAX, "OK", 0], counts
     return "all four APIs have phases, and the bounded list has no value and no unreadable key"

@@ -1,15 +1,13 @@
 //! `quorate events`: the merged timelines of the nodes.
 
-use cli_support::status::ask_all;
 use quorate::api::timeline::Timeline;
 use serde_json::json;
 use spelling::printable;
-use tokio::task::JoinSet;
 
 use crate::{
     args::{Events, units::rfc3339},
-    client::Call,
     failure::{Failure, note},
+    observer,
     output::say,
 };
 
@@ -22,22 +20,12 @@ pub async fn run(args: Events, json: bool) -> Result<(), Failure> {
     if until.is_some() && since > until {
         return Err(Failure::usage("--since is later than --until").next("swap the two times"));
     }
-    let client = connection.client()?;
-    let mut timeline = client.events(since, until).send().await?.into_result();
-    if timeline.nodes.iter().any(|source| !source.answered) {
-        // This client may reach the other side of a partition.
-        let (endpoints, statuses) = ask_all(&connection).await?;
-        let mut requests = JoinSet::new();
-        for (endpoint, report) in endpoints.into_iter().zip(statuses) {
-            let Ok(report) = report else { continue };
-            if timeline.nodes.iter().any(|source| source.node == report.status.node && !source.answered) {
-                let (call, time_limit) = (client.events(since, until), connection.timeout());
-                requests.spawn(async move { call.response_of(&endpoint, time_limit).await });
-            }
-        }
-        for other in requests.join_all().await.into_iter().flatten() {
-            complete(&mut timeline, &other);
-        }
+    let (_, response) = observer::ask(&connection, |client| client.events(since, until)).await?;
+    let mut timeline = response.into_result();
+    let missing: Vec<u64> =
+        timeline.nodes.iter().filter(|source| !source.answered).map(|source| source.node).collect();
+    for other in observer::ask_missing(&connection, &missing, |client| client.events(since, until)).await? {
+        complete(&mut timeline, &other);
     }
     timeline.events.retain(|event| event.problem || !problems);
     match json {
@@ -68,9 +56,7 @@ fn print(timeline: &Timeline) {
     for source in &timeline.nodes {
         let node = source.node;
         if !source.answered {
-            let message =
-                format!("the events of node {node} are missing: it is silent, or runs an older release");
-            note(&message, Some("if the node is cut off, add it to --endpoints"));
+            observer::note_missing("events", node);
         }
         for gap in &source.dropped {
             let (count, topic, until) = (gap.count, &gap.topic, rfc3339(gap.until_ms));

@@ -24,6 +24,7 @@ mod ledger;
 mod locks;
 mod lost;
 mod nodes;
+mod observer;
 mod pipeline;
 mod plan;
 mod probe;

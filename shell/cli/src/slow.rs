@@ -2,9 +2,12 @@
 
 use std::cmp::Reverse;
 
-use cli_support::client::{Call, for_long_requests};
+use cli_support::client::Call;
 use comfy_table::{Table, presets};
-use quorate::api::slow::SlowRequest;
+use quorate::{
+    Client,
+    api::slow::{SlowRequest, SlowRequests},
+};
 use serde_json::json;
 use spelling::printable;
 
@@ -12,7 +15,8 @@ use crate::{
     accounts::timestamp,
     args::slow::SlowArgs,
     failure::{Failure, note},
-    output::say,
+    observer,
+    output::{readable, say},
 };
 
 /// Runs `quorate slow`.
@@ -20,11 +24,21 @@ use crate::{
 /// # Errors
 /// If no node answers, or the user lacks `monitor`.
 pub async fn run(args: &SlowArgs, json: bool) -> Result<(), Failure> {
-    let response = for_long_requests(&args.connection.client()?).slow_requests().send().await?;
-    let mut slow = (*response).clone();
+    let (client, response) = observer::ask(&args.connection, Client::slow_requests).await?;
+    let mut slow = response.into_result();
+    let others = observer::ask_missing(&args.connection, &slow.unanswered, Client::slow_requests).await?;
+    for other in others {
+        complete(&mut slow, &other);
+    }
+    let dropped =
+        slow.nodes.iter().map(|node| node.total).sum::<u64>().saturating_sub(slow.requests.len() as u64);
     slow.requests
         .retain(|request| args.connection.named_keyspace().is_none_or(|name| name == request.keyspace));
     let kept = slow.requests.len();
+    if kept == 0 && args.connection.named_keyspace().is_some() {
+        // This read rejects an unknown keyspace, and also needs only `monitor`.
+        client.busiest(args.connection.named_keyspace(), 1).send().await?;
+    }
     slow.requests.truncate(args.limit);
     if json {
         say!("{}", json!(slow));
@@ -50,17 +64,29 @@ pub async fn run(args: &SlowArgs, json: bool) -> Result<(), Failure> {
     }
     if kept > args.limit {
         note(
-            &format!("these are the newest {} of {kept} requests", args.limit),
+            &format!("these are the newest {} of {kept} kept requests", args.limit),
             Some("raise --limit to see more"),
         );
     }
+    if dropped > 0 {
+        note(&format!("the nodes have dropped {dropped} older slow requests, counting all keyspaces"), None);
+    }
     for node in &slow.unanswered {
-        note(
-            &format!("node {node} did not answer, so its requests are missing"),
-            Some("name its address in --endpoints"),
-        );
+        observer::note_missing("requests", *node);
     }
     Ok(())
+}
+
+/// Adds the requests of the nodes that have answered only the other observer.
+fn complete(slow: &mut SlowRequests, other: &SlowRequests) {
+    for count in &other.nodes {
+        if slow.unanswered.contains(&count.node) {
+            slow.unanswered.retain(|node| *node != count.node);
+            slow.nodes.push(count.clone());
+            slow.requests.extend(other.requests.iter().filter(|request| request.node == count.node).cloned());
+        }
+    }
+    slow.requests.sort_by_key(|request| Reverse(request.time_ms));
 }
 
 fn row(request: &SlowRequest) -> [String; 10] {
@@ -72,10 +98,8 @@ fn row(request: &SlowRequest) -> [String; 10] {
     phases.sort_by_key(|(_, time_us)| Reverse(**time_us));
     let phases: Vec<_> =
         phases.into_iter().map(|(name, time_us)| format!("{name} {}", ms(*time_us))).collect();
-    let key = request.key.as_ref().map(|key| {
-        let name = str::from_utf8(&key.0).map_or_else(|_| key.0.escape_ascii().to_string(), str::to_owned);
-        name + if request.key_truncated { "…" } else { "" }
-    });
+    let key =
+        request.key.as_ref().map(|key| readable(&key.0) + if request.key_truncated { "…" } else { "" });
     [
         timestamp(request.time_ms),
         ms(request.took_us),
@@ -85,7 +109,7 @@ fn row(request: &SlowRequest) -> [String; 10] {
         text(request.user.as_deref()),
         format!("{} {}", request.api, request.operation),
         text(Some(&request.keyspace)),
-        text(key.as_deref()),
+        text(key.as_deref().or(Some("(none or hidden)"))),
         text(request.trace_id.as_deref()),
     ]
 }

@@ -13,6 +13,7 @@ use crate::{
     args::Top,
     client::Call,
     failure::{Failure, note},
+    observer,
     output::{readable, readable_bytes, say, table},
 };
 
@@ -24,12 +25,10 @@ const SHOWN_MAX: usize = 120;
 /// # Errors
 /// If no node answers, or the user lacks `monitor`.
 pub async fn run(args: &Top, has_keyspace: bool, json: bool) -> Result<(), Failure> {
-    let (client, keyspace) =
-        (args.connection.client()?, has_keyspace.then_some(args.connection.keyspace.as_str()));
-    let (busiest, largest) = tokio::try_join!(
-        client.busiest(keyspace, args.limit).send(),
-        client.largest_keys(keyspace, args.limit).send()
-    )?;
+    let keyspace = has_keyspace.then_some(args.connection.keyspace.as_str());
+    let (client, busiest) =
+        observer::ask(&args.connection, |client| client.busiest(keyspace, args.limit)).await?;
+    let largest = client.largest_keys(keyspace, args.limit).send().await?;
     if json {
         say!("{}", json!({"busiest": busiest.json(), "largest": largest.json()}));
         return Ok(());
