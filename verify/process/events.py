@@ -61,6 +61,10 @@ def partition(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         assert all(event["problem"] for event in both["events"]) and all(node["answered"] for node in both["nodes"])
         assert both["events"] == sorted(both["events"], key=lambda event: event["at_ms"])
 
+        now_ms = servers.ask_json(cut, "/v1/events", timeout=10)["now_ms"]
+        lasting = servers.ask_json(cut, f"/v1/events?since_ms={now_ms}", timeout=10)["events"]
+        assert {event["peer"] for event in lasting if event["kind"] == "silent"} == set(others), lasting
+
         relays.heal()
         await_event(servers, others[0], "heard", f"node {cut}")
         await_saved(servers, cut, "restored")
@@ -69,6 +73,7 @@ def partition(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         after = quorate_events(options.binary, servers, [0, 1, 2], "--since", "1h").stdout
         for text in "serves without a majority in shop", "is no longer degraded in shop", "no orderly stop":
             assert text in after, after
+        assert "no orderly stop" in quorate_events(options.binary, servers, [cut], "--problems").stdout
         assert len(recorded(servers, cut, "upgraded")) == 1, after
         assert quorate_events(options.binary, servers, [0], "--until", "1h").stdout == "no events\n"
     return "both sides of a partition are merged, and their events outlive a crash"
@@ -79,6 +84,7 @@ def damage(options: argparse.Namespace, scratch: str, dice: Random) -> str:
         path = await_saved(servers, 2, "upgraded")
         servers.signal(2, signal.SIGSTOP)
         await_event(servers, 0, "silent", "node 2")
+        assert "does not hear node 2" in quorate_events(options.binary, servers, [2, 0]).stdout
         servers.signal(2, signal.SIGCONT)
         await_event(servers, 2, "paused")
         servers.signal(2, signal.SIGTERM)

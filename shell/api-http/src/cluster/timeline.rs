@@ -57,7 +57,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
             last_ms: event.last_ms,
             node,
             kind: json!(event.kind).as_str().unwrap_or_default().to_owned(),
-            problem: event.kind.is_problem(),
+            problem: event.is_problem(),
             peer: event.peer,
             keyspaces: event.keyspaces,
             count: event.count,

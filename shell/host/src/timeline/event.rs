@@ -12,6 +12,8 @@ const TEXT_BYTES_MAX: usize = 240;
 const SERIES_GAP_MS_MAX: u64 = 2_000;
 /// Longest series.
 const SERIES_MS_MAX: u64 = 60_000;
+/// End of the text of a start after a crash. It is stored.
+pub(super) const AFTER_CRASH: &str = "; its last run recorded no orderly stop";
 
 /// The kind of an event. Its name is stored, and is part of the HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,12 +60,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether the event is a fault, and not a recovery or a planned change.
-    pub fn is_problem(self) -> bool {
-        use Kind::*;
-        matches!(self, HistoryLost | NoLeader | Silent | Paused | Degraded | DiskFull | SlowLog | Damaged)
-    }
-
     /// The index in [`TOPICS`].
     pub(super) fn topic(self) -> usize {
         use Kind::*;
@@ -127,6 +123,24 @@ impl Event {
 
     pub(super) fn about(self, peer: types::NodeId) -> Event {
         Event { peer: Some(peer.0), ..self }
+    }
+
+    /// Whether the event is a fault, and not a recovery or a planned change.
+    pub fn is_problem(&self) -> bool {
+        use Kind::*;
+        matches!(
+            self.kind,
+            HistoryLost | NoLeader | Silent | Paused | Degraded | DiskFull | SlowLog | Damaged
+        ) || self.text.ends_with(AFTER_CRASH)
+    }
+
+    /// Whether this event ends a silence. A node that has restarted records a lasting silence again.
+    pub(super) fn ends(&self, silence: &Event) -> bool {
+        match self.kind {
+            Kind::Heard => self.peer == silence.peer && self.number > silence.number,
+            Kind::Started => self.at_ms > silence.at_ms,
+            _ => false,
+        }
     }
 
     /// The event as a sentence about the node that recorded it.

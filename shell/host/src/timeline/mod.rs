@@ -60,7 +60,7 @@ impl Timeline {
         let last_run = runs.max_by_key(|event| event.number).map(|event| event.kind);
         let mut text = format!("started with release {}", env!("CARGO_PKG_VERSION"));
         if last_run == Some(Kind::Started) {
-            text += "; its last run recorded no orderly stop";
+            text += event::AFTER_CRASH;
         }
         rings.add(Event::new(wall_ms, Kind::Started, text), &[]);
         if damaged > 0 {
@@ -75,10 +75,15 @@ impl Timeline {
         (timeline, thread.expect("the operating system gives the node its threads"))
     }
 
-    /// The events between two times, in milliseconds since the Unix epoch.
+    /// The events between two times, in milliseconds since the Unix epoch, with the silences that last into that period.
     pub fn excerpt(&self, since_ms: u64, until_ms: u64) -> Excerpt {
         let state = self.state();
-        let is_within = |event: &&Event| event.last_ms >= since_ms && event.at_ms <= until_ms;
+        let lasts = |event: &Event| {
+            event.kind == Kind::Silent
+                && !state.rings.events().any(|end| end.at_ms < since_ms && end.ends(event))
+        };
+        let is_within =
+            |event: &&Event| event.at_ms <= until_ms && (event.last_ms >= since_ms || lasts(event));
         let mut events: Vec<Event> = state.rings.events().filter(is_within).cloned().collect();
         let dropped = state.rings.dropped().filter(|dropped| dropped.until_ms >= since_ms).collect();
         let save_error = state.save_error.clone();

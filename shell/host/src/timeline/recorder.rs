@@ -141,7 +141,7 @@ impl Recorder {
         }
         if before.is_moving != after.is_moving {
             let step = if after.is_moving { "begun" } else { "ended" };
-            let text = format!("learned that the move of leaderless and Paxos replicas has {step}");
+            let text = format!("learned that the handover to the new set of nodes has {step}");
             self.timeline.add(Event::new(wall_ms, Kind::Moved, text));
         }
     }
