@@ -55,6 +55,16 @@ function init(args)
 end
 function request() return requests[math.random(#requests)] end
 """
+# Adds an idempotency key to each request, as the clients do.
+WRK_SCRIPT_WITH_KEYS = (
+    WRK_SCRIPT
+    + """
+function request()
+  local key = string.format("~auto:%011x%020x", os.time() * 1000, math.random(2^48))
+  return (requests[math.random(#requests)]:gsub("\\r\\n", "\\r\\nIdempotency-Key: " .. key .. "\\r\\n", 1))
+end
+"""
+)
 
 
 class Enforcing(Quorate):
@@ -140,7 +150,7 @@ def fill(cluster):
         assert status == 200, body
 
 
-def http(method, options, cluster):
+def http(method, options, cluster, source=WRK_SCRIPT):
     def load():
         nodes = min(cluster.nodes, options.clients)
         drivers = [
@@ -170,7 +180,7 @@ def http(method, options, cluster):
 
     fill(cluster)
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
-        script.write(WRK_SCRIPT)
+        script.write(source)
         script.flush()
         return measured(options, cluster, load)
 
@@ -247,6 +257,7 @@ def redis(command, pipeline, options, cluster):
 WORKLOADS = {
     **{f"h2load-{name}": functools.partial(h2load, name) for name in ("put", "range")},
     **{f"http-{method.lower()}": functools.partial(http, method) for method in ("GET", "PUT")},
+    "http-put-once": functools.partial(http, "PUT", source=WRK_SCRIPT_WITH_KEYS),
     **{
         f"etcd-{name}": functools.partial(etcd, name)
         for name in ("range", "serializable-range", "put", "txn", "watch", "lease-keep-alive")
