@@ -42,4 +42,7 @@ async fn puts_and_batched_transactions_reach_only_the_leader_of_their_shard() {
         })
         .await;
     }
+    for node in nodes {
+        node.stop().await;
+    }
 }
