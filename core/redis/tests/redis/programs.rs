@@ -19,8 +19,8 @@ proptest! {
         for (command, rest) in all {
             let arguments = [vec![Bytes::from(COMMANDS[command].name)], rest].concat();
             let program = Program { commands: vec![arguments], ..Program::default() };
-            let reply = shard.replies(&program);
-            prop_assert!(shard.changes.is_empty() || (program.may_write() && !reply.starts_with('-')), "{program:?}");
+            let succeeds = shard.run(&program).is_ok_and(|result| !result.replies.concat().starts_with(b"-"));
+            prop_assert!(shard.changes.is_empty() || (program.may_write() && succeeds), "{program:?}");
             for change in &shard.changes {
                 if let Change::Put { key, .. } | Change::Delete { key } = change {
                     prop_assert!(program.keys().any(|named| named == key), "{program:?}");
