@@ -195,9 +195,9 @@ def workloads(system: str, members: int) -> dict[str, Workload]:
     rows["`HSET`, 10,000 fields"] = partial(collection, "HSET", 10_000)
     if system != OLD:
         rows["`ZINCRBY`, 50,000 members"] = partial(collection, "ZINCRBY", 50_000)
-        commands = ("LPUSH", "HSET", "ZADD")
-        for command, size in [("HSET", 10_000), *((command, size) for size in (100, members) for command in commands)]:
-            rows[f"`{command}`, {size:,} members"] = partial(collection, command, size)
+        for size in (100, members):
+            for command in ("LPUSH", "HSET", "ZADD"):
+                rows[f"`{command}`, {size:,} members"] = partial(collection, command, size)
     return rows
 
 
