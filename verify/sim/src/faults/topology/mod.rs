@@ -8,7 +8,7 @@ mod orders;
 use scenario::Fault;
 use storage::Files;
 use types::{
-    NodeId, Replica,
+    GroupId, NodeId, Replica,
     topology::{Departure, NodeAddresses, NodeState, TopologyChange},
 };
 use wire::joining::InvitationClaim;
@@ -187,8 +187,8 @@ impl World {
         removed.retain(|node| {
             let host = &self.hosts[node.0 as usize];
             // An emptied disk was never a member, and rightly waits for an invitation.
-            let is_emptied =
-                host.forgot.is_some() && !host.labels.records.as_ref().is_some_and(|own| own.formed);
+            let is_emptied = host.durable.last_index(GroupId::META) == 0
+                && !host.labels.records.as_ref().is_some_and(|own| own.formed);
             host.labels.own.is_some() && !is_emptied && self.oracle.membership.newest().is_removed(host.own())
         });
         let Some(node) = self.any_of(removed) else { return false };
