@@ -7,6 +7,8 @@ from schemathesis.openapi.checks import RejectedPositiveData
 
 WAITING = {"acquireLock", "campaign", "observeElection"}
 WITH_ADDRESSES = {"addNode", "updateNode"}
+# The tool finds no value for the patterns of these headers, and sends them empty in requests that it counts as valid.
+UNGENERATED_HEADERS = ("Quorate-Fence", "If-Match")
 HEADER = "Quorate-Timeout-Ms"
 LONGEST_MS = 60_000
 ENOUGH_MS = 300
@@ -24,6 +26,10 @@ def before_call(context, case, kwargs):
         wait_ms = str(fields.get("wait_ms")) if isinstance(fields, dict) else ""
         if re.fullmatch(r"[0-9]+(\.0)?", wait_ms) and float(wait_ms) <= LONGEST_MS:
             fields["wait_ms"] = 10
+    if case.meta and case.meta.generation.mode.is_positive:
+        for name in UNGENERATED_HEADERS:
+            if case.headers.get(name) == "":
+                del case.headers[name]
     operation = case.operation.definition.raw.get("operationId")
     # A generated address must never be recorded, since nodes dial recorded addresses.
     if operation in WITH_ADDRESSES and isinstance(case.body, dict) and case.body.get("dry_run", False) is False:

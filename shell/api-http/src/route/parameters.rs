@@ -92,7 +92,7 @@ pub(crate) fn words<T: Copy>(all: &[T], name: fn(T) -> &'static str) -> Value {
 
 /// Schema of `*`, or of text that matches the pattern as a whole. Generated clients cannot send an `anyOf` as a header.
 pub(crate) fn any_or(pattern: &str) -> Value {
-    json!({"type": "string", "pattern": format!("^([*]|{pattern})$"), "example": "*"})
+    json!({"type": "string", "pattern": format!("^([*]|{pattern})$")})
 }
 
 fn short_name() -> Value {
@@ -102,8 +102,7 @@ fn short_name() -> Value {
 /// Pattern of a consistency level. A bound is between 1 ms and 1 hour.
 const READ_PATTERN: &str =
     "^(strong|causal|eventual|bounded\\(([1-9][0-9]{0,2}s|[1-9][0-9]{0,5}ms|([1-9]|[1-5][0-9]|60)m|1h)\\))$";
-/// Without the outer group, schemathesis finds no valid header, and sends an empty one.
-const FENCE_PATTERN: &str = "^([A-Za-z0-9._~/-]{1,100}:([1-9][0-9]{0,17}|etcd-([2-9]|[1-9][0-9]{1,17})))$";
+const FENCE_PATTERN: &str = "^[A-Za-z0-9._~/-]{1,100}:([1-9][0-9]{0,17}|etcd-([2-9]|[1-9][0-9]{1,17}))$";
 const SESSION_PATTERN: &str = "^([1-9][0-9]{0,9}:[1-9][0-9]{0,9})?(@[1-9][0-9]{0,12}\\.[0-5][0-9]{4})?$";
 
 pub(crate) const KEYSPACE: Parameter = Parameter::path(
