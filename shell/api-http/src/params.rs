@@ -132,6 +132,16 @@ impl Query {
         number.map(Some).ok_or_else(|| malformed(name, "one whole number from 0"))
     }
 
+    /// A time in milliseconds since the Unix epoch.
+    pub(super) fn time_ms(&mut self, name: &str) -> Result<Option<u64>, HttpProblem> {
+        match self.known(name)? {
+            Some(time_ms) if time_ms > quorate_api::limits::EXACT_MAX => {
+                Err(malformed(name, "a time in milliseconds since 1970"))
+            }
+            time_ms => Ok(time_ms),
+        }
+    }
+
     /// A shard's number; 0 if it is missing.
     pub(super) fn shard(&mut self) -> Result<u32, HttpProblem> {
         Ok(self.shard_named()?.unwrap_or(0))

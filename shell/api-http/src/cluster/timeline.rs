@@ -45,7 +45,7 @@ pub(super) fn route() -> Route {
 async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<Timeline>, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
     let (since_ms, until_ms) =
-        (query.known("since_ms")?.unwrap_or(0), query.known("until_ms")?.unwrap_or(u64::MAX));
+        (query.time_ms("since_ms")?.unwrap_or(0), query.time_ms("until_ms")?.unwrap_or(u64::MAX));
     query.end("since_ms, until_ms")?;
     let (handle, wait) = (state.node()?, ANSWER_WAIT.min(params::time_limit(&headers)? / 2));
     let (mut events, mut nodes) = (Vec::new(), Vec::new());
