@@ -40,6 +40,11 @@ struct Transfer {
     window: VecDeque<SnapshotChunk>,
     heard_ms: u64,
     repeated_ms: u64,
+    /// The chunk that the receiver expects, and the number of acknowledgements that have said so again.
+    expected: u64,
+    duplicate_acks: u64,
+    /// Whether a chunk has overtaken another, and was dropped. The next tick then repeats the window.
+    has_gap: bool,
 }
 
 /// Result of a transfer, for the consensus engine.
@@ -72,6 +77,9 @@ impl OutgoingSnapshots {
             window: VecDeque::new(),
             heard_ms: now_ms,
             repeated_ms: now_ms,
+            expected: 0,
+            duplicate_acks: 0,
+            has_gap: false,
         };
         self.transfers.insert((group, to), transfer);
     }
@@ -134,6 +142,13 @@ impl OutgoingSnapshots {
         }
         transfer.heard_ms = now_ms;
         transfer.repeated_ms = now_ms;
+        if ack.next > transfer.expected {
+            (transfer.expected, transfer.duplicate_acks, transfer.has_gap) = (ack.next, 0, false);
+        } else if ack.next == transfer.expected {
+            // A receiver that is busy also repeats itself, so only the first duplicate counts.
+            transfer.duplicate_acks += 1;
+            transfer.has_gap |= transfer.duplicate_acks == 1 && transfer.window.len() > 1;
+        }
         while transfer.window.len() > 1 && transfer.window[0].number < ack.next {
             transfer.window.pop_front();
         }
@@ -148,7 +163,9 @@ impl OutgoingSnapshots {
             if now_ms >= transfer.heard_ms + GIVE_UP_AFTER_MS {
                 types::mark!("snapshot_given_up");
                 ended.push(TransferResult { group, to, ok: false });
-            } else if now_ms >= transfer.repeated_ms + REPEAT_AFTER_MS {
+            } else if std::mem::take(&mut transfer.has_gap)
+                || now_ms >= transfer.repeated_ms + REPEAT_AFTER_MS
+            {
                 types::mark!("snapshot_chunks_repeated");
                 transfer.repeated_ms = now_ms;
                 let again = transfer.window.iter().cloned();
