@@ -114,6 +114,10 @@ features! {
     9 Slots: "contracts with `hash = slots`, and counts of the keys in several shards", else "rejected";
     9 RedisCluster: "Redis API: sharded channels, and the addresses of the cluster ports",
         else "sharded channels are rejected, and each cluster port claims all slots";
+    9 LeaderLists: "lists of the groups that each node leads, sleeping groups and preferred leaders",
+        else "each idle group sends its own heartbeats, and leaders stay where they were elected";
+    9 Placement: "contracts with `placement = balanced`, data nodes, and clusters of over 16 nodes", else "rejected";
+    9 SpreadStreams: "streams and the Kafka API in keyspaces with several shards", else "rejected";
     9 SubscriberCounts: "Redis API: counts of the cluster's subscribers", else "each node counts its own subscribers";
     9 TopQuestions: "`quorate top` for the whole cluster", else "it shows the part of one node";
     9 ShownRecords: "Redis API: pages for all large collections, and deadlines that the other APIs see as leases",

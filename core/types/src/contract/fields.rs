@@ -2,7 +2,7 @@
 //! console's form all read [`FIELDS`].
 
 use super::{
-    Ack, Collections, KeyHash, OnPartition, Read, Reconcile, Replication, Values,
+    Ack, Collections, KeyHash, OnPartition, Placement, Read, Reconcile, Replication, Values,
     parse::{FieldType, FieldValue, UntypedValue},
 };
 use crate::versions::Feature;
@@ -138,6 +138,9 @@ contract! {
     /// Hash that maps keys to shards. With slots, clients send requests to each shard's leader, as in Redis Cluster.
     hash: KeyHash = KeyHash::Xxh3, "Hash of keys", needs: Feature::Slots,
         fixed: "keys would have to move between shards";
+    /// Nodes that keep each Raft shard: all voters, or as many nodes as `replicas` says, balanced over the cluster.
+    placement: Placement = Placement::Voters, "Placement", needs: Feature::Placement,
+        fixed: "replicas would have to move, which `quorate keyspace place` does";
     /// Whether a keyspace with the name redis-N is database N of the Redis API, on nodes without a list of databases.
     redis_database: bool = false, "Redis database", needs: Feature::RedisDatabases;
 }

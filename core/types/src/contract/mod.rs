@@ -160,6 +160,16 @@ words! {
     }
 }
 
+words! {
+    /// Nodes that keep each shard of a Raft keyspace.
+    Placement {
+        /// All voters of the cluster.
+        Voters = "voters",
+        /// A fixed number of nodes, which the placer chooses.
+        Balanced = "balanced",
+    }
+}
+
 /// Consistency level of reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
@@ -215,6 +225,11 @@ impl Contract {
             reconcile: self.reconcile.or(if degrades { Some(Reconcile::Refuse) } else { None }),
             ..self
         }
+    }
+
+    /// Whether the placer chooses the nodes of each shard.
+    pub fn is_placed(&self) -> bool {
+        self.placement == Placement::Balanced
     }
 
     /// The rule that maps keys to shards.

@@ -24,6 +24,12 @@ impl ReplicaId {
         ReplicaId(node.0.saturating_add(1))
     }
 
+    /// The ID of a replica that a placed shard adds on a disk. The shard counts `number` from 1, so a replica that
+    /// returns to a disk is another member. All other members have their disk's ID.
+    pub fn of_added(disk: ReplicaId, number: u32) -> ReplicaId {
+        ReplicaId(u64::from(number) << 32 | disk.0)
+    }
+
     /// The ID in a field of a message. The field is 0 for a founder, so that all releases read the message.
     pub fn from_field(field: u64, node: NodeId) -> ReplicaId {
         if field == 0 { ReplicaId::of_founder(node) } else { ReplicaId(field) }

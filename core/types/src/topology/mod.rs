@@ -8,6 +8,7 @@
 
 mod change;
 mod holders;
+mod placed;
 mod report;
 mod review;
 mod shard;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     change::{ChangeFacts, Departure, TopologyChange},
     holders::Holders,
+    placed::{PlacedReplica, ReplicaReport, ReplicaState, ShardPlacement, StorageReport},
     report::NodeReport,
     review::{KeyspaceLoss, name_keyspaces},
     shard::{ShardReplicas, ShardVerdict, WriteLoss},
@@ -219,19 +221,31 @@ impl Topology {
         self.nodes.get(&node).map(|record| record.replica)
     }
 
+    /// Whether the IDs of all disks are short enough for [`ReplicaId::of_added`].
+    pub fn can_place(&self) -> bool {
+        self.next_replica.0 <= u64::from(u32::MAX)
+    }
+
+    /// The disk of a group's member. The other methods take a member in place of its disk.
+    pub fn disk_of(&self, member: Replica) -> Replica {
+        let id = if self.can_place() { ReplicaId(member.id.0 & u64::from(u32::MAX)) } else { member.id };
+        Replica { id, ..member }
+    }
+
     /// The state of a node on one disk; `None` before that disk is bound, and after it is removed.
     pub fn state_of(&self, replica: Replica) -> Option<NodeState> {
-        self.nodes.get(&replica.node).filter(|record| record.replica == replica.id).map(|record| record.state)
+        let disk = self.disk_of(replica);
+        self.nodes.get(&disk.node).filter(|record| record.replica == disk.id).map(|record| record.state)
     }
 
     /// Whether a replica was removed. A replica that is neither bound nor removed is newer than this topology.
     pub fn is_removed(&self, replica: Replica) -> bool {
-        replica.id < self.next_replica && self.state_of(replica).is_none()
+        self.disk_of(replica).id < self.next_replica && self.state_of(replica).is_none()
     }
 
     /// Whether a replica's disk was declared lost.
     pub fn is_lost(&self, replica: Replica) -> bool {
-        self.state_of(replica) == Some(NodeState::Lost) || self.lost.contains(&replica)
+        self.state_of(replica) == Some(NodeState::Lost) || self.lost.contains(&self.disk_of(replica))
     }
 
     /// The nodes in one state, sorted.
