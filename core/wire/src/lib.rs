@@ -12,6 +12,7 @@ pub mod features;
 pub mod frame;
 pub mod hello;
 pub mod joining;
+pub mod leaders;
 pub mod message;
 pub mod phases;
 mod scan;

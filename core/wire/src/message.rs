@@ -275,6 +275,9 @@ pub struct NodeHeartbeat {
     /// The last `mono_ms` that the sender received from the receiver, plus the time since its arrival.
     #[prost(uint64, optional, tag = "15")]
     pub echo_mono_ms: Option<u64>,
+    /// The Raft groups that the sender leads; absent below cluster version 9.
+    #[prost(message, optional, boxed, tag = "30")]
+    pub leaders: Option<Box<crate::leaders::LeaderList>>,
     /// How far the sender has followed the topology; absent while the cluster's nodes have never changed.
     #[prost(message, optional, tag = "16")]
     pub report: Option<WireReport>,
@@ -363,6 +366,12 @@ pub struct RaftMessage {
     /// members.
     #[prost(bytes = "vec", tag = "18")]
     pub snapshot_members: Vec<u8>,
+    /// In a heartbeat: the leader offers to replace heartbeats by its leader list. In the response: the follower agrees.
+    #[prost(bool, tag = "19")]
+    pub is_idle: bool,
+    /// In a [`RaftKind::TimeoutNow`]: an operator has requested the transfer.
+    #[prost(bool, tag = "20")]
+    pub is_manual: bool,
 }
 
 /// Kinds of Raft messages that may be sent between nodes. Any other kind from a peer is an error.

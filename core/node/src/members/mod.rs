@@ -1,5 +1,6 @@
 //! The other members of the cluster, as this node knows them: their disks, and whether they can be reached.
 
+pub mod leader_lists;
 pub mod reports;
 pub mod roster;
 mod stops;
@@ -9,9 +10,10 @@ pub mod wall_clocks;
 use std::collections::BTreeSet;
 
 use types::{GroupId, NodeId, Now, Timing, Topology};
-use wire::{PeerBody, message::NodeHeartbeat};
+use wire::{PeerBody, leaders::LedGroup, message::NodeHeartbeat};
 
 use crate::{api::NodeConfig, outbox::Outbox};
+use leader_lists::LeaderLists;
 use stops::Stops;
 use suspicion::{PeerStatus, Suspicion};
 
@@ -22,15 +24,48 @@ pub(crate) struct Peers {
     /// Members whose connection was lost and that have not been heard since.
     unreachable: BTreeSet<NodeId>,
     stops: Stops,
+    lists: LeaderLists,
 }
 
 impl Peers {
     pub fn new(timing: &Timing) -> Peers {
-        Peers { suspicion: Suspicion::new(timing), unreachable: BTreeSet::new(), stops: Stops::default() }
+        Peers {
+            suspicion: Suspicion::new(timing),
+            unreachable: BTreeSet::new(),
+            stops: Stops::default(),
+            lists: LeaderLists::new(timing),
+        }
     }
 
     pub fn on_tick(&mut self, now: Now) {
         self.suspicion.on_tick(now);
+        self.lists.on_tick();
+    }
+
+    pub fn leader_lists(&self) -> &LeaderLists {
+        &self.lists
+    }
+
+    /// Replaces the list of the groups that this node leads.
+    pub fn list_leaderships(&mut self, groups: Vec<LedGroup>) {
+        if self.lists.set_own(groups) {
+            self.hasten_heartbeats();
+        }
+    }
+
+    /// The groups whose listed leader or term may have changed since the last call.
+    pub fn take_leader_changes(&mut self) -> Vec<GroupId> {
+        self.lists.take_changed_groups()
+    }
+
+    /// The peers that have lost a leadership since the last call, or whose contact with this node has changed.
+    pub fn take_changed_peers(&mut self) -> BTreeSet<NodeId> {
+        self.lists.take_changed_peers()
+    }
+
+    /// Typical time of a sync of a peer's log, in microseconds; `None` when the peer wrote little.
+    pub fn log_sync_us(&self, now: Now, peer: NodeId) -> Option<u64> {
+        self.suspicion.status(now, peer).log_sync_us
     }
 
     /// Notes a message from a peer. Returns whether it is the first since the start, or since a lost connection.
@@ -48,7 +83,8 @@ impl Peers {
         is_back
     }
 
-    pub fn on_heartbeat(&mut self, from: NodeId, heartbeat: &NodeHeartbeat) {
+    pub fn on_heartbeat(&mut self, now: Now, from: NodeId, heartbeat: &NodeHeartbeat) {
+        self.lists.on_heartbeat(now, from, heartbeat);
         self.suspicion.on_heartbeat(from, heartbeat.log_sync_us);
         self.stops.on_heartbeat(from, heartbeat);
     }
@@ -57,12 +93,16 @@ impl Peers {
     pub fn on_down(&mut self, peer: NodeId) {
         self.unreachable.insert(peer);
         self.stops.on_down(peer);
+        if !types::has_bug!(types::Planted::SleepsAfterLeaderRestart.is_planted()) {
+            self.lists.drop_list(peer);
+        }
     }
 
     /// Forgets a removed peer, whose number another node may get.
     pub fn forget(&mut self, peer: NodeId) {
         self.unreachable.remove(&peer);
         self.suspicion.forget(peer);
+        self.lists.forget(peer);
     }
 
     /// Notifies all peers that this node is about to stop.
@@ -78,6 +118,7 @@ impl Peers {
 
     /// Notifies each stopping peer whether this node still needs it.
     pub fn release_stopping(&mut self, needs: impl Fn(NodeId) -> bool) {
+        let needs = |peer| needs(peer) || self.lists.leads_any(peer);
         self.stops.release(needs).into_iter().for_each(|peer| self.suspicion.on_back(peer));
     }
 
@@ -107,7 +148,7 @@ impl Peers {
     }
 
     /// Sends the heartbeats that are due. All other messages of this poll must be in `out`, since they can replace a
-    /// heartbeat.
+    /// heartbeat that has no leader list.
     pub fn send_heartbeats(
         &mut self,
         now: Now,
@@ -115,14 +156,13 @@ impl Peers {
         heartbeat: impl Fn(NodeId) -> NodeHeartbeat,
         out: &mut Outbox,
     ) {
-        out.receivers().for_each(|peer| self.suspicion.on_said(now, peer));
+        if !self.lists.has_own() {
+            out.receivers().for_each(|peer| self.suspicion.on_said(now, peer));
+        }
         for peer in peers {
             if self.suspicion.owes_heartbeat(now, peer) {
-                out.send(
-                    GroupId::META,
-                    peer,
-                    PeerBody::NodeHeartbeat(self.stops.add_to(heartbeat(peer), peer)),
-                );
+                let heartbeat = NodeHeartbeat { leaders: self.lists.for_heartbeat(peer), ..heartbeat(peer) };
+                out.send(GroupId::META, peer, PeerBody::NodeHeartbeat(self.stops.add_to(heartbeat, peer)));
             }
         }
     }

@@ -163,7 +163,7 @@ impl Node {
                 self.on_forward_reply(now, from, &reply);
             }
             PeerBody::NodeHeartbeat(heartbeat) => {
-                self.peers.on_heartbeat(from, &heartbeat);
+                self.peers.on_heartbeat(now, from, &heartbeat);
                 if let Some(report) = heartbeat.report {
                     self.steering.reports.on_heartbeat(from, report);
                 }
