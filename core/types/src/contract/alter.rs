@@ -8,7 +8,7 @@ use serde::{
     de::{Error, MapAccess, Visitor},
 };
 
-use super::{Contract, FIELDS, OnPartition, parse::FieldValue};
+use super::{Contract, FIELDS, KeyHash, OnPartition, parse::FieldValue};
 
 /// New values for some fields of a contract. In JSON and TOML it is a table of them; `null` unsets a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,6 +65,20 @@ impl<'de> Visitor<'de> for Table {
 }
 
 impl Contract {
+    /// A client's whole contract for an existing keyspace, in a cluster with this many voters. A program that does not
+    /// know balanced keyspaces leaves out their fields, and these keep their values.
+    pub fn with_placement_of(self, existing: &Contract, voters: u32) -> Contract {
+        if self.is_placed() || !existing.is_placed() {
+            return self;
+        }
+        Contract {
+            placement: existing.placement,
+            replicas: self.replicas.filter(|replicas| *replicas != voters).or(existing.replicas),
+            hash: if self.hash == KeyHash::Xxh3 { existing.hash } else { self.hash },
+            ..self
+        }
+    }
+
     /// The first field that prevents a change from this contract to the other, with the reason; `None` if the
     /// change is allowed. `on_partition` can change between `reject` and `degrade`.
     pub fn refuses_change(&self, other: &Contract) -> Option<(&'static str, &'static str)> {

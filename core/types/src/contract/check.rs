@@ -6,9 +6,12 @@
 
 use std::fmt;
 
-use crate::{ErrorCode, Problem, limits::SHARDS_MAX};
+use crate::{
+    ErrorCode, Problem,
+    limits::{PLACED_REPLICAS_MIN, SHARDS_MAX, VOTERS_MAX},
+};
 
-use super::{Ack, Collections, Contract, OnPartition, Read, Reconcile, Replication, Values};
+use super::{Ack, Collections, Contract, OnPartition, Placement, Read, Reconcile, Replication, Values};
 
 /// Longest bound of a bounded read, in milliseconds: an hour. Beyond that, `eventual` is the better choice.
 const BOUND_MS_MAX: u64 = 3_600_000;
@@ -70,7 +73,30 @@ impl Contract {
 
     /// The first reason why the settings are incompatible.
     fn contradiction(&self, nodes: u32) -> Option<String> {
-        self.out_of_bounds(nodes).or_else(|| self.out_of_partition()).or_else(|| self.out_of_replication())
+        self.out_of_placement(nodes)
+            .or_else(|| self.out_of_bounds(nodes))
+            .or_else(|| self.out_of_partition())
+            .or_else(|| self.out_of_replication())
+    }
+
+    fn out_of_placement(&self, nodes: u32) -> Option<String> {
+        let (replication, replicas) = (self.replication, self.replicas.unwrap_or(PLACED_REPLICAS_MIN));
+        let reason = if !self.is_placed() {
+            return None;
+        } else if replication != Replication::Raft {
+            format!(
+                "is impossible with replication = {replication}: only a Raft shard's log can move its replicas"
+            )
+        } else if self.on_partition == OnPartition::Degrade {
+            "is impossible with on_partition = degrade: a side of a partition may have no replica".to_owned()
+        } else if !(PLACED_REPLICAS_MIN..=VOTERS_MAX as u32).contains(&replicas) {
+            format!("requires {PLACED_REPLICAS_MIN} to {VOTERS_MAX} replicas, not {replicas}")
+        } else if replicas > nodes {
+            format!("with {replicas} replicas needs {replicas} nodes, and the cluster has {nodes}")
+        } else {
+            return None;
+        };
+        Some(format!("placement = balanced {reason}"))
     }
 
     fn out_of_bounds(&self, nodes: u32) -> Option<String> {
@@ -218,8 +244,15 @@ impl Contract {
     /// The contract with its numbers clamped to their limits, and without fields that its other settings do not allow.
     fn within_bounds(self, nodes: u32) -> Contract {
         let degrades = self.on_partition == OnPartition::Degrade;
+        let is_placed = self.is_placed()
+            && self.replication == Replication::Raft
+            && !degrades
+            && nodes >= PLACED_REPLICAS_MIN;
+        let (fewest, most) =
+            if is_placed { (PLACED_REPLICAS_MIN, nodes.min(VOTERS_MAX as u32)) } else { (1, nodes.max(1)) };
         Contract {
-            replicas: self.replicas.map(|replicas| replicas.clamp(1, nodes.max(1))),
+            placement: if is_placed { Placement::Balanced } else { Placement::Voters },
+            replicas: self.replicas.map(|replicas| replicas.clamp(fewest, most)),
             shards: self.shards.clamp(1, SHARDS_MAX),
             quota_bytes: self.quota_bytes.filter(|bytes| *bytes > 0),
             requests_per_s: self.requests_per_s.filter(|requests| *requests > 0),
@@ -252,6 +285,7 @@ impl Contract {
             (self.reconcile != other.reconcile, 1),
             (self.at_least != other.at_least, 1),
             (self.collections != other.collections, 1),
+            (self.placement != other.placement, 1),
         ];
         weighed.into_iter().map(|(differs, weight)| u32::from(differs) * weight).sum()
     }

@@ -102,7 +102,7 @@ contract! {
     /// reads and provisional writes.
     on_partition: OnPartition = OnPartition::Reject, "On partition",
         fixed: "a node that is partitioned away would continue with the old setting";
-    /// Number of nodes with a replica; by default all.
+    /// Number of nodes with a replica; by default all voters, or 3 in a balanced keyspace.
     replicas: Option<u32> = None, "Replicas", unset: "all nodes",
         fixed: "a keyspace either follows the cluster's size, or keeps its number of replicas";
     /// Replicas that have a write before it is acknowledged.

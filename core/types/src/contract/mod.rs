@@ -15,7 +15,11 @@ pub use support::UnsupportedSetting;
 use std::fmt;
 
 use self::parse::{FieldType, FieldValue, UntypedValue};
-use crate::{ErrorCode, Feature, Guarantee, Problem, Sharding, limits::KEYSPACE_NAME_BYTES_MAX, versions};
+use crate::{
+    ErrorCode, Feature, Guarantee, Problem, Sharding,
+    limits::{KEYSPACE_NAME_BYTES_MAX, PLACED_REPLICAS_MIN},
+    versions,
+};
 
 /// Defines an enum of settings, each with its name in contracts.
 macro_rules! words {
@@ -216,7 +220,11 @@ impl Contract {
     pub fn resolved(self, nodes: u32) -> Contract {
         let degrades = self.on_partition == OnPartition::Degrade;
         Contract {
-            replicas: Some(self.replicas.unwrap_or(nodes)),
+            replicas: Some(self.replicas.unwrap_or(if self.is_placed() {
+                PLACED_REPLICAS_MIN
+            } else {
+                nodes
+            })),
             degrade_after_ms: self.degrade_after_ms.or(if degrades {
                 Some(DEGRADE_AFTER_MS_DEFAULT)
             } else {

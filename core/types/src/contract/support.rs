@@ -50,7 +50,7 @@ impl Contract {
             ),
             (
                 "replicas",
-                replicas == nodes || merged,
+                replicas == nodes || merged || self.is_placed(),
                 replicas.to_string(),
                 format!("{nodes}, the number of nodes, with replication = {}", self.replication),
             ),

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     DiskId, ErrorCode, GroupId, Members, NodeId, Problem, Replica, ReplicaId,
-    limits::{ADDRESS_BYTES_MAX, DISKS_MAX, INVITATION_MS, NODES_MAX, VOTERS_MAX},
+    limits::{ADDRESS_BYTES_MAX, DISKS_MAX, INVITATION_MS, NODES_MAX, OLD_NODES_MAX},
     members::is_majority,
 };
 
@@ -29,7 +29,7 @@ pub struct Departure {
 /// A change of the topology. Repeating a change has no further effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopologyChange {
-    /// Invites a node.
+    /// Invites a node. If it finds no place among the voters, it is a data node until a place becomes free.
     Add {
         /// The node's number.
         node: NodeId,
@@ -37,6 +37,15 @@ pub enum TopologyChange {
         addresses: NodeAddresses,
         /// Whether the node stays a learner until an operator promotes it.
         is_learner: bool,
+        /// A random number other than 0, for the invitation.
+        invitation: u64,
+    },
+    /// Invites a data node, which only an operator makes a voter.
+    AddData {
+        /// The node's number.
+        node: NodeId,
+        /// The node's addresses, of which the peer address is required.
+        addresses: NodeAddresses,
         /// A random number other than 0, for the invitation.
         invitation: u64,
     },
@@ -58,7 +67,7 @@ pub enum TopologyChange {
         /// The invitation in the node's token; 0 without a token.
         invitation: u64,
     },
-    /// Promotes a learner that has caught up.
+    /// Makes a voter of a learner that has caught up, or of a data node.
     Promote(NodeId),
     /// Lets a node leave, or withdraws its invitation.
     Remove(NodeId, Departure),
@@ -102,13 +111,15 @@ pub struct ChangeFacts {
     pub shards: Vec<ShardReplicas>,
     /// The first replica ID whose binding the checking node has not applied. The facts say nothing about such a disk.
     pub unknown_from: Option<ReplicaId>,
+    /// Whether the cluster's version has [`Feature::Placement`](crate::Feature::Placement).
+    pub has_placement: bool,
 }
 
-fn refused(message: String, next_step: impl Into<String>) -> Problem {
+pub(super) fn refused(message: String, next_step: impl Into<String>) -> Problem {
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
-fn unknown_node(node: NodeId) -> Problem {
+pub(super) fn unknown_node(node: NodeId) -> Problem {
     refused(
         format!("node {node} is not a member of this cluster"),
         "use a node that `quorate node list` shows",
@@ -117,7 +128,7 @@ fn unknown_node(node: NodeId) -> Problem {
 
 impl ChangeFacts {
     /// Refuses a decision about a disk that would seem unreachable only because the checking node lags.
-    fn refuse_unknown_disk(&self, node: NodeId, replica: ReplicaId) -> Result<(), Problem> {
+    pub(super) fn refuse_unknown_disk(&self, node: NodeId, replica: ReplicaId) -> Result<(), Problem> {
         if self.unknown_from.is_none_or(|unknown| replica < unknown) {
             return Ok(());
         }
@@ -166,8 +177,11 @@ impl Topology {
     pub fn changed(&self, change: &TopologyChange, facts: &ChangeFacts) -> Result<Topology, Problem> {
         let mut next = self.clone();
         match change {
-            TopologyChange::Add { node, addresses, is_learner, invitation } => {
-                let promotion = Promotion { is_manual: *is_learner, replaces: None };
+            TopologyChange::Add { node, addresses, invitation, .. }
+            | TopologyChange::AddData { node, addresses, invitation } => {
+                let is_manual = !matches!(change, TopologyChange::Add { is_learner: false, .. });
+                let is_data = matches!(change, TopologyChange::AddData { .. });
+                let promotion = Promotion { is_manual, replaces: None, is_data };
                 let ends_ms = facts.wall_ms.saturating_add(INVITATION_MS);
                 let invitation =
                     Invitation { id: *invitation, ends_ms, addresses: addresses.clone(), promotion };
@@ -220,7 +234,7 @@ impl Topology {
             return Err(refused(message, "run quorate node add N --peer HOST:PORT"));
         }
         if let Some(record) = self.nodes.get(&node) {
-            let stays = matches!(record.state, NodeState::Learner | NodeState::Active);
+            let stays = matches!(record.state, NodeState::Learner | NodeState::Data | NodeState::Active);
             if stays && record.disk.is_some() && record.addresses.peer == invitation.addresses.peer {
                 return Ok(());
             }
@@ -239,11 +253,13 @@ impl Topology {
             let peer_scheme = invitation.addresses.peer_scheme.or(open.addresses.peer_scheme.take());
             open.addresses = NodeAddresses { peer_scheme, ..invitation.addresses };
             open.promotion.is_manual = invitation.promotion.is_manual;
+            open.promotion.is_data = invitation.promotion.is_data;
             return Ok(());
         }
         let others = self.invitations.keys().filter(|invited| **invited != node).count();
-        if self.nodes.len() + others >= NODES_MAX {
-            let message = format!("the cluster has {NODES_MAX} nodes and invitations, which is the limit");
+        let limit = if facts.has_placement { NODES_MAX } else { OLD_NODES_MAX };
+        if self.nodes.len() + others >= limit {
+            let message = format!("the cluster has {limit} nodes and invitations, which is the limit");
             return Err(refused(message, "remove a node or an invitation first: quorate node remove N"));
         }
         self.refuse_further_disk()?;
@@ -257,7 +273,10 @@ impl Topology {
 
     fn refuse_further_disk(&self) -> Result<(), Problem> {
         let disks: BTreeSet<&Replica> = self.stages.iter().flat_map(|stage| &stage.replicas).collect();
-        if disks.len() < DISKS_MAX && self.next_replica < ReplicaId::UNADMITTED {
+        // The IDs of added replicas can be read only while those of all disks are short.
+        let end =
+            if self.can_place() { u64::from(u32::MAX) - NODES_MAX as u64 } else { ReplicaId::UNADMITTED.0 };
+        if disks.len() < DISKS_MAX && self.next_replica.0 < end {
             return Ok(());
         }
         let message = format!("{DISKS_MAX} disks have voted in this cluster, or all replica IDs are used");
@@ -310,7 +329,9 @@ impl Topology {
         if open.ends_ms <= facts.wall_ms {
             return Err(refused(format!("the invitation of node {node} has expired"), invite_again));
         }
-        let Invitation { addresses, promotion, .. } = open;
+        let Invitation { addresses, mut promotion, .. } = open;
+        promotion.is_data |=
+            facts.has_placement && promotion == Promotion::default() && !self.has_unclaimed_place();
         let replica = self.next_replica;
         self.next_replica.0 += 1;
         self.nodes.insert(
@@ -318,62 +339,6 @@ impl Topology {
             NodeRecord { replica, state: NodeState::Learner, disk: Some(disk), addresses, promotion },
         );
         Ok(())
-    }
-
-    fn promote_on_request(&mut self, node: NodeId, facts: &ChangeFacts) -> Result<(), Problem> {
-        let not_ready = |reason: &str| {
-            let next_step = "repeat this command later; `quorate node list` shows the progress";
-            Problem::not_applied(ErrorCode::Unavailable, format!("node {node} {reason}"), next_step)
-        };
-        let Some(record) = self.nodes.get(&node) else {
-            return Err(if self.invitations.contains_key(&node) {
-                not_ready("has not joined yet")
-            } else {
-                unknown_node(node)
-            });
-        };
-        match record.state {
-            NodeState::Active => return Ok(()),
-            NodeState::Leaving | NodeState::Lost => {
-                return Err(refused(format!("node {node} is leaving"), "add it again once it is removed"));
-            }
-            NodeState::Learner => {}
-        }
-        facts.refuse_unknown_disk(node, record.replica)?;
-        if !self.has_place(record.promotion) {
-            let next_step = format!("let it take a voter's place: quorate node replace N --with {node}");
-            return Err(refused(
-                format!("the cluster has {VOTERS_MAX} voters, which is the limit"),
-                next_step,
-            ));
-        }
-        if !facts.reports.get(&node).is_some_and(NodeReport::is_caught_up) {
-            return Err(not_ready("has not caught up yet"));
-        }
-        self.promote(node);
-        self.refuse_lost_quorum(false, facts)
-    }
-
-    /// Whether a promotion lets an active node leave.
-    fn takes_place(&self, promotion: Promotion) -> bool {
-        promotion.replaces.is_some_and(|replica| self.state_of(replica) == Some(NodeState::Active))
-    }
-
-    /// Whether a promotion keeps the limit of voters. In a cluster that was founded above that limit, a successor may
-    /// restore the number of founders.
-    pub fn has_place(&self, promotion: Promotion) -> bool {
-        let restored = if promotion.replaces.is_some() { self.stages[0].replicas.len() } else { 0 };
-        self.takes_place(promotion) || self.goal_voters().len() < VOTERS_MAX.max(restored)
-    }
-
-    /// Makes a node active, and lets the node leave whose place it takes. The caller checks [`Topology::has_place`].
-    pub fn promote(&mut self, node: NodeId) {
-        let Some(record) = self.nodes.get_mut(&node) else { return };
-        record.state = NodeState::Active;
-        let promotion = std::mem::take(&mut record.promotion);
-        if let Some(replaced) = promotion.replaces.filter(|_| self.takes_place(promotion)) {
-            self.nodes.entry(replaced.node).and_modify(|record| record.state = NodeState::Leaving);
-        }
     }
 
     /// Lets a node leave. `has_successor` is whether the topology records a node that takes its place.
@@ -387,11 +352,16 @@ impl Topology {
         let Some(&NodeRecord { replica, state: before, .. }) = self.nodes.get(&node) else { return Ok(()) };
         facts.refuse_unknown_disk(node, replica)?;
         let is_reachable = facts.reachable.contains(&node);
+        let keeps_shards = facts.shards.iter().any(|shard| {
+            shard.contract.is_placed()
+                && (shard.all().any(|holder| holder == node) || shard.former.contains(&node))
+        });
         let state = match before {
             NodeState::Lost => return Ok(()),
             NodeState::Leaving if !departure.is_lost => return Ok(()),
             // A learner has no data of its own.
             NodeState::Learner if !is_reachable => NodeState::Lost,
+            NodeState::Data if !is_reachable && !keeps_shards => NodeState::Lost,
             _ if departure.is_lost && is_reachable => {
                 let next_step = "leave out --lost, so that the node hands over its data";
                 return Err(refused(format!("node {node} is running, and its disk is not lost"), next_step));
@@ -410,6 +380,13 @@ impl Topology {
             self.refuse_loss(node, departure.accepts_data_loss.then_some(WriteLoss::Quorum), facts)?;
         }
         self.nodes.entry(node).and_modify(|record| record.state = state);
+        if matches!(before, NodeState::Active | NodeState::Data) {
+            let hosts = if has_successor { self.expected_hosts() } else { self.hosts().count() };
+            facts.refuse_too_few_nodes(true, hosts)?;
+            if state == NodeState::Leaving {
+                facts.refuse_stopped_shards(node)?;
+            }
+        }
         if before != NodeState::Active {
             return Ok(());
         }
@@ -423,13 +400,7 @@ impl Topology {
         self.refuse_lost_quorum(departure.is_lost, facts)?;
         // The successors of other lost nodes count too, since each replacement may wait for the other.
         let voters = if has_successor { self.lasting_size() as usize } else { voters };
-        let fixed = facts.shards.iter().filter_map(|shard| Some((shard.fixed_replicas?, &shard.keyspace)));
-        if let Some((replicas, keyspace)) = fixed.max().filter(|(count, _)| *count as usize > voters) {
-            let message = format!(
-                "keyspace {keyspace:?} has {replicas} replicas, and only {voters} nodes would remain"
-            );
-            return Err(refused(message, "add another node first: quorate node add"));
-        }
+        facts.refuse_too_few_nodes(false, voters)?;
         if voters < 3 && !has_successor && !departure.allows_below_three {
             let message = format!(
                 "without node {node}, the cluster has fewer than three voters, and survives no failure"
@@ -453,7 +424,7 @@ impl Topology {
     }
 
     /// A lost node's shards must move in any case, so only the cluster's own quorum can refuse its removal.
-    fn refuse_lost_quorum(&self, is_lost: bool, facts: &ChangeFacts) -> Result<(), Problem> {
+    pub(super) fn refuse_lost_quorum(&self, is_lost: bool, facts: &ChangeFacts) -> Result<(), Problem> {
         let voters: Vec<NodeId> = self.goal_voters().iter().map(|replica| replica.node).collect();
         if is_majority(voters.iter().copied(), |node| facts.reachable.contains(&node)) {
             return if is_lost { Ok(()) } else { facts.refuse_move(&voters) };
@@ -489,7 +460,25 @@ impl Topology {
             ));
         }
         let replica = self.replica_of(node).map(|id| Replica { node, id });
-        let learner = self.nodes.get_mut(&with).filter(|record| record.state == NodeState::Learner);
+        if let Some(record) = self.nodes.get(&node).filter(|record| record.promotion.is_data) {
+            // A data node has no vote to pass on, and stays until it is empty.
+            let promotion = Promotion { replaces: None, ..record.promotion };
+            if let Some(open) =
+                self.invitations.get_mut(&with).filter(|open| open.promotion.replaces.is_none())
+            {
+                open.promotion = promotion;
+                return self.let_leave(node, departure, true, facts);
+            }
+        }
+        let is_data_successor = match self.invitations.get(&with) {
+            Some(open) => open.promotion.is_data,
+            None => self.is_data(with) && self.nodes[&with].state.may_become_voter(),
+        };
+        if is_data_successor && (replica.is_none() || self.is_data(node)) {
+            return self.let_leave(node, departure, true, facts);
+        }
+        let is_data = self.is_data(with) && is_data_successor;
+        let learner = self.nodes.get_mut(&with).filter(|record| record.state.may_become_voter());
         let invited = self.invitations.get_mut(&with).map(|invitation| &mut invitation.promotion);
         let Some(promotion) = learner.map(|record| &mut record.promotion).or(invited) else {
             if self.nodes.get(&with).is_some_and(|record| record.state == NodeState::Active) {
@@ -506,10 +495,13 @@ impl Topology {
                 ));
             }
             (None, None) => return Err(unknown_node(node)),
-            (recorded, found) => *promotion = Promotion { is_manual: false, replaces: found.or(recorded) },
+            (recorded, found) => {
+                *promotion = Promotion { is_manual: false, replaces: found.or(recorded), is_data }
+            }
         }
         // A running voter stays until its successor is promoted. No promotion lets a learner leave.
-        let is_learner = replica.is_some_and(|replica| self.state_of(replica) == Some(NodeState::Learner));
+        let is_learner =
+            replica.is_some_and(|replica| self.state_of(replica).is_some_and(NodeState::may_become_voter));
         if departure.is_lost || is_learner || !facts.reachable.contains(&node) {
             self.let_leave(node, departure, true, facts)?;
         }
@@ -542,7 +534,8 @@ impl Topology {
         let addresses = record.addresses.clone().or(facts.addresses.get(&node).cloned().unwrap_or_default());
         let promotion = match record.state {
             NodeState::Learner => record.promotion,
-            _ => Promotion { is_manual: false, replaces: Some(Replica { node, id: record.replica }) },
+            _ if record.promotion.is_data => record.promotion,
+            _ => Promotion { replaces: Some(Replica { node, id: record.replica }), ..Promotion::default() },
         };
         if !accepts_data_loss {
             self.refuse_loss(node, Some(WriteLoss::SingleCopy), facts)?;

@@ -151,7 +151,8 @@ impl Topology {
     /// Whether a bound node keeps a copy of a leaderless group. Learners copy the groups that are on every active node,
     /// so that no quorum waits for the copy after their promotion.
     pub fn has_copy(&self, group: GroupId, fixed_replicas: Option<u32>, replica: Replica) -> bool {
-        fixed_replicas.is_none() || self.has_held(group, fixed_replicas, replica)
+        (fixed_replicas.is_none() && !self.is_data(replica.node))
+            || self.has_held(group, fixed_replicas, replica)
     }
 
     /// The holders with which a group began.

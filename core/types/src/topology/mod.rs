@@ -9,6 +9,7 @@
 mod change;
 mod holders;
 mod placed;
+mod promotion;
 mod report;
 mod review;
 mod shard;
@@ -20,12 +21,14 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     change::{ChangeFacts, Departure, TopologyChange},
     holders::Holders,
-    placed::{PlacedReplica, ReplicaReport, ReplicaState, ShardPlacement, StorageReport},
+    placed::{
+        MoveReason, PlacedReplica, ReplicaReport, ReplicaState, ShardMove, ShardPlacement, StorageReport,
+    },
     report::NodeReport,
     review::{KeyspaceLoss, name_keyspaces},
     shard::{ShardReplicas, ShardVerdict, WriteLoss},
 };
-use crate::{DiskId, GroupId, Members, NodeId, Replica, ReplicaId};
+use crate::{Contract, DiskId, GroupId, Members, NodeId, Replica, ReplicaId};
 
 /// The state of a node whose disk is bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,12 +36,21 @@ use crate::{DiskId, GroupId, Members, NodeId, Replica, ReplicaId};
 pub enum NodeState {
     /// The node copies the data, and counts for no quorum.
     Learner,
+    /// The node is a learner of the meta group, and keeps only shards of balanced keyspaces.
+    Data,
     /// The node votes in every group, or will once it has caught up in that group.
     Active,
     /// The node gives up its votes, and hands over the data that only it has.
     Leaving,
     /// The node leaves without handing over anything, because its disk is lost.
     Lost,
+}
+
+impl NodeState {
+    /// Whether the node stays in the cluster, and is no voter.
+    pub fn may_become_voter(self) -> bool {
+        matches!(self, NodeState::Learner | NodeState::Data)
+    }
 }
 
 /// Where a node is reached, and where it stands. An absent address is unknown, or its API is off.
@@ -69,10 +81,13 @@ pub struct NodeAddresses {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Promotion {
-    /// Whether the learner waits for an operator.
+    /// Whether the node waits for an operator before it becomes a voter.
     pub is_manual: bool,
     /// The replica whose place the learner takes. That replica leaves with the promotion, unless it has left before.
     pub replaces: Option<Replica>,
+    /// Whether the node is a [data node](Topology::is_data).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_data: bool,
 }
 
 /// A node whose disk is bound.
@@ -254,6 +269,38 @@ impl Topology {
         nodes.map(|(node, record)| Replica { node: *node, id: record.replica })
     }
 
+    /// Whether a node keeps only shards of balanced keyspaces. That holds from its binding until it is removed or
+    /// becomes a voter. No other node ever becomes a data node.
+    pub fn is_data(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|record| record.promotion.is_data)
+    }
+
+    /// The nodes that may get replicas of balanced keyspaces, sorted: the voters and the data nodes.
+    pub fn hosts(&self) -> impl Iterator<Item = Replica> + Clone {
+        let nodes = self.nodes.iter();
+        let hosts = nodes.filter(|(_, record)| matches!(record.state, NodeState::Active | NodeState::Data));
+        hosts.map(|(node, record)| Replica { node: *node, id: record.replica })
+    }
+
+    /// Number of nodes that can keep a keyspace with this contract.
+    pub fn size_for(&self, contract: &Contract) -> u32 {
+        if contract.is_placed() { self.hosts().count() as u32 } else { self.size() }
+    }
+
+    /// The recorded zone of a node.
+    pub fn zone_of(&self, node: NodeId) -> Option<&str> {
+        self.nodes.get(&node)?.addresses.zone.as_deref()
+    }
+
+    /// This topology, with these zones for the nodes that have none.
+    pub fn with_zones(&self, zones: &BTreeMap<NodeId, String>) -> Topology {
+        let mut next = self.clone();
+        for (node, record) in next.nodes.iter_mut().filter(|(_, record)| record.addresses.zone.is_none()) {
+            record.addresses.zone = zones.get(node).cloned();
+        }
+        next
+    }
+
     /// The voters that every Raft group moves towards, sorted. All other bound nodes are learners.
     pub fn goal_voters(&self) -> Vec<Replica> {
         self.in_state(NodeState::Active).collect()
@@ -261,7 +308,7 @@ impl Topology {
 
     /// Number of voters once all changes under way have ended: the active nodes, and the successors of departed nodes.
     pub fn lasting_size(&self) -> u32 {
-        let learners = self.nodes.values().filter(|record| record.state == NodeState::Learner);
+        let learners = self.nodes.values().filter(|record| record.state.may_become_voter());
         let invited = self.invitations.values().map(|open| open.promotion);
         let replaced =
             learners.map(|record| record.promotion).chain(invited).filter_map(|promotion| promotion.replaces);

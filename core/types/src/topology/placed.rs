@@ -2,9 +2,12 @@
 //!
 //! The record states the goal. The shard's log decides its members, and its leader moves them towards that goal.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use crate::{GroupId, NodeId, Replica, ReplicaId};
+use super::{ShardReplicas, Topology};
+use crate::{Contract, GroupId, NodeId, Replica, ReplicaId};
 
 /// The state of a replica of a placed shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +30,55 @@ pub struct PlacedReplica {
     pub state: ReplicaState,
 }
 
+/// Why a shard's replicas move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveReason {
+    /// A node's disk is lost.
+    Lost,
+    /// A node has been silent for too long.
+    Silent,
+    /// A node leaves the cluster.
+    Leaving,
+    /// The disk of the previous target has filled up.
+    Full,
+    /// The shard has more or fewer replicas than its contract.
+    Resize,
+    /// The shard can span more zones.
+    Zones,
+    /// The nodes have uneven numbers of replicas.
+    Balance,
+    /// An operator has requested the move.
+    Operator,
+}
+
+impl MoveReason {
+    /// The name in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            MoveReason::Lost => "lost",
+            MoveReason::Silent => "silent",
+            MoveReason::Leaving => "leaving",
+            MoveReason::Full => "full",
+            MoveReason::Resize => "resize",
+            MoveReason::Zones => "zones",
+            MoveReason::Balance => "balance",
+            MoveReason::Operator => "operator",
+        }
+    }
+}
+
+/// A change of a shard's replicas, until the last old replica is erased.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardMove {
+    /// The reason of the last change.
+    pub reason: MoveReason,
+    /// The voters that the move adds.
+    pub targets: Vec<NodeId>,
+    /// The earlier goals whose voters the shard's log may still have. The list is empty once the voters are final.
+    pub earlier_voters: Vec<Vec<NodeId>>,
+}
+
 /// Where a shard's replicas and its leader belong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardPlacement {
@@ -41,9 +93,71 @@ pub struct ShardPlacement {
     pub last_added: u32,
     /// Whether an operator has chosen the nodes. The placer then only repairs the shard.
     pub is_pinned: bool,
+    /// Whether an operator has chosen the preferred leader.
+    pub is_leader_pinned: bool,
+    /// The move under way.
+    pub moving: Option<ShardMove>,
 }
 
 impl ShardPlacement {
+    /// The placement of a new shard.
+    pub fn first(voters: &[Replica], preferred_leader: NodeId) -> ShardPlacement {
+        let voter = |member: &Replica| PlacedReplica { member: *member, state: ReplicaState::Voter };
+        let mut replicas: Vec<PlacedReplica> = voters.iter().map(voter).collect();
+        replicas.sort_unstable_by_key(|replica| replica.member);
+        ShardPlacement {
+            revision: 0,
+            replicas,
+            preferred_leader,
+            last_added: 0,
+            is_pinned: false,
+            is_leader_pinned: false,
+            moving: None,
+        }
+    }
+
+    /// The nodes of the goal's voters, sorted.
+    pub fn voters(&self) -> impl Iterator<Item = NodeId> + Clone {
+        self.in_state(ReplicaState::Voter).map(|member| member.node)
+    }
+
+    /// See [`ShardMove::earlier_voters`].
+    pub fn earlier_voters(&self) -> &[Vec<NodeId>] {
+        self.moving.as_ref().map_or(&[], |moving| &moving.earlier_voters)
+    }
+
+    /// Whether the shard's log may not have the goal's voters yet.
+    pub fn is_changing_voters(&self) -> bool {
+        !self.earlier_voters().is_empty()
+    }
+
+    /// The replicas for a [verdict](ShardReplicas::judge). The weakest earlier goal stands for the outgoing voters.
+    pub fn shard_replicas(
+        &self,
+        topology: &Topology,
+        keyspace: &str,
+        group: GroupId,
+        contract: Contract,
+        reachable: &BTreeSet<NodeId>,
+    ) -> ShardReplicas {
+        let members = self.replicas.iter().map(|replica| replica.member);
+        let lost: Vec<NodeId> =
+            members.filter(|member| topology.is_lost(*member)).map(|member| member.node).collect();
+        let spare = |set: &&Vec<NodeId>| {
+            let running = set.iter().filter(|node| reachable.contains(node) && !lost.contains(node));
+            running.count().checked_sub(set.len() / 2)
+        };
+        let outgoing = self.earlier_voters().iter().min_by_key(spare).cloned().unwrap_or_default();
+        let leaving = self.in_state(ReplicaState::Leaving).map(|member| member.node);
+        ShardReplicas {
+            fixed_replicas: contract.replicas,
+            former: leaving.filter(|node| !outgoing.contains(node)).collect(),
+            outgoing,
+            lost,
+            ..ShardReplicas::settled(keyspace, group, contract, self.voters().collect())
+        }
+    }
+
     /// The replica on a node.
     pub fn on(&self, node: NodeId) -> Option<PlacedReplica> {
         self.replicas.iter().copied().find(|replica| replica.member.node == node)

@@ -96,6 +96,34 @@ impl ChangeFacts {
         Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step))
     }
 
+    /// Refuses fewer nodes than the fixed replicas of a keyspace, among the balanced keyspaces or among the others.
+    pub(super) fn refuse_too_few_nodes(&self, is_placed: bool, nodes: usize) -> Result<(), Problem> {
+        let shards = self.shards.iter().filter(|shard| shard.contract.is_placed() == is_placed);
+        let fixed = shards.filter_map(|shard| Some((shard.fixed_replicas?, &shard.keyspace)));
+        let Some((replicas, keyspace)) = fixed.max().filter(|(count, _)| *count as usize > nodes) else {
+            return Ok(());
+        };
+        let message =
+            format!("keyspace {keyspace:?} has {replicas} replicas, and only {nodes} nodes would remain");
+        Err(Problem::not_applied(
+            ErrorCode::InvalidArgument,
+            message,
+            "add another node first: quorate node add",
+        ))
+    }
+
+    /// Refuses to empty a node while one of its balanced shards has no quorum.
+    pub(super) fn refuse_stopped_shards(&self, node: NodeId) -> Result<(), Problem> {
+        let is_stopped = |shard: &&ShardReplicas| {
+            shard.contract.is_placed()
+                && shard.all().any(|holder| holder == node)
+                && shard.judge(&[], &self.reachable).spare_nodes.is_none()
+        };
+        let Some(names) = name_keyspaces(self.shards.iter().filter(is_stopped)) else { return Ok(()) };
+        let message = format!("shards of {names} have no quorum, so node {node} cannot hand them over");
+        Err(Problem::not_applied(ErrorCode::NoQuorum, message, "start the silent nodes first"))
+    }
+
     /// Refuses new voters on which a shard would lose the quorum that it has now.
     pub(super) fn refuse_move(&self, voters: &[NodeId]) -> Result<(), Problem> {
         let serves = |shard: &ShardReplicas| shard.judge(&[], &self.reachable).spare_nodes.is_some();

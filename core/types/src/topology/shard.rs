@@ -123,7 +123,11 @@ impl ShardReplicas {
     }
 
     /// The shard once it has moved to a cluster with these voters. A replica keeps its place until its node leaves.
+    /// A balanced shard does not follow the voters.
     pub fn moved_to(&self, voters: &[NodeId]) -> ShardReplicas {
+        if self.contract.is_placed() {
+            return self.clone();
+        }
         let mut current = placement::holders(self.group, voters.len() as u32, voters);
         current.sort_by_key(|node| !self.current.contains(node));
         current.truncate(self.fixed_replicas.map_or(voters.len(), |count| count as usize));

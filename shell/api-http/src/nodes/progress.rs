@@ -106,7 +106,7 @@ mod tests {
             state: NodeState::Learner,
             disk: None,
             addresses: NodeAddresses::default(),
-            promotion: Promotion { is_manual, replaces: None },
+            promotion: Promotion { is_manual, ..Promotion::default() },
         };
         topology.nodes.insert(NodeId(3), learner);
         topology.at_revision(7).unwrap()
