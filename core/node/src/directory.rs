@@ -5,12 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use keyspace::{Command, Expect};
+use keyspace::{Command, Expect, Keys, Target};
+use serde::{Deserialize, Serialize};
 use storage::{ReadRows, Store};
 use types::{
-    Contract, GroupId, Guarantee, SessionToken, Topology,
+    Contract, GroupId, Guarantee, Members, NodeId, Replica, SessionToken, Topology,
     contract::{Read, Replication},
-    topology::Holders,
+    topology::{Holders, NodeState, ReplicaState, ShardPlacement},
 };
 
 use crate::api::{Op, Request, locks::needs_leader};
@@ -20,6 +21,9 @@ pub const META_NAME: &str = "meta";
 
 /// Prefix of the keys under which the meta group records keyspaces.
 pub(crate) const KEYSPACES: &[u8] = b"keyspaces/";
+
+/// Key of the meta group's counter of the transactions that change [`Placements`].
+pub(crate) const PLACER_CHANGES: &[u8] = b"placer/changes";
 
 /// Number of groups up to which a session token is left as it is, which saves the lookups for usual tokens.
 const SHORT_SESSION_GROUPS_MAX: usize = 32;
@@ -63,6 +67,45 @@ impl Keyspace {
     }
 }
 
+/// The choices of operators that no shard's placement records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PlacerSettings {
+    /// Revision of the row; 0 while there is no row.
+    #[serde(skip)]
+    pub revision: u64,
+    /// Whether the placer begins no moves.
+    pub is_held: bool,
+    /// Preferred leaders of shards that are on all voters.
+    pub leaders: BTreeMap<GroupId, NodeId>,
+}
+
+/// The placements of all balanced keyspaces.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Placements {
+    /// Revision of the meta group that last changed any of this.
+    pub revision: u64,
+    pub shards: BTreeMap<GroupId, ShardPlacement>,
+    /// The first members of the shards that were balanced from their creation on.
+    pub first: BTreeMap<GroupId, Vec<Replica>>,
+    pub settings: PlacerSettings,
+}
+
+impl Placements {
+    /// Adds the shards of a new keyspace. Each list of members begins with the preferred leader.
+    pub fn add_first(&mut self, first_group: GroupId, shards: Vec<Vec<Replica>>) {
+        for (shard, members) in (0..).zip(shards) {
+            let Some(leader) = members.first() else { continue };
+            self.shards.insert(first_group.shard(shard), ShardPlacement::first(&members, leader.node));
+            self.first.insert(first_group.shard(shard), members);
+        }
+    }
+
+    /// The members with which any Raft group began.
+    pub fn first_members(&self, topology: &Topology, group: GroupId) -> Members {
+        self.first.get(&group).cloned().map_or_else(|| topology.first_members(group), Members::first)
+    }
+}
+
 /// All known keyspaces, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
@@ -74,9 +117,56 @@ pub(crate) struct Directory {
     topology: Arc<Topology>,
     /// The holders of each Paxos and leaderless group in that topology.
     holders: BTreeMap<GroupId, Holders>,
+    /// Only `catalog::placements` changes this.
+    pub placed: Placements,
 }
 
 impl Directory {
+    /// The placement of a shard; `None` unless its keyspace is balanced.
+    pub fn placement(&self, group: GroupId) -> Option<&ShardPlacement> {
+        self.placed.shards.get(&group)
+    }
+
+    /// The shards of all balanced keyspaces, sorted by group.
+    pub fn placements(&self) -> impl Iterator<Item = (GroupId, &ShardPlacement)> {
+        self.placed.shards.iter().map(|(group, placement)| (*group, placement))
+    }
+
+    /// The members with which a Raft group began.
+    pub fn first_members(&self, group: GroupId) -> Members {
+        self.placed.first_members(&self.topology, group)
+    }
+
+    /// The nodes that should have a replica of a Raft group, sorted. Lost and erasing replicas are left out.
+    pub fn replica_nodes(&self, group: GroupId) -> Vec<NodeId> {
+        if let Some(placement) = self.placement(group) {
+            let kept = placement.replicas.iter().filter(|replica| {
+                replica.state != ReplicaState::Erasing && !self.topology.is_lost(replica.member)
+            });
+            return kept.map(|replica| replica.member.node).collect();
+        }
+        let nodes = self.topology.nodes.iter().filter(|(_, record)| {
+            record.state != NodeState::Lost && (group == GroupId::META || !record.promotion.is_data)
+        });
+        nodes.map(|(node, _)| *node).collect()
+    }
+
+    /// The node that should lead a Raft group. A keyspace on all voters prefers them in turn, if it has several shards.
+    pub fn preferred_leader(&self, group: GroupId) -> Option<NodeId> {
+        if let Some(placement) = self.placement(group) {
+            return Some(placement.preferred_leader);
+        }
+        let (first, voters) = (GroupId::of_keyspace(group.create_revision()), self.topology.last_stage());
+        if !self.groups.contains(&first.shard(1)) {
+            return None;
+        }
+        let turn = (group.create_revision() + group.0 - first.0).checked_rem(voters.len() as u64)?;
+        let chosen = self.placed.settings.leaders.get(&group).copied();
+        chosen
+            .filter(|node| voters.iter().any(|voter| voter.node == *node))
+            .or(Some(voters[turn as usize].node))
+    }
+
     /// The cluster's nodes.
     pub fn topology(&self) -> &Arc<Topology> {
         &self.topology
@@ -210,5 +300,12 @@ impl Directory {
 
 /// Whether a change to the meta group creates a keyspace.
 pub(crate) fn creates_keyspace(command: &Command) -> bool {
-    matches!(command, Command::Put { key, expect: Expect::Absent, .. } if key.starts_with(KEYSPACES))
+    match command {
+        Command::Put { key, expect: Expect::Absent, .. } => key.starts_with(KEYSPACES),
+        Command::Txn(txn) => txn.compares.first().is_some_and(|absent| {
+            absent.target == Target::ModRevision(0)
+                && matches!(&absent.keys, Keys::One(key) if key.starts_with(KEYSPACES))
+        }),
+        _ => false,
+    }
 }

@@ -85,6 +85,7 @@ pub use api::{
     CLIENT_BYTES_MAX, Fatal, Input, NodeConfig, NodeEvent, Op, Options, Output, Reply, ReplyBody, Request,
     locks::{Acquire, HeldLock, LockLease},
     long_jobs::{LongJob, LongJobDone, LongJobKind},
+    placer::{PlacerAnswer, PlacerOp, PlacerStatus},
     redis::{RedisAnswer, RedisOp, ScriptOp, ScriptsFactory, Ticket, TimeSource},
     space_level::SpaceLevel,
 };

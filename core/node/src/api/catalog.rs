@@ -8,6 +8,8 @@ use types::{
     topology::{ChangeFacts, NodeAddresses, TopologyChange},
 };
 
+use super::placer::{PlacerAnswer, PlacerOp};
+
 /// An operation on the cluster's list of keyspaces; the request names the keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CatalogOp {
@@ -35,6 +37,8 @@ pub enum CatalogOp {
     Upgrade(UpgradeOp),
     /// Operation on the cluster's nodes; the request's keyspace is ignored.
     Topology(Box<TopologyOp>),
+    /// Operation on the placement of shards.
+    Placer(PlacerOp),
 }
 
 /// The new contract of a keyspace.
@@ -75,6 +79,8 @@ pub enum CatalogAnswer {
     Upgraded(u64),
     /// Answer to [`CatalogOp::Topology`]. It waits until this node follows the topology, or until the deadline.
     Topology(Box<TopologyAnswer>),
+    /// Answer to [`CatalogOp::Placer`]. It waits in the same way.
+    Placer(Box<PlacerAnswer>),
 }
 
 /// A keyspace as the meta group records it.

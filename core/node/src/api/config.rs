@@ -1,8 +1,13 @@
 //! The configuration of a node.
 
+use std::collections::BTreeMap;
+
 use types::{ClusterId, Limits, NodeId, Now, Replica, ReplicaId, Timing};
 
 use super::redis::ScriptsFactory;
+
+/// Default of [`NodeConfig::repair_after_s`]. A reboot takes less time, and so moves no data.
+pub const REPAIR_AFTER_S: u64 = 600;
 
 /// Identity, limits and timing of a node.
 #[derive(Clone, Debug)]
@@ -28,6 +33,10 @@ pub struct NodeConfig {
     pub newest_version: u32,
     /// Seconds for which all members have to run a newer version until the upgrade finalizes by itself.
     pub finalize_after_s: u64,
+    /// Seconds for which a node has to be silent until the placer replaces its replicas.
+    pub repair_after_s: u64,
+    /// The configured zones of this node and of others. The topology records them once a keyspace is balanced.
+    pub zones: BTreeMap<NodeId, String>,
     /// Seeds every random choice. Differs on every start of a real node.
     pub seed: u64,
     /// The engine for scripts of the Redis API. Without it, scripts are rejected.
@@ -52,6 +61,8 @@ impl NodeConfig {
             lanes: 1,
             newest_version: types::versions::NEWEST,
             finalize_after_s: types::versions::FINALIZE_AFTER_S,
+            repair_after_s: REPAIR_AFTER_S,
+            zones: BTreeMap::new(),
             seed,
             scripts: None,
             #[cfg(feature = "planted")]

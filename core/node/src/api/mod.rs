@@ -8,6 +8,7 @@ pub(crate) mod long_jobs;
 pub(crate) mod lost_writes;
 mod options;
 pub(crate) mod participation;
+pub mod placer;
 pub(crate) mod provisional;
 pub mod redis;
 pub(crate) mod space_level;
@@ -33,7 +34,7 @@ use wire::PeerMessage;
 
 pub use self::{
     blocks::BlockResponse,
-    config::NodeConfig,
+    config::{NodeConfig, REPAIR_AFTER_S},
     options::{CLIENT_BYTES_MAX, Options},
     spans::ForwardedSpan,
 };

@@ -12,7 +12,7 @@ use types::{
 use super::{
     Catalog, facts,
     fixed_replicas::PendingBounds,
-    records,
+    placements, records,
     refusals::{configured, not_a_change},
     scripts, topology,
 };
@@ -62,13 +62,11 @@ impl Catalog {
             || scripts::are_changed_by(command)
             || lost_writes::is_about_lost(command)
             || records::alters(command)
+            || (placements::are_changed_by(command) && !creates_keyspace(command))
         {
             return None;
         }
-        let Command::Put { key, .. } = command else { return Some(not_a_change()) };
-        if !creates_keyspace(command) {
-            return Some(not_a_change());
-        }
+        let Some((key, _)) = records::created(command) else { return Some(not_a_change()) };
         // No limit rejects the system keyspace, since no keyspace can be deleted without the audit log.
         let mut admitted = directory.iter().map(|(name, _)| name).chain([SYSTEM_KEYSPACE]);
         if admitted.any(|name| records::keyspace_key(name) == *key) {

@@ -50,7 +50,8 @@ impl PendingBounds {
         if written.revision < known.revision || written.goal_voters().len() >= known.goal_voters().len() {
             return None;
         }
-        let fixed = directory.values().filter_map(|keyspace| keyspace.fixed_replicas);
+        let on_voters = directory.values().filter(|keyspace| !keyspace.contract.is_placed());
+        let fixed = on_voters.filter_map(|keyspace| keyspace.fixed_replicas);
         let (replicas, nodes) = (fixed.fold(self.replicas_max, u32::max), written.lasting_size());
         if replicas > nodes {
             let message =

@@ -10,6 +10,7 @@ mod configured;
 pub mod facts;
 pub mod first_revisions;
 mod fixed_replicas;
+pub(crate) mod placements;
 pub mod records;
 mod refusals;
 mod requests;

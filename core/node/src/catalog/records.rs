@@ -1,12 +1,19 @@
 //! The meta group's rows: which keyspaces exist, under which contract, and the cluster's version. The meta group is
 //! itself a keyspace, so that its facts are revisioned, hashed and snapshotted like any other.
 
-use keyspace::{Command, Expect, Item};
+use keyspace::{Command, Expect, Item, Keys, PutValue, TxnOp};
 use prost::Message;
 use storage::{ReadRows, Row, StoreError};
-use types::{Contract, GroupId, Topology, contract::Replication, versions};
+use types::{
+    Contract, GroupId, NodeId, Replica, ReplicaId, Topology, contract::Replication, limits::SHARDS_MAX,
+    versions,
+};
 
-use crate::{api::catalog::KeyspaceInfo, catalog::facts, directory::KEYSPACES};
+use crate::{
+    api::catalog::KeyspaceInfo,
+    catalog::facts,
+    directory::{KEYSPACES, creates_keyspace},
+};
 
 /// Name under which the cluster's version is stored among the keyspaces. No keyspace can have this name. Releases of
 /// version 1 stop at a keyspace that they cannot read.
@@ -38,6 +45,19 @@ struct KeyspaceRecord {
     /// See [`Creation::version`].
     #[prost(uint32, tag = "7")]
     creator_version: u32,
+    /// The first members of each shard, if the keyspace was balanced from its creation on.
+    #[prost(message, repeated, tag = "8")]
+    first_members: Vec<FirstMembers>,
+}
+
+/// The first members of one shard, beginning with the preferred leader.
+#[derive(Clone, PartialEq, Message)]
+struct FirstMembers {
+    #[prost(uint64, repeated, tag = "1")]
+    nodes: Vec<u64>,
+    /// The replica ID of each node.
+    #[prost(uint64, repeated, tag = "2")]
+    ids: Vec<u64>,
 }
 
 /// The facts of a keyspace that its creation fixes.
@@ -94,7 +114,22 @@ pub(crate) fn decode_version(bytes: &[u8]) -> Result<u32, String> {
 
 /// Encodes the record of a contract in which every setting is spelled out.
 pub(crate) fn encode_contract(contract: &Contract, has_fixed_replicas: bool, creation: Creation) -> Vec<u8> {
+    encode_record(contract, has_fixed_replicas, creation, &[])
+}
+
+/// Like [`encode_contract`], with the [first members](first_members) of a balanced keyspace.
+pub(super) fn encode_record(
+    contract: &Contract,
+    has_fixed_replicas: bool,
+    creation: Creation,
+    shards: &[Vec<Replica>],
+) -> Vec<u8> {
+    let of_shard = |members: &Vec<Replica>| {
+        let (nodes, ids) = members.iter().map(|member| (member.node.0, member.id.0)).unzip();
+        FirstMembers { nodes, ids }
+    };
     let record = KeyspaceRecord {
+        first_members: shards.iter().map(of_shard).collect(),
         replication: contract.replication.to_string(),
         on_partition: contract.on_partition.to_string(),
         shards: contract.shards,
@@ -104,6 +139,17 @@ pub(crate) fn encode_contract(contract: &Contract, has_fixed_replicas: bool, cre
         has_fixed_replicas: (contract.replication == Replication::Leaderless).then_some(has_fixed_replicas),
     };
     record.encode_to_vec()
+}
+
+/// The first members of each shard in a keyspace's record, beginning with the preferred leader. The list is empty if
+/// the keyspace began on all voters.
+pub(super) fn first_members(bytes: &[u8]) -> Vec<Vec<Replica>> {
+    let member = |(node, id)| Replica { node: NodeId(node), id: ReplicaId(id) };
+    let shards = KeyspaceRecord::decode(bytes).unwrap_or_default().first_members.into_iter();
+    shards
+        .take(SHARDS_MAX as usize)
+        .map(|shard| shard.nodes.into_iter().zip(shard.ids).map(member).collect())
+        .collect()
 }
 
 /// The facts of its creation in a keyspace's record.
@@ -133,8 +179,9 @@ fn decode_contract(
     };
     let is_fixed = |replicas: &u32| {
         let was_subset = || *replicas < topology.first_members(group).voter_count();
-        contract.replication == Replication::Leaderless
-            && record.has_fixed_replicas.unwrap_or_else(was_subset)
+        contract.is_placed()
+            || (contract.replication == Replication::Leaderless
+                && record.has_fixed_replicas.unwrap_or_else(was_subset))
     };
     let replicas = contract.replicas.filter(is_fixed);
     Ok((Contract { replicas, ..contract }.resolved(topology.size()), replicas))
@@ -158,8 +205,13 @@ pub(crate) fn create(
 /// The change that gives a keyspace another contract, provided that `record` is still current.
 pub(crate) fn alter(wanted: &KeyspaceInfo, record: &Row) -> Command {
     let expect = Expect::Revision(record.mod_revision);
-    let value = encode_contract(&wanted.contract, wanted.fixed_replicas.is_some(), creation(&record.value));
-    Command::Put { key: keyspace_key(&wanted.name), value, expect, lease: None }
+    Command::Put { key: keyspace_key(&wanted.name), value: altered(wanted, record), expect, lease: None }
+}
+
+/// A keyspace's record with another contract.
+pub(super) fn altered(wanted: &KeyspaceInfo, record: &Row) -> Vec<u8> {
+    let (created, first) = (creation(&record.value), first_members(&record.value));
+    encode_record(&wanted.contract, wanted.fixed_replicas.is_some(), created, &first)
 }
 
 /// The change that deletes a keyspace, if its record is still of this revision.
@@ -178,13 +230,33 @@ pub(crate) fn alters(command: &Command) -> bool {
 
 /// The keyspace that a change deletes.
 pub(crate) fn deletes(command: &Command) -> Option<&str> {
-    let Command::Delete { key, .. } = command else { return None };
+    let key = match command {
+        Command::Delete { key, .. } => key,
+        Command::Txn(txn) => match txn.then.first()? {
+            TxnOp::Delete { keys: Keys::One(key), .. } => key,
+            _ => return None,
+        },
+        _ => return None,
+    };
     std::str::from_utf8(key.strip_prefix(KEYSPACES)?).ok()
+}
+
+/// The key and the record of the keyspace that a change creates.
+pub(super) fn created(command: &Command) -> Option<(&Vec<u8>, &Vec<u8>)> {
+    match command {
+        _ if !creates_keyspace(command) => None,
+        Command::Put { key, value, .. } => Some((key, value)),
+        Command::Txn(txn) => match txn.then.first()? {
+            TxnOp::Put { key, value: PutValue::Given(value), .. } => Some((key, value)),
+            _ => None,
+        },
+        _ => None,
+    }
 }
 
 /// Shards of the keyspace that a change creates.
 pub(crate) fn shards(creation: &Command) -> u32 {
-    let Command::Put { value, .. } = creation else { return 1 };
+    let Some((_, value)) = created(creation) else { return 1 };
     KeyspaceRecord::decode(value.as_slice()).map_or(1, |record| record.shards)
 }
 
@@ -267,6 +339,7 @@ mod tests {
             revisions_from: 0,
             creator_version: 0,
             has_fixed_replicas: None,
+            first_members: Vec::new(),
         };
         assert_eq!(decode(&old.encode_to_vec(), 3), Ok((Contract::default().resolved(3), None)));
         let unknown = KeyspaceRecord { replication: "chain".into(), ..old };

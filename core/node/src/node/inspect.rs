@@ -172,6 +172,11 @@ impl Node {
         self.directory.topology()
     }
 
+    /// The placement of a shard in this node's replica of the meta group; `None` unless its keyspace is balanced.
+    pub fn placement(&self, group: GroupId) -> Option<&types::topology::ShardPlacement> {
+        self.directory.placement(group)
+    }
+
     /// This node on its disk.
     pub fn own_replica(&self) -> types::Replica {
         self.config.own()

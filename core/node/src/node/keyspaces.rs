@@ -29,10 +29,12 @@ impl Node {
         for name in catalog::deleted_names(&self.config, &self.directory, &recorded) {
             self.stop_keyspace(&name)?;
         }
+        catalog::placements::follow(&mut self.directory.placed, self.disk.store(), &recorded)?;
         for info in recorded {
             match self.directory.get_mut(&info.name) {
                 Some(own) => {
                     (own.version, own.contract) = (info.version, info.contract);
+                    own.fixed_replicas = info.fixed_replicas;
                     // A node of release 0.3.0 drops this field when it alters the contract.
                     own.creator_version = catalog::records::creator_version(self.disk.store(), &info.name)?;
                 }

@@ -9,6 +9,7 @@ use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role, membe
 use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck, streams::appends};
 use crate::{
     api::{Fatal, NodeEvent, ReplyBody},
+    directory::PLACER_CHANGES,
     engine::{EngineContext, ReceiptFacts},
     problems,
 };
@@ -61,10 +62,8 @@ impl RaftGroups {
                 self.lost.dirty = true;
             }
             if group.id() == GroupId::META
-                && matches!(
-                    effect,
-                    Some(Effect::Done { outcome: Outcome::Put { .. } | Outcome::Deleted { .. }, .. })
-                )
+                && let Some(Effect::Done { outcome, .. }) = &effect
+                && changes_directory(&*context.store, outcome)?
             {
                 context.keyspaces_changed();
             }
@@ -169,6 +168,17 @@ impl RaftGroups {
         };
         context.answer(id, body, facts);
     }
+}
+
+/// Whether the meta group's last outcome may have changed the keyspaces, the nodes or the placements.
+fn changes_directory(rows: &dyn ReadRows, outcome: &Outcome) -> Result<bool, Fatal> {
+    Ok(match outcome {
+        Outcome::Put { .. } | Outcome::Deleted { .. } => true,
+        Outcome::Txn(_) => rows
+            .meta(GroupId::META, PLACER_CHANGES)?
+            .is_some_and(|row| row.mod_revision == outcome.revision()),
+        _ => false,
+    })
 }
 
 /// The revision of an answer. A program's answer is from these rows.
