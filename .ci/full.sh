@@ -2,7 +2,7 @@
 
 # These steps measure time or use all processors. The full tier runs them last, with nothing beside them.
 on_idle_machine=(redis_cluster bad_node isolation etcd_large redis_suite upgrade topology large_join large_backup revocation
-    access_bugs queues long_work large_node churn large_ui fuzz)
+    access_bugs queues long_work large_node churn large_ui nine_nodes spread_topics capacity fuzz)
 
 # The commits of the releases 0.1.0, 0.2.0 and 0.3.0.
 releases=(b7708da 66cad2e 2b346ad)
@@ -359,6 +359,24 @@ step topology "three nodes grow to five and shrink to three others, under load" 
 step_topology() {
     provide_release "$fixed_release"
     with_old_release topology
+}
+
+step nine_nodes "three nodes of release 0.3.0 grow to nine with placed keyspaces, and shrink, under load and kills" \
+    quorate check kafka-libraries zstd
+step_nine_nodes() {
+    provide_release "${releases[2]}"
+    process_in_venv scale/nine_nodes --old "target/releases/quorate-${releases[2]}"
+}
+
+step spread_topics "three of Kafka's clients on six nodes, while leaders are killed and shards move" \
+    quorate kafka-libraries npm
+step_spread_topics() {
+    process_in_venv scale/spread_topics
+}
+
+step capacity "each of six or nine nodes stores only its share" quorate kafka-libraries
+step_capacity() {
+    "$venv/python3" benches/capacity.py "$quorate" --check --loads http,redis,kafka --rounds 1 --idle-shards 0
 }
 
 step large_join "a node copies a large stream in bounded memory, and is killed meanwhile" quorate

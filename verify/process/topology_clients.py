@@ -1,29 +1,33 @@
-"""Clients of the four APIs that follow the cluster's voters, and remember each acknowledged write and its duration."""
+"""Clients of the four APIs that follow the cluster's nodes, and remember each acknowledged write and its duration."""
 
 import base64
 import collections
 import functools
 import itertools
 import json
-import os
 import sys
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple, Self
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "kafka_clients"))
+sys.path[1:1] = [str(Path(__file__).resolve().parent / folder) for folder in ("kafka_clients", "redis_clients")]
 
 from history import History, Register
 from rdkafka import Kafka
-from redis_clients.resp import Connection
+from resp import Connection
 from servers import Client, key_path, wait_until
 from topology_cluster import ETCD, FOUNDERS, KAFKA, REDIS, WAIT_S, ChangingCluster
 
 # The contracts of the keyspaces beside `default`.
-CONTRACTS = {"paxos": {"replication": "paxos"}, "leaderless": {"replication": "leaderless", "read": "eventual"}}
+CONTRACTS = {
+    "sharded": {"shards": 12},
+    "paxos": {"replication": "paxos"},
+    "leaderless": {"replication": "leaderless", "read": "eventual"},
+}
 TOPIC = "events"
 # Time between two operations of one client, and between two attempts.
 INTERVAL_S = 0.02
@@ -50,7 +54,7 @@ class Clients:
 
     def __init__(self, cluster: ChangingCluster, history: History, dice: Random) -> None:
         self._cluster, self._dice = cluster, dice
-        self._voters = list(FOUNDERS)
+        self._nodes = list(FOUNDERS)
         self._stopping = threading.Event()
         self._connections: dict[tuple[str, int], Client] = {}
         self.phase = "the start"
@@ -59,7 +63,7 @@ class Clients:
         for name, contract in CONTRACTS.items():
             status, _, said = cluster.ask(0, "PUT", f"/v1/keyspaces/{name}", json.dumps(contract))
             assert status == 201, said
-        kafka = kafka_of(cluster, self._voters)
+        kafka = kafka_of(cluster, self._nodes)
         kafka.create(TOPIC)
         self._producer = kafka.producer({"linger.ms": 0})
         # Each function makes one attempt at a node. It returns None after success, and else the error.
@@ -115,7 +119,7 @@ class Clients:
             key, began = f"{name}-{number}", time.monotonic()
             errors: list[str] = []
             while True:
-                node = self._dice.choice(self._voters)
+                node = self._dice.choice(self._nodes)
                 try:
                     error = self._attempts[name](node, key)
                 except OSError as failure:
@@ -128,15 +132,16 @@ class Clients:
             self.acknowledged[name].append(key)
             self.pauses.append(Pause(time.monotonic() - began, name, self.phase, errors))
 
-    def _follow_voters(self) -> None:
+    def _follow_nodes(self) -> None:
         while not self._stopping.wait(0.5):
             if listing := self._cluster.listing():
-                self._voters = [node["node"] for node in listing["nodes"] if node.get("membership", "voter") == "voter"]
+                voters = [node["node"] for node in listing["nodes"] if node.get("membership", "voter") == "voter"]
+                self._nodes = voters + listing.get("data_nodes", [])
 
     def __enter__(self) -> Self:
         self._pool = ThreadPoolExecutor(len(self._attempts) + 1)
         self._threads: list[Future[None]] = [self._pool.submit(self._work, name) for name in self._attempts]
-        self._threads.append(self._pool.submit(self._follow_voters))
+        self._threads.append(self._pool.submit(self._follow_nodes))
         return self
 
     def __exit__(self, failure: object, *_: object) -> None:

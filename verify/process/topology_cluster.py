@@ -27,9 +27,10 @@ class ChangingCluster(Servers):
         settings: str = "",
         environment: Callable[[int], dict[str, str]] | None = None,
         founders: tuple[int, ...] = FOUNDERS,
+        nodes: int = NODES_MAX,
     ) -> None:
         self._settings, self._founders = settings, founders
-        super().__init__(binary, folder, nodes=NODES_MAX, environment=environment)
+        super().__init__(binary, folder, nodes=nodes, environment=environment)
 
     def port(self, node: int, api: int = 0) -> int:
         return self.base + api + node
@@ -109,9 +110,9 @@ class ChangingCluster(Servers):
     def memberships(self) -> dict[int, str]:
         return {node["node"]: node["membership"] for node in wait_until("the nodes", self.listing, WAIT_S)["nodes"]}
 
-    def wait_voters(self, voters: Iterable[int], seconds: float = WAIT_S) -> None:
-        """Waits until these voters are all members, and no change is under way."""
-        expected = dict.fromkeys(voters, "voter")
+    def wait_voters(self, voters: Iterable[int], seconds: float = WAIT_S, data_nodes: Iterable[int] = ()) -> None:
+        """Waits until these voters and data nodes are all members, and no change is under way."""
+        expected = dict.fromkeys(voters, "voter") | dict.fromkeys(data_nodes, "learner")
 
         def is_complete() -> bool:
             found = self.listing()
@@ -125,6 +126,23 @@ class ChangingCluster(Servers):
             wait_until(f"the voters are {list(expected)}", is_complete, seconds)
         except Timeout as error:
             raise Timeout(f"{error}; the nodes are {json.dumps(self.listing(), indent=1)}") from None
+
+    def placer(self) -> Any:
+        """Returns a strong read of the placer's status."""
+
+        def read() -> Any:
+            return next(filter(None, (self.ask_json(node, "/v1/placer?read=strong") for node in self.running())), None)
+
+        return wait_until("the placer's status", read, WAIT_S)
+
+    def wait_placed(self) -> Any:
+        """Waits until no shard moves, and returns the placer's status."""
+        try:
+            return wait_until(
+                "the placer settles", lambda: (found := self.placer())["is_settled"] and found, WAIT_S, 0.2
+            )
+        except Timeout as error:
+            raise Timeout(f"{error}:\n{self.cli('placer', 'show')}") from None
 
     def log(self, node: int) -> str:
         path = Path(self.log_path(node))
