@@ -14,7 +14,10 @@ use types::{
     topology::{Holders, NodeState, ReplicaState, ShardPlacement},
 };
 
-use crate::api::{Op, Request, locks::needs_leader};
+use crate::{
+    api::{Op, Request, locks::needs_leader},
+    goal::Goal,
+};
 
 /// Name under which the meta group appears in status; no keyspace may have it.
 pub const META_NAME: &str = "meta";
@@ -214,6 +217,11 @@ impl Directory {
             self.holders.remove(&group);
         }
         Some(keyspace)
+    }
+
+    /// The members that a Raft group moves towards.
+    pub fn goal(&self, group: GroupId) -> Goal<'_> {
+        Goal::new(group, &self.topology, self.placement(group), self.revision)
     }
 
     /// Records that the directory has the keyspaces of this revision of the meta group.

@@ -62,6 +62,7 @@ mod directory;
 mod disk;
 mod engine;
 mod engines;
+mod goal;
 pub mod key_sizes;
 pub mod lanes;
 pub mod leaderless;

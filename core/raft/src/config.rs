@@ -13,7 +13,7 @@ pub struct GroupConfig {
     pub group: GroupId,
     /// This node.
     pub node: NodeId,
-    /// The ID of this node's replicas. The replica need not be a member.
+    /// The ID of this node's replica of the group. The replica need not be a member.
     pub replica: ReplicaId,
     /// The members at the applied position. A replica that does not know them has the default, which is empty.
     pub members: Members,

@@ -27,6 +27,11 @@ impl RaftGroup {
         &self.members
     }
 
+    /// This replica as a member.
+    pub fn own(&self) -> Replica {
+        self.own
+    }
+
     /// Whether this replica votes in the applied members.
     pub fn is_voter(&self) -> bool {
         self.members.all_voters().any(|voter| voter == self.own)

@@ -61,4 +61,8 @@ pub trait Files: Send + Sync + fmt::Debug {
     fn remove(&self, name: &str) -> Result<(), DiskError>;
     /// Bytes that can still be written.
     fn free_bytes(&self) -> Result<u64, DiskError>;
+    /// The used and the free bytes together; 0 if that size is unknown or unlimited.
+    fn capacity_bytes(&self) -> Result<u64, DiskError> {
+        Ok(0)
+    }
 }

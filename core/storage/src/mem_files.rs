@@ -226,6 +226,10 @@ impl Files for MemFiles {
         disk.check_running()?;
         Ok(disk.free_bytes())
     }
+
+    fn capacity_bytes(&self) -> Result<u64, DiskError> {
+        Ok(self.lock().capacity_bytes.unwrap_or(0))
+    }
 }
 
 /// An open file of a [`MemFiles`].

@@ -15,6 +15,7 @@ pub mod joining;
 pub mod leaders;
 pub mod message;
 pub mod phases;
+pub mod reports;
 mod scan;
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]

@@ -280,32 +280,13 @@ pub struct NodeHeartbeat {
     pub leaders: Option<Box<crate::leaders::LeaderList>>,
     /// How far the sender has followed the topology; absent while the cluster's nodes have never changed.
     #[prost(message, optional, tag = "16")]
-    pub report: Option<WireReport>,
+    pub report: Option<crate::reports::WireReport>,
     /// Disk space that the sender can fill before it nears refusing any write, in bytes; absent if it is unknown.
     #[prost(uint64, optional, tag = "17")]
     pub spare_bytes: Option<u64>,
-}
-
-/// The fields of a [`types::topology::NodeReport`].
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-#[allow(missing_docs, reason = "`NodeReport` documents the fields")]
-pub struct WireReport {
-    #[prost(uint64, tag = "1")]
-    pub revision: u64,
-    #[prost(uint32, tag = "2")]
-    pub groups: u32,
-    #[prost(uint32, tag = "3")]
-    pub groups_caught_up: u32,
-    #[prost(uint32, tag = "4")]
-    pub groups_settled: u32,
-    #[prost(uint64, tag = "5")]
-    pub missing_bytes: u64,
-    #[prost(bool, tag = "6")]
-    pub is_pacing: bool,
-    #[prost(bool, tag = "7")]
-    pub has_handed_over: bool,
-    #[prost(bool, tag = "8")]
-    pub is_drained: bool,
+    /// The sender's disk and its replicas of placed shards; absent below cluster version 9.
+    #[prost(message, optional, tag = "18")]
+    pub storage: Option<crate::reports::WireStorage>,
 }
 
 /// A Raft message (Ongaro's thesis, chapters 3, 4, 6 and 9; etcd's message set).

@@ -181,6 +181,11 @@ pub fn search(bug: Planted) -> Search {
         Planted::KeysNotDecidedAnew => Outcomes("topology_paxos_exchange"),
         Planted::RetiredBeforeDrained => Worlds("topology_degrade"),
         Planted::LastBlockDeleted => Breach(Promise::Liveness, "topology_last_copy"),
+        Planted::MemberIdReused
+        | Planted::LogSurvivesErasure
+        | Planted::ErasedBeforeSettled
+        | Planted::ErasedByAbsence
+        | Planted::StartedBeforeCheckpoint => Worlds("placement_crashes"),
         Planted::FirstNodeFoundsAgain => Outcomes("topology_growth"),
         Planted::RecoveryReusesNumbers | Planted::RecoveryPicksShorterLog => {
             Outcomes("topology_recovery_lagging")

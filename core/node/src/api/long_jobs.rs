@@ -3,7 +3,7 @@
 use std::fmt;
 
 use storage::{LentRows, SnapshotPiece, SnapshotReader};
-use types::{GroupId, NodeId};
+use types::{GroupId, NodeId, ReplicaId};
 
 use super::{Fatal, redis::ProgramRun};
 
@@ -32,11 +32,12 @@ pub struct LongJobDone {
     pub(crate) result: Result<JobResult, Fatal>,
 }
 
+/// A result, with the member that started the job.
 #[derive(Debug)]
 pub(crate) enum JobResult {
     /// `None` if the program was abandoned before the job began.
-    Program(Option<Box<ProgramRun>>),
-    Entry(Box<ForkedEntry>),
+    Program(ReplicaId, Option<Box<ProgramRun>>),
+    Entry(ReplicaId, Box<ForkedEntry>),
     Snapshot(LoadedChunk),
 }
 

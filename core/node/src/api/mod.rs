@@ -148,6 +148,8 @@ pub enum Input {
     Space {
         /// Free space of the data directory's file system.
         free_bytes: u64,
+        /// Size of that file system; 0 if it is unknown.
+        capacity_bytes: u64,
         /// Whether the log has no room for entries.
         log_is_full: bool,
     },
@@ -402,6 +404,33 @@ pub enum NodeEvent {
         group: GroupId,
         /// Name of the deleted keyspace.
         keyspace: String,
+    },
+    /// A placed shard has added an empty replica on this node.
+    ReplicaAdded {
+        /// The group.
+        group: GroupId,
+        /// Name of the keyspace.
+        keyspace: String,
+        /// The replica's ID among the members.
+        member: ReplicaId,
+    },
+    /// A replica of a placed shard has stopped, and its erasure begins. A restart may repeat the event.
+    ReplicaStopped {
+        /// The group.
+        group: GroupId,
+        /// Name of the keyspace.
+        keyspace: String,
+        /// The replica's ID among the members.
+        member: ReplicaId,
+    },
+    /// That erasure is complete and durable.
+    ReplicaErased {
+        /// The group.
+        group: GroupId,
+        /// Name of the keyspace.
+        keyspace: String,
+        /// The replica's ID among the members.
+        member: ReplicaId,
     },
     /// This node's replica of a shard began or ceased to serve without a majority.
     Degraded {

@@ -54,6 +54,8 @@ pub(crate) struct Replica {
     pub is_sound: bool,
     /// Whether the replica lacks entries whose responses this node has passed on.
     pub is_behind: bool,
+    /// The replica's state in its group's goal.
+    pub state: Option<NodeState>,
     /// Whether the replica is a voter by the members that it has applied.
     pub has_vote: bool,
     /// Whether the replica has these members again after a crash.
@@ -70,9 +72,9 @@ pub(crate) struct Fallback {
     shard: u32,
     /// The members that the Raft replica has applied.
     members: Members,
-    /// The revision of the topology that `state` and `exchange` reflect.
-    topology_revision: u64,
-    /// This node's state in that topology; `None` once the node is removed.
+    /// The revision of the goal that `exchange` reflects.
+    goal_revision: u64,
+    /// The replica's state in the goal; `None` once it is removed.
     state: Option<NodeState>,
     releases: drain::Releases,
     isolation: isolation::Isolation,
@@ -108,8 +110,8 @@ impl Fallback {
             keyspace,
             shard,
             members: Members::default(),
-            topology_revision: context.directory.topology().revision,
-            state: context.directory.topology().state_of(context.config.own()),
+            goal_revision: 0,
+            state: None,
             releases: drain::Releases::default(),
             isolation: isolation::Isolation::new(context.now),
             log: log::PendingLog::open(context, group, log)?,
@@ -136,10 +138,11 @@ impl Fallback {
         if self.members != *members {
             self.members.clone_from(members);
         }
-        let topology = context.directory.topology();
-        if topology.revision != self.topology_revision {
-            (self.topology_revision, self.state) =
-                (topology.revision, topology.state_of(context.config.own()));
+        if std::mem::replace(&mut self.state, replica.state) != replica.state {
+            self.releases = drain::Releases::default();
+        }
+        let goal_revision = context.goal(self.group).revision();
+        if std::mem::replace(&mut self.goal_revision, goal_revision) != goal_revision {
             // A peer's number may stand for another disk now.
             self.exchange = exchange::Exchange::default();
         }
@@ -241,7 +244,7 @@ impl Fallback {
         }
     }
 
-    /// Whether this node leaves the cluster, or has left.
+    /// Whether this replica leaves its shard, or has left.
     fn is_leaving(&self) -> bool {
         !matches!(self.state, Some(NodeState::Learner | NodeState::Active))
     }

@@ -49,6 +49,8 @@ impl Disk {
         known.remove(&GroupId::META);
         for group in known.difference(&living).filter(|group| group.create_revision() <= revision) {
             self.unclaimed.remove(group);
+            self.erasures.remove(group);
+            self.erasing.remove(group);
             let (_, rows) = self.deleted.groups.entry(*group).or_insert((revision, false));
             if !std::mem::replace(rows, true) {
                 self.store.forget(*group);
@@ -63,13 +65,13 @@ impl Disk {
         self.store.checkpointed(GroupId::META).revision
     }
 
-    /// Begins the next job that removes rows of a deleted group, unless a job is under way.
+    /// Begins the next job that removes rows of a deleted group or an erased replica, unless a job is under way.
     pub fn reclaim(&mut self, now: Now, out: &mut Outbox) {
         if now.mono_ms < self.deleted.not_before_ms {
             return;
         }
         let next = self.deleted.checkpointed(self.checkpointed_meta()).find(|(_, rows)| *rows);
-        let Some((group, _)) = next else { return };
+        let Some(group) = next.map(|(group, _)| group).or_else(|| self.next_to_erase()) else { return };
         if let Some(job) = self.store.begin_reclaim(group) {
             out.push(Output::Reclaim(job));
         }
@@ -97,7 +99,9 @@ impl Disk {
                         *rows = false;
                     }
                     self.shrink_after_reclaim();
-                    out.push(Output::Event(NodeEvent::GroupReclaimed { group }));
+                    if !self.on_rows_erased(group, out) {
+                        out.push(Output::Event(NodeEvent::GroupReclaimed { group }));
+                    }
                 }
             }
             None => {

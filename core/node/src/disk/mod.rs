@@ -6,6 +6,7 @@
 
 mod checkpoints;
 mod deleted;
+mod erasure;
 pub mod log_speed;
 pub mod log_writes;
 pub mod own_log;
@@ -13,7 +14,7 @@ pub mod pacing;
 mod shrink;
 pub mod space;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::provisional::Records;
 use storage::{Format, ReadRows, Store, StoreError, wal::RecoveredGroup};
@@ -36,9 +37,12 @@ pub(crate) struct Disk {
     checkpoint_not_before_ms: u64,
     /// Time of the next check for files or deletions that a checkpoint would remove.
     sweep_at_ms: u64,
-    /// Logs of groups that have not started yet, since the meta group does not list them yet.
+    /// Logs of groups that do not run: the meta group does not list them yet, or they were erased.
     unclaimed: BTreeMap<GroupId, RecoveredGroup>,
     deleted: deleted::DeletedGroups,
+    erasures: BTreeMap<GroupId, erasure::Erasure>,
+    /// The shards and provisional logs of these erasures that may still have rows.
+    erasing: BTreeSet<GroupId>,
 }
 
 impl Disk {
@@ -56,6 +60,8 @@ impl Disk {
             sweep_at_ms: 0,
             unclaimed: logs,
             deleted: deleted::DeletedGroups::default(),
+            erasures: BTreeMap::new(),
+            erasing: BTreeSet::new(),
         }
     }
 
@@ -79,13 +85,21 @@ impl Disk {
 
     /// Takes the recovered log of a group that starts.
     pub fn claim_log(&mut self, group: GroupId) -> Option<RecoveredGroup> {
+        if self.erasures.remove(&group).is_some() {
+            types::mark!("replica_returned");
+        }
         self.unclaimed.remove(&group)
+    }
+
+    /// Whether a group that does not run has anything in the log.
+    pub fn has_log(&self, group: GroupId) -> bool {
+        self.unclaimed.get(&group).is_some_and(|log| *log != RecoveredGroup::default())
     }
 
     /// Whether a Raft shard has a provisional log on this disk, or records of provisional writes.
     pub fn has_provisional_writes(&self, shard: GroupId) -> Result<bool, StoreError> {
         let log = shard.provisional_log();
-        let has_log = self.unclaimed.contains_key(&log) || self.store.state(log).applied_index > 0;
+        let has_log = self.has_log(log) || self.store.state(log).applied_index > 0;
         Ok(has_log || Records::of(&self.store, shard).is_open()?)
     }
 

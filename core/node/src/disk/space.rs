@@ -11,7 +11,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use storage::{DiskUsage, Store};
-use types::{GroupId, Limits, NodeId, Now};
+use types::{
+    GroupId, Limits, NodeId, Now,
+    topology::{ReplicaReport, StorageReport},
+};
 use wire::message::NodeHeartbeat;
 
 use super::Disk;
@@ -78,6 +81,7 @@ impl ResendBackoff {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Space {
     free_bytes: Option<u64>,
+    capacity_bytes: u64,
     /// Free space beyond the needs of all writes, with one more `disk_free_bytes_min` as a margin.
     spare_bytes: Option<u64>,
     log_is_full: bool,
@@ -125,9 +129,9 @@ impl Space {
         self.free_bytes
     }
 
-    /// The least spare space on the disks of this node and of the peers that it can reach, in bytes.
-    pub fn least_spare_bytes(&self, now: Now, links: &Peers) -> u64 {
-        let peers = self.peers.iter().filter(|(node, _)| links.is_in_touch(now, **node));
+    /// The least spare space on the disks of this node and of the peers that count, in bytes.
+    pub fn least_spare_bytes(&self, counts: impl Fn(NodeId) -> bool) -> u64 {
+        let peers = self.peers.iter().filter(|(node, _)| counts(**node));
         peers.filter_map(|(_, peer)| peer.spare_bytes).chain(self.spare_bytes).min().unwrap_or(u64::MAX)
     }
 
@@ -193,12 +197,19 @@ impl Disk {
     }
 
     /// See [`Space::least_spare_bytes`].
-    pub fn least_spare_bytes(&self, now: Now, peers: &Peers) -> u64 {
-        self.space.least_spare_bytes(now, peers)
+    pub fn least_spare_bytes(&self, counts: impl Fn(NodeId) -> bool) -> u64 {
+        self.space.least_spare_bytes(counts)
+    }
+
+    /// This disk's report, with these replicas.
+    pub fn storage_report(&self, replicas: Vec<ReplicaReport>) -> StorageReport {
+        let Space { capacity_bytes, free_bytes, .. } = self.space;
+        StorageReport { capacity_bytes, free_bytes: free_bytes.unwrap_or(0), replicas }
     }
 
     /// Records the driver's measurement of free space. [`Disk::follow_space`] acts on it.
-    pub fn on_space(&mut self, free_bytes: u64, log_is_full: bool) {
+    pub fn on_space(&mut self, free_bytes: u64, capacity_bytes: u64, log_is_full: bool) {
+        self.space.capacity_bytes = capacity_bytes;
         (self.space.free_bytes, self.space.log_is_full) = (Some(free_bytes), log_is_full);
     }
 

@@ -23,6 +23,7 @@ use crate::{
     api::{NodeConfig, NodeEvent, Output, ReplyBody, Request},
     directory::Directory,
     disk::{log_writes::LogWrites, pacing::MemtableAllowance, space::Space},
+    goal::Goal,
     members::Peers,
     request::{Origin, RequestIds},
 };
@@ -133,7 +134,12 @@ impl ReceiptFacts {
     }
 }
 
-impl EngineContext<'_> {
+impl<'a> EngineContext<'a> {
+    /// The members that a Raft group moves towards.
+    pub fn goal(&self, group: GroupId) -> Goal<'a> {
+        self.directory.goal(group)
+    }
+
     pub fn send(&mut self, group: GroupId, to: NodeId, body: PeerBody) {
         let message = PeerMessage { group: group.0, body: Some(body), ..Default::default() };
         self.effects.push(Effect::Output(Output::Send { to, message }));

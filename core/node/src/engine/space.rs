@@ -112,9 +112,10 @@ impl EngineContext<'_> {
         self.space.peer_room(peer)
     }
 
-    /// The spare space of the fullest disk among the nodes that can be reached, in bytes.
-    pub(crate) fn least_spare_bytes(&self) -> u64 {
-        self.space.least_spare_bytes(self.now, self.peers)
+    /// The spare space of the fullest disk among a Raft group's nodes that can be reached, in bytes.
+    pub(crate) fn least_spare_bytes(&self, group: GroupId) -> u64 {
+        let goal = self.goal(group);
+        self.space.least_spare_bytes(|node| goal.has_node(node) && self.is_reached(node))
     }
 
     /// Returns the error for a change that has no room on this node, or on so many peers that it could not be

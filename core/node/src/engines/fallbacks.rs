@@ -89,6 +89,7 @@ impl Engines {
             leader: raft.raft().leader(),
             is_sound: standing == Participation::Member && raft.differs().is_none(),
             is_behind: raft.known_index() > context.store.state(group).applied_index,
+            state: raft.goal(context).state_of(raft.own()),
             has_vote: raft.raft().is_voter(),
             are_members_durable: raft.raft().are_members_durable(),
             facts: self.raft.watch_facts(context.store, context.config, context.now, group),
@@ -97,20 +98,6 @@ impl Engines {
         self.due_fallbacks.insert(group);
         fallback.follow(context, &replica, raft.raft().members())?;
         call(fallback, context, &replica)
-    }
-
-    /// Continues to drain the Raft shards of a leaving node. Returns whether they have no pending write, reservation
-    /// or block of a stream left that would be lost with the node.
-    pub fn are_shards_drained(&mut self, context: &mut EngineContext<'_>) -> Result<bool, Fatal> {
-        let mut are_drained = true;
-        for group in self.raft.ids() {
-            are_drained &= self.raft.hand_over_blocks(context, group)?;
-            // A shard without a fallback has no provisional log, and so no reservation for this disk.
-            if self.has_fallback(group) {
-                are_drained &= self.with_fallback(context, Participation::Member, group, Fallback::drain)?;
-            }
-        }
-        Ok(are_drained)
     }
 
     /// Notifies a shard's fallback that a request was answered.

@@ -1,6 +1,7 @@
 //! All engines of a node, and the calls that choose among them or concern them all.
 
 mod checkpoints;
+mod drains;
 mod fallbacks;
 mod status;
 
@@ -70,7 +71,7 @@ impl Engines {
         }
     }
 
-    /// Stops a group of a deleted keyspace. Returns whether the group ran here.
+    /// Stops a replica whose data is to be removed. Returns whether the group ran here.
     pub fn stop(&mut self, store: &Store, group: GroupId, out: &mut Outbox) -> Result<bool, Fatal> {
         self.due_fallbacks.remove(&group);
         if let Some(dropped) = self.fallbacks.remove(&group).and_then(Fallback::stop) {

@@ -71,7 +71,9 @@ impl Node {
                     self.with_engines(now, |engines, context| engines.written(context, group, ready))?;
                 }
             }
-            Input::Space { free_bytes, log_is_full } => self.on_space(now, free_bytes, log_is_full),
+            Input::Space { free_bytes, capacity_bytes, log_is_full } => {
+                self.on_space(now, free_bytes, capacity_bytes, log_is_full)
+            }
             Input::CheckpointDone(Some(done)) => {
                 self.disk.finish_checkpoint(now, done);
                 self.on_checkpointed();
@@ -82,7 +84,7 @@ impl Node {
             }
             Input::InstallDone(done) => {
                 if !self.with_engines(now, |engines, context| engines.raft.on_install_done(context, done))? {
-                    // The keyspace was deleted during the installation, which left rows to remove.
+                    // The keyspace may have been deleted during the installation, which left rows to remove.
                     self.find_deleted();
                 }
             }
@@ -108,6 +110,7 @@ impl Node {
         let upgrade =
             self.catalog.tick_upgrade(now, &self.config, self.directory.topology(), &self.engines.raft);
         self.submit_all(upgrade);
+        self.tick_replicas(now)?;
         self.tick_topology(now)?;
         self.router.repeat_unanswered(now);
         self.watches.on_tick();
@@ -167,6 +170,11 @@ impl Node {
                 if let Some(report) = heartbeat.report {
                     self.steering.reports.on_heartbeat(from, report);
                 }
+                if let Some(storage) = &heartbeat.storage
+                    && !self.steering.reports.on_storage(from, storage)
+                {
+                    self.outbox.disconnect(from, "a list of replicas cannot be decoded");
+                }
                 self.wall_clocks.on_heartbeat(now, from, &heartbeat);
                 self.catalog.on_heartbeat(now, from, &heartbeat);
                 self.with_engines(now, |engines, context| {
@@ -207,13 +215,13 @@ impl Node {
         }
     }
 
-    fn on_space(&mut self, now: Now, free_bytes: u64, log_is_full: bool) {
+    fn on_space(&mut self, now: Now, free_bytes: u64, capacity_bytes: u64, log_is_full: bool) {
         types::planted!(if self.config.has_bug(types::Planted::RoomNeverNoticed)
             && self.disk.room() == crate::SpaceLevel::Nothing
         {
             return;
         });
-        self.disk.on_space(free_bytes, log_is_full);
+        self.disk.on_space(free_bytes, capacity_bytes, log_is_full);
         self.follow_space(now);
     }
 }

@@ -47,12 +47,13 @@ impl Node {
             self.with_engines(now, |engines, context| engines.follow_topology(context))?;
         }
         self.directory.set_revision(self.disk.store().state(GroupId::META).revision);
+        self.start_placed(now)?;
         self.engines.raft.follow_directory(self.disk.store(), &self.directory)?;
         let shards = self.directory.values().flat_map(|keyspace| {
             keyspace.groups().map(|group| (group, keyspace.contract.on_partition == OnPartition::Degrade))
         });
         for (group, degrades) in shards.collect::<Vec<_>>() {
-            if degrades || self.disk.has_provisional_writes(group)? {
+            if self.engines.runs(group) && (degrades || self.disk.has_provisional_writes(group)?) {
                 self.start_fallback(now, group)?;
             }
         }
@@ -70,21 +71,36 @@ impl Node {
         self.start_groups(now, &name)
     }
 
-    /// Starts this node's replicas of a keyspace that do not run yet. Every node runs all Raft and Paxos groups. A
-    /// leaderless replica keeps running after it has lost its place, because it may still have data to hand over.
+    /// Starts this node's replicas of an unplaced keyspace that do not run yet. A data node runs only Paxos groups, in
+    /// which it proposes. A leaderless replica keeps running after it has lost its place, because it may still have data
+    /// to hand over.
     fn start_groups(&mut self, now: Now, name: &str) -> Result<(), Fatal> {
         let Some(keyspace) = self.directory.get(name).cloned() else { return Ok(()) };
         for group in keyspace.groups() {
-            let belongs_here = keyspace.contract.replication != Replication::Leaderless
-                || self.directory.topology().has_copy(group, keyspace.fixed_replicas, self.config.own());
+            let (topology, own) = (self.directory.topology(), self.config.own());
+            let belongs_here = match keyspace.contract.replication {
+                Replication::Raft => !keyspace.contract.is_placed() && !topology.is_data(own.node),
+                Replication::Paxos => true,
+                Replication::Leaderless => topology.has_copy(group, keyspace.fixed_replicas, own),
+            };
             if belongs_here && !self.engines.runs(group) {
-                let log = self.disk.claim_log(group);
-                self.with_engines(now, |engines, context| {
-                    engines.start(context, name, &keyspace, group, log)
-                })?;
-                self.outbox.event(NodeEvent::GroupStarted { group, keyspace: name.to_owned() });
+                self.start_group(now, name, &keyspace, group)?;
             }
         }
+        Ok(())
+    }
+
+    /// Starts this node's replica of a shard.
+    pub(super) fn start_group(
+        &mut self,
+        now: Now,
+        name: &str,
+        keyspace: &Keyspace,
+        group: GroupId,
+    ) -> Result<(), Fatal> {
+        let log = self.disk.claim_log(group);
+        self.with_engines(now, |engines, context| engines.start(context, name, keyspace, group, log))?;
+        self.outbox.event(NodeEvent::GroupStarted { group, keyspace: name.to_owned() });
         Ok(())
     }
 
@@ -97,7 +113,9 @@ impl Node {
             }
         }
         for group in keyspace.groups() {
-            if self.engines.stop(self.disk.store(), group, &mut self.outbox)? {
+            let has_run = self.engines.stop(self.disk.store(), group, &mut self.outbox)?;
+            // A node also serves the Raft shards of which it has no replica.
+            if has_run || keyspace.contract.replication == Replication::Raft {
                 let problem = problems::keyspace_deleted(name, Applied::NotApplied);
                 self.watches.end_all(group, &problem, &mut self.outbox);
                 self.outbox.event(NodeEvent::GroupStopped { group, keyspace: name.to_owned() });

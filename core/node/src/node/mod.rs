@@ -9,6 +9,7 @@
 //! | `sessions` | checks of the positions in session tokens and frontiers |
 //! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
 //! | `keyspaces` | start and stop of groups |
+//! | `replicas` | start, report and erasure of the replicas of placed shards |
 //! | `topology` | nodes that join and leave |
 //! | `inspect`, `operations` | read-only access, and operators' commands |
 
@@ -21,6 +22,7 @@ mod lanes;
 mod operations;
 mod poll;
 mod read;
+mod replicas;
 mod requests;
 mod sessions;
 mod topology;
@@ -73,6 +75,8 @@ pub struct Node {
     catalog: Catalog,
     peers: Peers,
     steering: topology::Steering,
+    /// Time at which the replicas of placed shards are next examined.
+    replicas_due_ms: u64,
     watches: Watches,
     outbox: Outbox,
     /// An empty buffer, which saves an allocation in each call of an engine.
@@ -103,6 +107,7 @@ impl Node {
             catalog: Catalog::default(),
             peers: Peers::new(&config.timing),
             steering: topology::Steering::default(),
+            replicas_due_ms: 0,
             watches: Watches::default(),
             outbox: Outbox::default(),
             spare_effects: Vec::new(),

@@ -66,9 +66,11 @@ impl Node {
                 || router.awaits_outcome_from(peer)
                 || leaderless.awaits_outcome_from(peer)
         });
+        let storage = self.steering.reports.storage_for_heartbeats(self.config.node);
         let heartbeat = |to| {
             let heartbeat = NodeHeartbeat {
                 boot: self.boot,
+                storage: storage.clone(),
                 report: self.steering.reports.for_heartbeat(self.config.node),
                 ..self.disk.heartbeat(now, &self.config)
             };
@@ -113,8 +115,10 @@ impl Node {
         Ok(submitted)
     }
 
-    /// Begins the disk's jobs that are due: a checkpoint, removal of deleted rows, and shortening of the state file.
+    /// Begins the disk's jobs that are due: removal of deleted rows, a checkpoint, and shortening of the state file.
     fn poll_disk(&mut self, now: Now) -> Result<(), Fatal> {
+        // No removal begins during a checkpoint, and a busy node may begin each checkpoint as the last one ends.
+        self.disk.reclaim(now, &mut self.outbox);
         if self.disk.sweep_wants_checkpoint(now) {
             self.engines.raft.request_checkpoint();
         }
@@ -127,7 +131,6 @@ impl Node {
                 None => self.on_checkpointed(),
             }
         }
-        self.disk.reclaim(now, &mut self.outbox);
         if self.disk.shrink_when_due(now, &self.config, || self.engines.raft.ids(), &mut self.outbox)? {
             self.engines.raft.request_checkpoint();
         }

@@ -151,7 +151,12 @@ impl RaftGroups {
             if !leads {
                 types::mark!("early_write_unanswered");
             }
-            if !leads || !group.early.open || self.requests.remove(id).is_none() {
+            // A leaving replica may already have reported that it has no such writes.
+            if !leads
+                || !group.early.open
+                || group.is_moving_away(context)
+                || self.requests.remove(id).is_none()
+            {
                 continue;
             }
             let got = group.raft.matched_count(index).max(1);

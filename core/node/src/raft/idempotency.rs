@@ -72,7 +72,8 @@ pub(crate) fn retention(
 impl Group {
     fn key_retention(&self, context: &EngineContext<'_>) -> Retention {
         let (limits, keyspace) = (&context.config.limits, context.directory.get(self.name()));
-        let retention = retention(limits, context.cluster_version, keyspace, context.least_spare_bytes());
+        let retention =
+            retention(limits, context.cluster_version, keyspace, context.least_spare_bytes(self.id()));
         types::planted!(let retention = super::planted::retention(context, retention));
         retention
     }

@@ -95,11 +95,12 @@ impl Group {
                 .map_err(failed);
         }
         let (mut fork, data) = (context.store.fork(group), entry.data.clone());
+        let member = self.own().id;
         let work = Box::new(move || {
             let effect = keyspace::apply(fork.store_mut(), group, position, &data).map_err(failed)?;
             // The first scan sorts the new keys, which is long work too.
             fork.store().scan_meta(group, &[], None, &mut |_, _| false)?;
-            Ok(JobResult::Entry(Box::new(ForkedEntry { index, fork, effect })))
+            Ok(JobResult::Entry(member, Box::new(ForkedEntry { index, fork, effect })))
         });
         context.effects.push(Effect::Output(Output::LongJob(LongJob {
             kind: LongJobKind::Entry,

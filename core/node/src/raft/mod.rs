@@ -2,7 +2,7 @@
 //!
 //! A write enters the leader's log (`propose`), becomes durable once a majority has it on disk, and is then applied and
 //! answered (`apply`). `turn` has the order of these steps. `reads` says which replica answers a read, and
-//! `strong_reads` how its leader is confirmed. `members` moves each group towards the cluster's topology. The consensus
+//! `strong_reads` how its leader is confirmed. `members` moves each group towards its goal. The consensus
 //! algorithm itself is in the crate `raft_group`.
 
 mod apply;
@@ -178,10 +178,12 @@ impl RaftGroups {
         let seed = context.config.seed;
         types::planted!(let seed = planted::seed(context.config, seed));
         let members = members::stored(context, id)?;
+        let placed = context.directory.placement(id).and_then(|placement| placement.on(context.config.node));
+        let own = placed.map_or(context.config.own(), |replica| replica.member);
         let config = GroupConfig {
             group: id,
             node: context.config.node,
-            replica: context.config.replica,
+            replica: own.id,
             members: members.clone(),
             election_ticks: context.config.timing.election_ticks as usize,
             heartbeat_ticks: context.config.timing.heartbeat_ticks as usize,
@@ -196,7 +198,7 @@ impl RaftGroups {
         if applied.index > 0 {
             raft.snapshot_available(applied, &members);
         }
-        let membership = Membership::new(members, context.config.own());
+        let membership = Membership::new(members, own);
         let mut group = Group::new(id, name, raft, membership, context.now.mono_ms);
         self.recover_differing(&mut group);
         group.load_clock(context)?;
@@ -208,11 +210,11 @@ impl RaftGroups {
         Ok(())
     }
 
-    /// Stops a group whose keyspace was deleted. Returns whether it ran here.
+    /// Stops a replica whose data is to be removed. Returns whether it ran here.
     pub fn stop(&mut self, store: &Store, id: GroupId) -> Result<bool, Fatal> {
+        self.forget_differing(store, id)?;
         let Some(mut group) = self.groups.remove(id) else { return Ok(false) };
         group.snapshot.abandon()?;
-        self.forget_differing(store, &group)?;
         self.read_index_answers.retain(|answered| answered.group != id);
         // Drop the group's transfers without a report, since its consensus engine is gone.
         drop(self.sending.drop_where(|at, _| at == id));
@@ -355,8 +357,10 @@ impl RaftGroups {
         let result = done.result?;
         let Some(group) = self.groups.get_mut(done.group) else { return Ok(()) };
         match result {
-            JobResult::Program(run) => group.programs.on_job_done(run),
-            JobResult::Entry(entry) => group.backlog.on_job_done(entry),
+            // The job has outlasted an erased replica.
+            JobResult::Program(member, _) | JobResult::Entry(member, _) if member != group.own().id => {}
+            JobResult::Program(_, run) => group.programs.on_job_done(run),
+            JobResult::Entry(_, entry) => group.backlog.on_job_done(entry),
             JobResult::Snapshot(loaded) => self.on_chunk_loaded(context, done.group, loaded),
         }
         Ok(())

@@ -1,10 +1,12 @@
-//! The next members of a group on its way to the topology's goal: the active nodes vote, the other bound nodes are
-//! learners, and removed replicas are no members.
+//! The next members of a group on its way to its [`Goal`]: the goal's voters vote, its other replicas are learners, and
+//! removed replicas are no members.
 //!
-//! The result depends only on the applied members, the topology and what the leader sees now. Any later leader
-//! therefore continues a change.
+//! The result depends only on the applied members, the goal and what the leader sees now. Any later leader therefore
+//! continues a change.
 
-use types::{Members, Replica, Topology, topology::NodeState};
+use types::{Members, Replica, topology::NodeState};
+
+use crate::goal::Goal;
 
 /// What a leader knows about the replicas of its group.
 #[derive(Debug, Default)]
@@ -13,7 +15,7 @@ pub(crate) struct LeaderView {
     pub answering: Vec<Replica>,
     /// Learners that have caught up, and whose state hash has matched.
     pub ready: Vec<Replica>,
-    /// Active nodes that seem to run, whether or not they are members.
+    /// Voters of the goal that seem to run, whether or not they are members.
     pub running: Vec<Replica>,
     /// Whether lost replicas must stay members, because the bound of their lost writes is not listed yet.
     pub keeps_lost: bool,
@@ -21,16 +23,23 @@ pub(crate) struct LeaderView {
 
 /// The members after the next change; `None` if no change is due, or possible now. The result has the index of the
 /// members that it replaces.
-pub(crate) fn next_members(members: &Members, topology: &Topology, view: &LeaderView) -> Option<Members> {
-    // The end of a joint change is already decided, so it needs no topology.
+pub(crate) fn next_members(members: &Members, goal: Goal<'_>, view: &LeaderView) -> Option<Members> {
+    // The end of a joint change is already decided, so it needs no goal.
     if members.is_joint() {
         return Some(left(members));
     }
-    if topology.revision < members.topology_revision {
+    if goal.revision() < members.topology_revision {
         return None;
     }
-    let next = with_next_learners(members, topology, view).or_else(|| entered(members, topology, view))?;
-    Some(Members { topology_revision: topology.revision, ..next })
+    // After an abandoned move, the members are right already. A later leader might still know only that move.
+    let confirmed = || {
+        let is_due = !goal.is_confirmed_by(members) && goal.revision() > members.topology_revision;
+        is_due.then(|| members.clone()).inspect(|_| types::mark!("placement_confirmed"))
+    };
+    let next = with_next_learners(members, goal, view)
+        .or_else(|| entered(members, goal, view))
+        .or_else(confirmed)?;
+    Some(Members { topology_revision: goal.revision(), ..next })
 }
 
 /// The members after a joint change. The demoted voters are learners, so that they can still drain.
@@ -40,24 +49,23 @@ pub(crate) fn left(joint: &Members) -> Members {
     Members { outgoing: Vec::new(), learners, ..joint.clone() }
 }
 
-/// Drops removed learners, or else adds the bound nodes that are no members. A node's earlier replica therefore
+/// Drops removed learners, or else adds the replicas that are no members. A node's earlier replica therefore
 /// leaves in an earlier entry than that which adds its new replica.
-fn with_next_learners(members: &Members, topology: &Topology, view: &LeaderView) -> Option<Members> {
+fn with_next_learners(members: &Members, goal: Goal<'_>, view: &LeaderView) -> Option<Members> {
     let mut learners = members.learners.clone();
-    learners
-        .retain(|learner| !topology.is_removed(*learner) || (view.keeps_lost && topology.is_lost(*learner)));
+    learners.retain(|learner| !goal.is_removed(*learner) || (view.keeps_lost && goal.is_lost(*learner)));
     if learners.len() == members.learners.len() {
-        let running = topology.nodes.iter().filter(|(_, record)| record.state != NodeState::Lost);
-        let absent = running.filter(|(node, _)| members.replica_of(**node).is_none());
-        learners.extend(absent.map(|(node, record)| Replica { node: *node, id: record.replica }));
+        let running =
+            goal.replicas().filter(|(_, state)| *state != NodeState::Lost).map(|(replica, _)| replica);
+        learners.extend(running.filter(|replica| members.replica_of(replica.node).is_none()));
         learners.sort_unstable();
     }
     (learners != members.learners).then(|| Members { learners, ..members.clone() })
 }
 
 /// The joint members that lead to the next voters, if quorums of both sets answer.
-fn entered(members: &Members, topology: &Topology, view: &LeaderView) -> Option<Members> {
-    let voters = next_voters(members, topology, view);
+fn entered(members: &Members, goal: Goal<'_>, view: &LeaderView) -> Option<Members> {
+    let voters = next_voters(members, goal, view);
     let learners = members.learners.iter().filter(|learner| !voters.contains(learner)).copied().collect();
     let joint = Members { outgoing: members.voters.clone(), voters, learners, ..members.clone() };
     let has_quorums = joint.is_quorum(|node| view.answering.iter().any(|replica| replica.node == node));
@@ -66,18 +74,18 @@ fn entered(members: &Members, topology: &Topology, view: &LeaderView) -> Option<
 
 /// The goal, once all its replicas are ready. Until then, leaving voters stay, and ready learners wait for the other
 /// running nodes, so that one change does everything. A voter whose disk is gone never waits.
-fn next_voters(members: &Members, topology: &Topology, view: &LeaderView) -> Vec<Replica> {
-    let goal = topology.goal_voters();
+fn next_voters(members: &Members, goal: Goal<'_>, view: &LeaderView) -> Vec<Replica> {
+    let wanted: Vec<Replica> = goal.voters().collect();
     let is_awaited = |replica: &Replica| !members.voters.contains(replica) && !view.ready.contains(replica);
-    if !goal.iter().any(is_awaited) {
-        return goal;
+    if !wanted.iter().any(is_awaited) {
+        return wanted;
     }
     let mut voters = members.voters.clone();
-    voters.retain(|voter| !topology.is_lost(*voter) && !topology.is_removed(*voter));
+    voters.retain(|voter| !goal.is_lost(*voter) && !goal.is_removed(*voter));
     if voters.len() == members.voters.len() && view.running.iter().any(is_awaited) {
         return voters;
     }
-    let ready: Vec<Replica> = goal.into_iter().filter(|replica| view.ready.contains(replica)).collect();
+    let ready: Vec<Replica> = wanted.into_iter().filter(|replica| view.ready.contains(replica)).collect();
     if !super::awaits_third_voter(voters.len(), voters.len() + ready.len()) {
         voters.extend(ready);
         voters.sort_unstable();
@@ -87,7 +95,10 @@ fn next_voters(members: &Members, topology: &Topology, view: &LeaderView) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use types::{NodeId, ReplicaId, topology::NodeRecord};
+    use types::{
+        GroupId, NodeId, ReplicaId, Topology,
+        topology::{NodeRecord, PlacedReplica, ReplicaState, ShardPlacement},
+    };
 
     use super::*;
 
@@ -110,6 +121,10 @@ mod tests {
         topology
     }
 
+    fn goal_of(topology: &Topology) -> Goal<'_> {
+        Goal::new(GroupId::META, topology, None, topology.revision)
+    }
+
     fn view(running: &[u64], ready: &[u64]) -> LeaderView {
         let (answering, running) = (replicas(running), replicas(running));
         LeaderView { answering, running, ready: replicas(ready), keeps_lost: false }
@@ -127,7 +142,7 @@ mod tests {
                 running: view.running.clone(),
                 ..*view
             };
-            match next_members(&members, topology, &view) {
+            match next_members(&members, goal_of(topology), &view) {
                 Some(next) => members = next,
                 None => return (Members { topology_revision: 0, ..members }, changes),
             }
@@ -181,11 +196,33 @@ mod tests {
     }
 
     #[test]
+    fn a_leader_that_lags_cannot_complete_an_abandoned_move() {
+        let placement = |revision, leaving| {
+            let placed = |member: Replica| {
+                let state =
+                    if member.node == NodeId(leaving) { ReplicaState::Leaving } else { ReplicaState::Voter };
+                PlacedReplica { member, state }
+            };
+            let replicas = replicas(&[0, 1, 2, 3]).into_iter().map(placed).collect();
+            ShardPlacement { revision, replicas, ..ShardPlacement::first(&[], NodeId(0)) }
+        };
+        let (nodes, rows) = (topology(&[0, 1, 2, 3, 4], &[]), [placement(10, 2), placement(11, 3)]);
+        let [begun, abandoned] =
+            rows.each_ref().map(|row| Goal::new(GroupId::of_keyspace(1), &nodes, Some(row), 11));
+        let (before, view) =
+            (Members { topology_revision: 10, ..members(&[0, 1, 2], &[3]) }, view(&[0, 1, 2, 3], &[3]));
+        assert!(next_members(&before, begun, &view).is_some() && !abandoned.has_voters_of(&before));
+        let confirmed = next_members(&before, abandoned, &view).unwrap();
+        assert!(abandoned.is_reached_by(&confirmed));
+        assert_eq!(next_members(&confirmed, begun, &view), None);
+    }
+
+    #[test]
     fn a_change_needs_both_quorums_and_a_recent_topology() {
         let (before, goal) = (members(&[0, 1, 2], &[]), topology(&[0, 1, 2], &[(2, NodeState::Leaving)]));
-        assert_eq!(next_members(&before, &goal, &view(&[0, 2], &[])), None);
-        assert!(next_members(&before, &goal, &view(&[0, 1], &[])).is_some());
+        assert_eq!(next_members(&before, goal_of(&goal), &view(&[0, 2], &[])), None);
+        assert!(next_members(&before, goal_of(&goal), &view(&[0, 1], &[])).is_some());
         let newer = Members { topology_revision: goal.revision + 1, ..before };
-        assert_eq!(next_members(&newer, &goal, &view(&[0, 1], &[])), None);
+        assert_eq!(next_members(&newer, goal_of(&goal), &view(&[0, 1], &[])), None);
     }
 }

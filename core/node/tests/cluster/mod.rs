@@ -509,7 +509,7 @@ impl Cluster {
     /// Notifies a node of its disk's free space.
     pub fn disk_free(&mut self, at: NodeId, free_bytes: u64) {
         let machine = self.machines.get_mut(&at).expect("it runs");
-        let input = Input::Space { free_bytes, log_is_full: false };
+        let input = Input::Space { free_bytes, capacity_bytes: 1 << 40, log_is_full: false };
         machine.node.handle(self.now, input).expect("no node fails");
         self.settle();
     }

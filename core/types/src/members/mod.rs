@@ -27,6 +27,9 @@ impl ReplicaId {
     /// The ID of a replica that a placed shard adds on a disk. The shard counts `number` from 1, so a replica that
     /// returns to a disk is another member. All other members have their disk's ID.
     pub fn of_added(disk: ReplicaId, number: u32) -> ReplicaId {
+        crate::planted!(if crate::Planted::MemberIdReused.is_planted() {
+            return disk;
+        });
         ReplicaId(u64::from(number) << 32 | disk.0)
     }
 
@@ -68,8 +71,8 @@ impl Replica {
 pub struct Members {
     /// Index of the log entry that set these members; 0 for the group's first members.
     pub index: u64,
-    /// Revision of the [topology](crate::topology) that the leader followed with that entry. A leader that knows only
-    /// an earlier revision changes nothing.
+    /// Revision of the [topology](crate::topology) or placement that the leader followed with that entry. A leader that
+    /// knows only an earlier revision changes nothing.
     pub topology_revision: u64,
     /// The voters. During a joint change, these are the voters after the change.
     pub voters: Vec<Replica>,

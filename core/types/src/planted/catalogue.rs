@@ -312,6 +312,16 @@ catalogue! {
     RetiredBeforeDrained,
     /// A node leaves although it may have the last good copy of a block.
     LastBlockDeleted,
+    /// A replica that returns to a disk has the ID of the erased replica.
+    MemberIdReused,
+    /// The erasure of a replica leaves its entries and its vote in the shared log.
+    LogSurvivesErasure,
+    /// Replicas report that a move is complete as soon as they know of it.
+    ErasedBeforeSettled,
+    /// A restarted node erases a replica that its checkpoint of the meta group does not list.
+    ErasedByAbsence,
+    /// A node starts an added replica while its checkpoint of the meta group may still order an erasure.
+    StartedBeforeCheckpoint,
     /// The bound of lost writes ends when the lost node is removed.
     BoundEndsWithRemoval,
     /// A node refuses a new disk whose binding it does not know yet.

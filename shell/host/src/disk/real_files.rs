@@ -141,6 +141,14 @@ impl Files for RealFiles {
         let stat = stat.map_err(|error| disk_error(&self.path, &error.into()))?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
+
+    fn capacity_bytes(&self) -> Result<u64, DiskError> {
+        let stat = rustix::fs::fstatvfs(&self.directory);
+        let stat = stat.map_err(|error| disk_error(&self.path, &error.into()))?;
+        // The blocks that are reserved for root do not count, as in the percentage of `df`.
+        let blocks = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_add(stat.f_bavail);
+        Ok(blocks.saturating_mul(stat.f_frsize))
+    }
 }
 
 /// One open file.

@@ -45,6 +45,15 @@ pub(super) fn log_event(event: &NodeEvent) {
                 tracing::warn!(%group, keyspace, writes, %first, %last, "provisional writes were deleted with their keyspace");
             }
         }
+        NodeEvent::ReplicaAdded { group, keyspace, member } => {
+            tracing::info!(%group, keyspace, %member, "added a replica, which copies its shard");
+        }
+        NodeEvent::ReplicaStopped { group, keyspace, member } => {
+            tracing::info!(%group, keyspace, %member, "stopped a replica that its shard no longer needs");
+        }
+        NodeEvent::ReplicaErased { group, keyspace, member } => {
+            tracing::info!(%group, keyspace, %member, "erased a replica");
+        }
         NodeEvent::GroupReclaimed { group } => {
             tracing::info!(%group, "removed the data of a deleted keyspace")
         }

@@ -231,7 +231,8 @@ impl Work {
     /// Reports free space to the node, which decides what it rejects.
     fn report(&self, log_is_full: bool) {
         let free_bytes = self.free_bytes;
-        self.parts.node.report(Input::Space { free_bytes, log_is_full });
+        let capacity_bytes = self.parts.files.capacity_bytes().unwrap_or_else(|error| disk_failed(&error));
+        self.parts.node.report(Input::Space { free_bytes, capacity_bytes, log_is_full });
     }
 }
 

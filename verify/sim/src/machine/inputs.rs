@@ -76,7 +76,7 @@ impl std::fmt::Display for InputSummary<'_> {
             Input::WatchAsk { token } => write!(f, "watch {token} asks how far it is"),
             Input::Unwatch { token } => write!(f, "watch {token} ends"),
             Input::Written { seq, .. } => write!(f, "written {}", seq.0),
-            Input::Space { free_bytes, log_is_full } => {
+            Input::Space { free_bytes, log_is_full, .. } => {
                 write!(f, "{free_bytes} bytes free, log full: {log_is_full}")
             }
             Input::LongJobDone(_) => f.write_str("long job done"),

@@ -234,7 +234,8 @@ impl Process {
         let log_is_full = !self.wal.has_space_for_entries();
         let before = self.space_reported.replace((free_bytes, log_is_full));
         let changed = before != Some((free_bytes, log_is_full));
-        Ok(changed.then_some(Input::Space { free_bytes, log_is_full }))
+        let capacity_bytes = files.capacity_bytes().map_err(|error| StopReason::Disk(error.to_string()))?;
+        Ok(changed.then_some(Input::Space { free_bytes, capacity_bytes, log_is_full }))
     }
 
     /// Lets both threads work until the disk has performed this number of operations, then ends the process.

@@ -76,14 +76,12 @@ impl RaftGroups {
         differing::clear(&*context.store.files(), group.id()).map_err(|error| StoreError::from(error).into())
     }
 
-    /// Forgets that a replica differs, because its keyspace was deleted.
-    pub(crate) fn forget_differing(&self, store: &Store, group: &Group) -> Result<(), Fatal> {
-        match group.comparing.differs {
-            Some(_) => {
-                differing::clear(&*store.files(), group.id()).map_err(|error| StoreError::from(error).into())
-            }
-            None => Ok(()),
+    /// Forgets that a replica differs, because its data is removed.
+    pub(crate) fn forget_differing(&mut self, store: &Store, id: GroupId) -> Result<(), StoreError> {
+        if self.differing.remove(&id).or_else(|| self.groups.get(id)?.differs()).is_some() {
+            differing::clear(&*store.files(), id)?;
         }
+        Ok(())
     }
 
     /// A snapshot replaced this replica's state: hashes of the old state no longer count.

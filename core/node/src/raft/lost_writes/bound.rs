@@ -10,12 +10,13 @@
 
 use keyspace::{Keys, Txn, TxnOp};
 use storage::ReadRows;
-use types::{GroupId, Now, Replica, Role, Topology, limits::TXN_OPS_MAX, topology::NodeState};
+use types::{GroupId, Now, Replica, Role, limits::TXN_OPS_MAX, topology::NodeState};
 
 use super::{change_list, records};
 use crate::{
     api::{Fatal, lost_writes::LostBound},
     engine::EngineContext,
+    goal::Goal,
     raft::{RaftGroups, group::Group},
     request::Origin,
 };
@@ -88,12 +89,12 @@ impl RaftGroups {
         };
         for (id, led) in self.groups.values().filter_map(due).collect::<Vec<_>>() {
             let group = self.groups.get_mut(id).expect("its id was just listed");
-            let topology = context.directory.topology();
-            let missing = missing(group, topology, led.after_index + 1);
+            let (topology, goal) = (context.directory.topology(), context.goal(id));
+            let missing = missing(group, goal, led.after_index + 1);
             let has_lost = !topology.lost.is_empty() || topology.in_state(NodeState::Lost).next().is_some();
             let change = match (missing.is_empty(), led.listed) {
                 // An earlier leader may have removed a node that this node does not know to be lost.
-                (true, _) if topology.revision < group.raft.members().topology_revision => continue,
+                (true, _) if goal.revision() < group.raft.members().topology_revision => continue,
                 (true, _)
                     if has_lost
                         && !types::has_bug!(context.has_bug(types::Planted::BoundEndsWithRemoval)) =>
@@ -141,13 +142,10 @@ impl RaftGroups {
 }
 
 /// Replicas that may have led, and whose logs may differ from the leader's up to `opened`.
-fn missing(group: &Group, topology: &Topology, opened: u64) -> Vec<Replica> {
+fn missing(group: &Group, goal: Goal<'_>, opened: u64) -> Vec<Replica> {
     let members = group.raft.members();
     let lags = |replica: &Replica| group.raft.progress(replica.node).is_some_and(|at| at.matched < opened);
-    let was_demoted = |learner: &Replica| {
-        topology.state_of(*learner) != Some(NodeState::Active)
-            && topology.stages.iter().any(|stage| stage.replicas.contains(learner))
-    };
+    let was_demoted = |learner: &Replica| goal.may_have_led(*learner);
     members.all_voters().chain(members.learners.iter().copied().filter(was_demoted)).filter(lags).collect()
 }
 

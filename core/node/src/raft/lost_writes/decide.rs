@@ -1,5 +1,7 @@
 //! Outcomes of the writes on the list: the meta group's leader decides each once its replica of the write's group has
-//! applied its index.
+//! applied its index. That leader may have no replica of a placed shard, so such a shard's own leader decides.
+
+use std::collections::BTreeSet;
 
 use keyspace::{Compare, Keys, Relation, Target, TermLookup, Txn, TxnOp};
 use storage::{ReadRows, Store};
@@ -37,8 +39,7 @@ impl RaftGroups {
         if self.lost.dirty {
             self.look_at_list(context)?;
         }
-        let leads = self.groups[GroupId::META].raft.role() == Role::Leader;
-        if !leads || self.lost.open == 0 || self.lost.deciding {
+        if self.lost.deciding || !self.lost.open_groups.iter().any(|id| self.decides(context, *id)) {
             return Ok(());
         }
         let mut txn = Txn::default();
@@ -46,6 +47,9 @@ impl RaftGroups {
         let range = records::all_writes();
         context.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
             let Some(LostItem::Write(write)) = LostItem::decode(key, &row.value) else { return true };
+            if !self.decides(context, write.group) {
+                return true;
+            }
             match self.fate(context, &write) {
                 Ok(Some(op)) => {
                     // The compare fails if the item was acknowledged by an operator, or decided, in the meantime.
@@ -69,6 +73,12 @@ impl RaftGroups {
             change_list(context, Origin::LostReport { group: None }, txn);
         }
         Ok(())
+    }
+
+    /// Whether this node decides about a group's writes.
+    fn decides(&self, context: &EngineContext<'_>, id: GroupId) -> bool {
+        let deciding = if context.goal(id).is_placed() { id } else { GroupId::META };
+        self.groups.get(deciding).is_some_and(|group| group.raft.role() == Role::Leader)
     }
 
     /// The change of the list for a write that can be decided by now.
@@ -103,17 +113,19 @@ impl RaftGroups {
     }
 
     fn look_at_list(&mut self, context: &mut EngineContext<'_>) -> Result<(), Fatal> {
-        let (mut writes, mut open) = (0, 0);
+        let (mut writes, mut open) = (0, BTreeSet::new());
         let range = records::all_writes();
         context.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
             if let Some(LostItem::Write(write)) = LostItem::decode(key, &row.value) {
                 writes += 1;
-                open += u64::from(!write.decided || context.is_deleted(write.group));
+                if !write.decided || context.is_deleted(write.group) {
+                    open.insert(write.group);
+                }
             }
             true
         })?;
         self.lost.dirty = false;
-        (self.lost.writes, self.lost.open) = (writes, open);
+        (self.lost.writes, self.lost.open_groups) = (writes, open);
         Ok(())
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! An entry that left one log is not necessarily lost: another node may hold it and lead later. An item is therefore
 //! undecided until the state has applied its index, or an entry of a higher term before it. The committed terms
-//! ([`keyspace::term_of`]) then show whether the entry was committed. The meta group's leader decides. It removes from
+//! ([`keyspace::term_of`]) then show whether the entry was committed. A leader decides (`decide`). It removes from
 //! the list the writes that turned out to be in the history, and the writes of deleted keyspaces. Only the leader that
 //! wrote an entry lists it: followers' copies are not listed.
 
@@ -75,8 +75,8 @@ pub(crate) struct LostSummary {
     pub dirty: bool,
     /// Writes on the list, as of the last check.
     pub writes: u64,
-    /// Number of writes that are undecided, or of a keyspace that is deleted.
-    pub open: u64,
+    /// Groups that have undecided writes on the list, or that are deleted and have any.
+    pub open_groups: BTreeSet<GroupId>,
     /// A decision is on its way to the meta group.
     pub deciding: bool,
 }

@@ -38,8 +38,9 @@ impl RaftGroups {
         self.list_first(context, id, doomed)
     }
 
-    /// Lists the early writes that a snapshot replaces: all in the log that are not known to be committed.
-    pub(crate) fn list_before_snapshot(&mut self, context: &mut EngineContext<'_>, id: GroupId) -> bool {
+    /// Lists the early writes that a snapshot or an erasure removes: all in the log that are not known to be committed.
+    /// Returns whether any of them is not listed yet.
+    pub(crate) fn list_uncommitted(&mut self, context: &mut EngineContext<'_>, id: GroupId) -> bool {
         let Some(group) = self.groups.get(id) else { return false };
         let doomed = self.unlisted(context, group, uncommitted(&group.raft));
         self.list_first(context, id, doomed)

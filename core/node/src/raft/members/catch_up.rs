@@ -1,9 +1,12 @@
-//! How far this node's replicas have followed their leaders and the topology.
+//! How far this node's replicas have followed their leaders and their goals.
 //!
 //! An empty replica would answer a weak read with "not found". A replica therefore serves nothing from its own state
 //! until it votes, or has caught up once since its start.
 
-use types::{NodeId, Role, topology::NodeReport};
+use types::{
+    NodeId, Role,
+    topology::{NodeReport, NodeState},
+};
 use wire::message::RaftKind;
 
 use crate::{
@@ -60,6 +63,29 @@ impl Group {
         !self.membership.catch_up.may_serve
     }
 
+    /// Whether this replica makes its first copy, so that no majority needs it.
+    pub(in crate::raft) fn is_copying(&self, context: &EngineContext<'_>) -> bool {
+        let goal = self.goal(context);
+        match goal.state_of(self.own()) {
+            Some(NodeState::Learner) => true,
+            Some(NodeState::Active) => goal.is_placed() && self.is_new(),
+            _ => false,
+        }
+    }
+
+    /// Whether this replica is a current member, and has all its data.
+    pub(crate) fn is_caught_up(&self, context: &EngineContext<'_>) -> bool {
+        self.is_current(context) && !self.is_replaced() && self.has_all_blocks(context)
+    }
+
+    /// Whether the members on this disk have the final voters.
+    pub(crate) fn is_settled(&self, context: &EngineContext<'_>) -> bool {
+        // The goal may have returned to these voters, while a change away from them is already in the log.
+        self.goal(context).has_voters_of(self.raft.members())
+            && self.raft.are_members_durable()
+            && !self.raft.has_pending_members()
+    }
+
     /// Measures this replica's lag, and lets a new replica serve once it has caught up.
     pub(in crate::raft) fn follow_catch_up(&mut self, context: &EngineContext<'_>) {
         let (applied, catch_up) = (self.raft.applied_index(), &mut self.membership.catch_up);
@@ -82,22 +108,15 @@ impl Group {
 }
 
 impl RaftGroups {
-    /// The part of this node's report that is about its Raft groups.
+    /// The part of this node's report that is about its Raft groups. Placed shards have reports of their own.
     pub fn report(&mut self, context: &mut EngineContext<'_>) -> NodeReport {
-        let goal = context.directory.topology().goal_voters();
         let mut report = NodeReport::default();
         for group in self.groups.values() {
-            let members = group.raft.members();
-            let is_caught_up =
-                group.is_current(context) && !group.is_replaced() && group.has_all_blocks(context);
-            // The goal may have returned to these voters, while a change away from them is already in the log.
-            let is_settled = !members.is_joint()
-                && members.voters == goal
-                && group.raft.are_members_durable()
-                && !group.raft.has_pending_members();
-            report.groups += 1;
-            report.groups_caught_up += u32::from(is_caught_up);
-            report.groups_settled += u32::from(is_settled);
+            if !group.goal(context).is_placed() {
+                report.groups += 1;
+                report.groups_caught_up += u32::from(group.is_caught_up(context));
+                report.groups_settled += u32::from(group.is_settled(context));
+            }
             report.missing_bytes = report.missing_bytes.saturating_add(group.missing_bytes());
             report.is_pacing |= group.is_pacing_for_learner();
         }

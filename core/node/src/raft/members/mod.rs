@@ -1,18 +1,19 @@
 //! The members of a Raft group as this replica has applied them, and the voters that a receipt counts.
 //!
-//! [`crate::steering`] computes the next change towards the topology, `steps` lets the leader take it, and `catch_up`
-//! says whether this replica may serve.
+//! [`crate::steering`] computes the next change towards the [`Goal`], `steps` lets the leader take it, and `catch_up`
+//! says whether this replica may serve, and reports its progress.
 
 mod catch_up;
 mod steps;
 
 use storage::ReadRows;
-use types::{Acks, Entry, GroupId, Members, Replica, Role};
+use types::{Acks, Entry, GroupId, Members, Replica, Role, topology::NodeState};
 
 use super::group::Group;
 use crate::{
     api::{Fatal, NodeEvent},
     engine::EngineContext,
+    goal::Goal,
 };
 use catch_up::CatchUp;
 
@@ -70,7 +71,7 @@ impl Membership {
 /// The members in this node's rows of a group.
 pub(super) fn stored(context: &EngineContext<'_>, group: GroupId) -> Result<Members, Fatal> {
     let stored = keyspace::members::read(&*context.store, group)?;
-    Ok(stored.unwrap_or_else(|| context.directory.topology().first_members(group)))
+    Ok(stored.unwrap_or_else(|| context.directory.first_members(group)))
 }
 
 /// The acknowledgements of a read that a quorum of these members confirmed.
@@ -80,6 +81,22 @@ pub(super) fn confirmed_by(members: &Members) -> Acks {
 }
 
 impl Group {
+    /// This replica as a member. An added replica does not have its disk's ID.
+    pub(crate) fn own(&self) -> Replica {
+        self.raft.own()
+    }
+
+    /// The members that the group moves towards.
+    pub(crate) fn goal<'a>(&self, context: &EngineContext<'a>) -> Goal<'a> {
+        context.goal(self.id())
+    }
+
+    /// Whether this replica leaves a placed shard.
+    pub(super) fn is_moving_away(&self, context: &EngineContext<'_>) -> bool {
+        let goal = self.goal(context);
+        goal.is_placed() && goal.state_of(self.own()) != Some(NodeState::Active)
+    }
+
     /// The members at an index from the checkpoint on.
     pub(crate) fn members_at(&self, index: u64) -> &Members {
         self.membership.at(index)

@@ -1,4 +1,4 @@
-//! The leader's steps towards the topology's [goal](crate::steering::groups): at most one step on each tick.
+//! The leader's steps towards its group's [goal](crate::steering::groups): at most one step on each tick.
 
 use raft_group::{Progress, ReplicationState};
 use types::{Members, NodeId, Replica, Role, topology::NodeState};
@@ -13,10 +13,8 @@ use crate::{
 impl Group {
     /// Takes the next step, if this node leads and the previous step is applied.
     pub(in crate::raft) fn move_members(&mut self, context: &EngineContext<'_>) {
-        let topology = context.directory.topology();
-        let is_due = self.raft.role() == Role::Leader
-            && (self.raft.members().is_joint() || (topology.revision > 0 && !self.is_at_goal(context)));
-        if !is_due
+        if self.raft.role() != Role::Leader
+            || self.is_at_goal(context)
             || self.raft.committed_in_term().is_none()
             || self.raft.has_pending_members()
             || self.raft.is_transferring()
@@ -31,12 +29,10 @@ impl Group {
         });
         let progress = self.raft.status().progress;
         let view = self.leader_view(context, &progress);
-        let Some(next) = groups::next_members(self.raft.members(), topology, &view) else {
+        let Some(next) = groups::next_members(self.raft.members(), self.goal(context), &view) else {
             return self.hasten_comparison(context);
         };
-        if !next.voters.contains(&context.config.own())
-            && self.transfer_before_demotion(context, &next, &progress)
-        {
+        if !next.voters.contains(&self.own()) && self.transfer_before_demotion(context, &next, &progress) {
             return;
         }
         types::planted!(
@@ -48,19 +44,15 @@ impl Group {
         }
     }
 
-    /// Whether the members are exactly the bound nodes, and exactly the active nodes vote.
-    fn is_at_goal(&self, context: &EngineContext<'_>) -> bool {
-        let (members, topology) = (self.raft.members(), context.directory.topology());
-        let is_learner =
-            |replica: &Replica| topology.state_of(*replica).is_some_and(|at| at != NodeState::Active);
-        members.voters.iter().copied().eq(topology.in_state(NodeState::Active))
-            && members.learners.iter().all(is_learner)
-            && members.voters.len() + members.learners.len() == topology.nodes.len()
+    /// Whether the members need no change, as far as this node knows.
+    pub(crate) fn is_at_goal(&self, context: &EngineContext<'_>) -> bool {
+        let (members, goal) = (self.raft.members(), self.goal(context));
+        !members.is_joint() && (goal.revision() == 0 || goal.is_reached_by(members))
     }
 
     fn leader_view(&self, context: &EngineContext<'_>, progress: &[Progress]) -> LeaderView {
         let members = self.raft.members();
-        let active = context.directory.topology().in_state(NodeState::Active);
+        let active = self.goal(context).voters();
         let mut view = LeaderView {
             running: active.filter(|replica| is_heard(context, replica.node)).collect(),
             keeps_lost: self.owes_lost_bound(),
@@ -90,7 +82,7 @@ impl Group {
     /// Requests a comparison while a promotion waits for one.
     fn hasten_comparison(&mut self, context: &EngineContext<'_>) {
         let waits = |learner: &Replica| {
-            context.directory.topology().state_of(*learner) == Some(NodeState::Active)
+            self.goal(context).state_of(*learner) == Some(NodeState::Active)
                 && !self.comparing.has_matched(*learner)
         };
         if self.raft.members().learners.iter().any(waits) {

@@ -107,16 +107,17 @@ impl RaftGroups {
         let (leases, time) = (group.leases.all_remaining_ms(context.now.mono_ms), self.time.clone());
         let (scripts, cluster_version) = (context.config.scripts.clone(), context.cluster_version);
         let limits = limits_of(context, BASE_WORK_US + WORK_US_PER_CPU_MS * cpu_ms);
+        let member = group.own().id;
         let work = Box::new(move || {
             if token.upgrade().is_none() {
-                return Ok(JobResult::Program(None));
+                return Ok(JobResult::Program(member, None));
             }
             let (rows, lease_left_ms) = (pending.over(fork.store()), |lease| leases.get(&lease).copied());
             let context =
                 Context { limits, time: time.as_deref(), ..shard.with(&rows, started.id, &lease_left_ms) };
             let mut engine = scripts.as_ref().map(|factory| factory.create(cpu_ms));
             let run = run_counted(started.program(), context, engine.as_mut(), cluster_version)?;
-            Ok(JobResult::Program(Some(Box::new(run))))
+            Ok(JobResult::Program(member, Some(Box::new(run))))
         });
         let job = LongJob { kind: LongJobKind::Program, group: group.id(), work };
         context.effects.push(Effect::Output(Output::LongJob(job)));

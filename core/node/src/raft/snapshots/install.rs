@@ -2,7 +2,7 @@
 
 use raft_group::{GroupReady, RaftGroup};
 use storage::{DiskError, InstallDone, ReadRows, StoreError, segments::Block};
-use types::{GroupId, LogPosition, NodeId};
+use types::{GroupId, LogPosition, NodeId, ReplicaId};
 use wire::{
     PeerBody,
     message::{RaftKind, RaftMessage, SnapshotAck, SnapshotChunk},
@@ -114,7 +114,9 @@ impl RaftGroups {
         }
         let announce =
             RaftMessage { snapshot_index: position.index, snapshot_term: position.term, ..announce };
-        self.sending.start(context.now.mono_ms, group.id(), to, announce, reader);
+        let is_paced = group.id() != GroupId::META && !group.raft.members().is_voter(to);
+        let bytes_per_s = is_paced.then_some(context.config.limits.move_bytes_per_s);
+        self.sending.start(context.now.mono_ms, group.id(), to, announce, reader, bytes_per_s);
         self.load_next_chunk(context, group.id(), to);
         if !group.raft.members().is_voter(to) {
             group.pace.learners.on_snapshot_begun(to);
@@ -125,7 +127,7 @@ impl RaftGroups {
     }
 
     fn load_next_chunk(&mut self, context: &mut EngineContext<'_>, id: GroupId, to: NodeId) {
-        if let Some(job) = self.sending.next_job(id, to) {
+        if let Some(job) = self.sending.next_job(context.now.mono_ms, id, to) {
             context.effects.push(Effect::Output(Output::LongJob(job)));
         }
     }
@@ -187,6 +189,12 @@ impl RaftGroups {
             context.disconnect(from, "a snapshot chunk without its announcement");
             return Ok(());
         };
+        if ReplicaId::from_field(announce.to_replica, context.config.node) != group.own().id
+            && !types::has_bug!(context.has_bug(types::Planted::ReplicaIdReused))
+        {
+            // The chunk is for an earlier replica on this node.
+            return Ok(());
+        }
         if announce.term < group.raft.term() {
             types::mark!("snapshot_of_deposed_leader");
             // The chunk is from a deposed leader: the engine would not accept it.
@@ -265,8 +273,9 @@ impl RaftGroups {
         id: GroupId,
     ) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
+        let is_learner = !group.snapshot.is_idle() && group.is_copying(context);
         let Some(receiving) = &mut group.snapshot.receiving else { return Ok(()) };
-        if receiving.blocks.request(context, id, &mut self.move_budget) {
+        if receiving.blocks.request(context, id, is_learner, &mut self.move_budget) {
             return self.offer_snapshot(context, id);
         }
         let reason = "no replica has sent one of its blocks".to_owned();
@@ -312,7 +321,7 @@ impl RaftGroups {
         };
         let Some(announce) = receiving.announce.take() else { return Ok(()) };
         let IncomingSnapshot { from, transfer, next, .. } = *receiving;
-        if self.list_before_snapshot(context, id) {
+        if self.list_uncommitted(context, id) {
             types::mark!("snapshot_waits_for_lost_list");
             let group = self.groups.get_mut(id).expect("the caller found it");
             group.snapshot.abandon()?;
@@ -451,11 +460,14 @@ impl RaftGroups {
         self.load_next_chunk(context, id, from);
     }
 
-    /// Repeats chunks, and gives up transfers whose receivers are silent.
+    /// Repeats chunks, continues paced transfers, and gives up transfers whose receivers are silent.
     pub(in crate::raft) fn tick_snapshots(&mut self, context: &mut EngineContext<'_>) {
         let (sends, ended) = self.sending.on_tick(context.now.mono_ms);
         for (group, to, body) in sends {
             context.send(group, to, body);
+        }
+        for (group, to) in self.sending.paced() {
+            self.load_next_chunk(context, group, to);
         }
         self.report_ended(ended);
     }

@@ -10,7 +10,7 @@ use wire::message::{PeerBody, RaftMessage, SnapshotAck, SnapshotChunk};
 
 use crate::{
     api::long_jobs::{JobResult, LoadedChunk, LongJob, LongJobKind},
-    raft::streams::copies::MissingBlocks,
+    raft::streams::{budget::ByteBudget, copies::MissingBlocks},
 };
 
 /// Chunks in flight per transfer: bounds memory, and hides a round trip.
@@ -28,12 +28,16 @@ const GIVE_UP_AFTER_MS: u64 = 10_000;
 pub(crate) struct OutgoingSnapshots {
     transfers: BTreeMap<(GroupId, NodeId), Transfer>,
     last_transfer: u64,
+    /// Limits the rows that this node sends to all learners together.
+    budget: ByteBudget,
 }
 
 #[derive(Debug)]
 struct Transfer {
     id: u64,
     announce: RaftMessage,
+    /// The rate of the budget, if the receiver is a learner.
+    bytes_per_s: Option<u64>,
     /// `None` while a job has it. After the last chunk, it still keeps the segment files that the receiver copies.
     reader: Option<Box<SnapshotReader>>,
     /// The unacknowledged chunks. The newest chunk always stays, and its repeats keep the receiver waiting for a slow job.
@@ -58,7 +62,7 @@ pub(crate) struct TransferResult {
 impl OutgoingSnapshots {
     /// `first_transfer` must be higher after every restart, so that old acknowledgements match no transfer.
     pub(crate) fn new(first_transfer: u64) -> OutgoingSnapshots {
-        OutgoingSnapshots { transfers: BTreeMap::new(), last_transfer: first_transfer }
+        OutgoingSnapshots { last_transfer: first_transfer, ..OutgoingSnapshots::default() }
     }
 
     pub(crate) fn start(
@@ -68,11 +72,13 @@ impl OutgoingSnapshots {
         to: NodeId,
         announce: RaftMessage,
         reader: SnapshotReader,
+        bytes_per_s: Option<u64>,
     ) {
         self.last_transfer += 1;
         let transfer = Transfer {
             id: self.last_transfer,
             announce,
+            bytes_per_s,
             reader: Some(Box::new(reader)),
             window: VecDeque::new(),
             heard_ms: now_ms,
@@ -84,10 +90,14 @@ impl OutgoingSnapshots {
         self.transfers.insert((group, to), transfer);
     }
 
-    /// Returns the job for a transfer's next chunk, if the window has room and no job is running.
-    pub(crate) fn next_job(&mut self, group: GroupId, to: NodeId) -> Option<LongJob> {
-        let Transfer { id, reader, window, .. } = self.transfers.get_mut(&(group, to))?;
+    /// Returns the job for a transfer's next chunk, if the window and the budget have room, and no job is running.
+    pub(crate) fn next_job(&mut self, now_ms: u64, group: GroupId, to: NodeId) -> Option<LongJob> {
+        let Transfer { id, reader, window, bytes_per_s, .. } = self.transfers.get_mut(&(group, to))?;
         if window.len() >= WINDOW_CHUNKS || window.back().is_some_and(|chunk| chunk.last) {
+            return None;
+        }
+        if bytes_per_s.is_some() && !self.budget.has_room(now_ms) {
+            types::mark!("snapshot_paced");
             return None;
         }
         let (transfer, mut reader) = (*id, reader.take()?);
@@ -110,6 +120,9 @@ impl OutgoingSnapshots {
         if transfer.window.is_empty() {
             (transfer.heard_ms, transfer.repeated_ms) = (now_ms, now_ms);
         }
+        if let Some(bytes_per_s) = transfer.bytes_per_s {
+            self.budget.spend(now_ms, loaded.piece.data.len() as u64, bytes_per_s);
+        }
         let chunk = SnapshotChunk {
             transfer: transfer.id,
             number: transfer.window.back().map_or(0, |newest| newest.number + 1),
@@ -120,6 +133,15 @@ impl OutgoingSnapshots {
         transfer.reader = Some(loaded.reader);
         transfer.window.push_back(chunk.clone());
         Some(chunk)
+    }
+
+    /// The transfers that may wait for the budget.
+    pub(crate) fn paced(&self) -> Vec<(GroupId, NodeId)> {
+        self.transfers
+            .iter()
+            .filter(|(_, transfer)| transfer.bytes_per_s.is_some())
+            .map(|(key, _)| *key)
+            .collect()
     }
 
     /// Number of transfers to a node.
@@ -151,6 +173,12 @@ impl OutgoingSnapshots {
         }
         while transfer.window.len() > 1 && transfer.window[0].number < ack.next {
             transfer.window.pop_front();
+        }
+        // The repeats of an acknowledged chunk need no rows, unless that chunk can begin the transfer again.
+        if let Some(newest) =
+            transfer.window.front_mut().filter(|chunk| (1..ack.next).contains(&chunk.number))
+        {
+            newest.data.clear();
         }
         None
     }

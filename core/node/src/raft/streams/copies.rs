@@ -9,13 +9,14 @@ use storage::{
     DiskError, StoreError,
     segments::{Block, file_name},
 };
-use types::{GroupId, NodeId, Role, Topology, topology::NodeState};
+use types::{GroupId, NodeId, Role, topology::NodeState};
 use wire::{PeerBody, PeerMessage, message::SegmentBlock};
 
 use super::budget::ByteBudget;
 use crate::{
     api::{BlockResponse, Fatal, NodeEvent, Output},
     engine::{Effect, EngineContext},
+    goal::Goal,
     raft::{RaftGroups, group::Group},
 };
 
@@ -60,16 +61,12 @@ pub(super) fn request_for(Block { file, position, bytes, checksum }: Block) -> S
     SegmentBlock { file, position, bytes, checksum, data: None, is_check: false }
 }
 
-/// Whether this node has not been promoted. It then votes in no group.
-fn is_learner(context: &EngineContext<'_>) -> bool {
-    context.directory.topology().state_of(context.config.own()) == Some(NodeState::Learner)
-}
-
-/// The nodes that may have a block. Every bound node has a replica of each Raft group. The group's members would not
-/// do, because a replica that waits for its first snapshot knows only the first members.
-fn other_replicas(topology: &Topology, own: NodeId) -> impl Iterator<Item = NodeId> {
-    let others = topology.nodes.iter().filter(move |(node, _)| **node != own);
-    others.filter(|(_, record)| record.state != NodeState::Lost).map(|(node, _)| *node)
+/// The nodes that may have a block. The group's members would not do, because a replica that waits for its first
+/// snapshot knows only the first members.
+fn other_replicas(goal: Goal<'_>, own: NodeId) -> impl Iterator<Item = NodeId> {
+    let others =
+        goal.replicas().filter(move |(replica, state)| replica.node != own && *state != NodeState::Lost);
+    others.map(|(replica, _)| replica.node)
 }
 
 impl MissingBlocks {
@@ -103,9 +100,10 @@ impl MissingBlocks {
         &mut self,
         context: &mut EngineContext<'_>,
         group: GroupId,
+        is_learner: bool,
         budget: &mut ByteBudget,
     ) -> bool {
-        let (now_ms, is_learner) = (context.now.mono_ms, is_learner(context));
+        let now_ms = context.now.mono_ms;
         let mut bytes: u64 = self.requested.keys().map(|block| u64::from(block.bytes)).sum();
         for _ in self.requested.len()..IN_FLIGHT.0 {
             let has_room = bytes < IN_FLIGHT.1 && (!is_learner || budget.has_room(now_ms));
@@ -119,8 +117,8 @@ impl MissingBlocks {
                 }
             }
         }
-        let (directory, own, mut continues) = (context.directory, context.config.node, true);
-        let peers = || other_replicas(directory.topology(), own);
+        let (goal, own, mut continues) = (context.goal(group), context.config.node, true);
+        let peers = || other_replicas(goal, own);
         let is_patient = is_learner && !types::has_bug!(context.has_bug(types::Planted::LastBlockDeleted));
         self.requested.retain(|block, requested| {
             if requested.again_ms > now_ms {
@@ -177,7 +175,7 @@ impl Group {
     /// Whether this replica waits for no block that another replica may have.
     pub(crate) fn has_all_blocks(&self, context: &EngineContext<'_>) -> bool {
         // A voter's repair is no part of a move.
-        !is_learner(context)
+        !self.is_copying(context)
             || self.missing_bytes() == 0
             || types::has_bug!(context.has_bug(types::Planted::LastBlockDeleted))
     }
@@ -185,7 +183,7 @@ impl Group {
     /// Keeps the blocks that a learner copied before its restart, for its next snapshot. No row describes them yet, so
     /// the first checkpoint would remove their files.
     pub(in crate::raft) fn keep_copied_blocks(&self, context: &EngineContext<'_>) {
-        if self.id() != GroupId::META && is_learner(context) {
+        if self.id() != GroupId::META && self.is_copying(context) {
             context.store.segments().hold(self.id());
         }
     }
@@ -260,7 +258,8 @@ impl RaftGroups {
     ) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
         if !group.streams.repairs.is_empty() {
-            group.streams.repairs.request(context, id, &mut self.move_budget);
+            let is_learner = group.is_copying(context);
+            group.streams.repairs.request(context, id, is_learner, &mut self.move_budget);
         }
         self.request_snapshot_blocks(context, id)
     }

@@ -1,4 +1,4 @@
-//! The check that a leaving node does not have the last good copy of a block.
+//! The check that a leaving replica does not have the last good copy of a block.
 //!
 //! Damage stays unnoticed until a block is read. The leaving node therefore requests the leader, which stays, to verify
 //! each block. A leader that finds damage repairs it from the other replicas, among them the leaving node. Later
@@ -10,7 +10,7 @@ use storage::{
     StoreError,
     segments::{Block, BlockCursor},
 };
-use types::{GroupId, NodeId, topology::NodeState};
+use types::{GroupId, NodeId};
 use wire::{PeerBody, message::SegmentBlock};
 
 use super::{
@@ -64,12 +64,15 @@ impl Handover {
     }
 }
 
-fn stays(context: &EngineContext<'_>, node: NodeId) -> bool {
-    context.directory.topology().nodes.get(&node).is_some_and(|record| record.state == NodeState::Active)
-}
-
 impl RaftGroups {
-    /// Continues the check of a leaving node's blocks in a group. Returns whether it is complete.
+    /// Forgets the check of a replica that stays after all.
+    pub fn cancel_handover(&mut self, id: GroupId) {
+        if self.groups[id].streams.handover.is_some() {
+            self.groups.get_mut(id).expect("it was just found").streams.handover = None;
+        }
+    }
+
+    /// Continues the check of a leaving replica's blocks in a group. Returns whether it is complete.
     pub fn hand_over_blocks(
         &mut self,
         context: &mut EngineContext<'_>,
@@ -82,9 +85,10 @@ impl RaftGroups {
         }
         let group = self.groups.get_mut(id).expect("the caller found it");
         // The store shows an earlier state during an installation.
-        let leader =
-            group.raft.leader().filter(|leader| stays(context, *leader) && !group.snapshot.is_installing());
-        let Some(leader) = leader else { return Ok(false) };
+        if group.snapshot.is_installing() {
+            return Ok(false);
+        }
+        let leader = group.raft.leader().filter(|leader| context.goal(id).stays(*leader));
         let handover = match &mut group.streams.handover {
             Some(handover) => handover,
             unstarted => unstarted.insert(Handover {
@@ -93,7 +97,9 @@ impl RaftGroups {
                 requested: BTreeMap::new(),
             }),
         };
-        handover.request(context, (id, leader), &mut self.move_budget)?;
+        if let Some(leader) = leader {
+            handover.request(context, (id, leader), &mut self.move_budget)?;
+        }
         Ok(handover.is_complete())
     }
 
@@ -109,7 +115,7 @@ impl RaftGroups {
         let Some(handover) = handover.filter(|handover| handover.requested.contains_key(&block)) else {
             return Ok(());
         };
-        if is_intact && stays(context, from) {
+        if is_intact && context.goal(id).stays(from) {
             types::mark!("block_handed_over");
         } else if context.store.has_segment(id, block.file)?
             && context.store.block(id, block).try_load().is_some()

@@ -157,7 +157,7 @@ fn free_space_is_reported_while_votes_are_written() {
     fixture.write(vote(1, 5));
     fixture.until_written(1);
     fixture.files.set_capacity(None);
-    fixture.until(|input| matches!(input, Input::Space { free_bytes: u64::MAX, log_is_full: false }));
+    fixture.until(|input| matches!(input, Input::Space { free_bytes: u64::MAX, log_is_full: false, .. }));
     let files = fixture.stop();
     assert_eq!(open(&files).1.groups[&GroupId(2)].hard_state.term, 5);
 }
