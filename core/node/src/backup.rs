@@ -10,9 +10,19 @@ use storage::{
     Checkpoint, ReadRows, Row, Store, StoreError,
     segments::{Block, BlockRead, PinnedSegments},
 };
-use types::{Contract, ErrorCode, GroupId, NodeId, Now, Problem, SessionToken, limits::RESERVED_KEY_PREFIX};
+use types::{
+    Contract, ErrorCode, GroupId, NodeId, Now, Problem, SessionToken, contract::Replication,
+    limits::RESERVED_KEY_PREFIX,
+};
 
-use crate::{api::NodeConfig, directory::Directory, engines::Engines, leaderless::ReadOnlyRows, problems};
+pub use crate::problems::{holders_in, no_copy_here};
+use crate::{
+    api::NodeConfig,
+    directory::{Directory, Keyspace},
+    engines::Engines,
+    leaderless::ReadOnlyRows,
+    problems,
+};
 
 /// A shard as of a checkpoint.
 #[derive(Clone, Debug)]
@@ -42,6 +52,35 @@ pub enum ViewOutcome {
     Later(u64),
 }
 
+/// The nodes with a replica of a shard, for every kind of replication.
+pub(crate) fn holders(directory: &Directory, keyspace: &Keyspace, group: GroupId) -> Vec<NodeId> {
+    match keyspace.contract.replication {
+        Replication::Raft => directory.replica_nodes(group),
+        Replication::Paxos | Replication::Leaderless => directory.holders(group).current.clone(),
+    }
+}
+
+/// Fails unless this node has a replica of a shard. A placed shard that is still being copied here does not count.
+pub(crate) fn check_copy(
+    config: &NodeConfig,
+    directory: &Directory,
+    engines: &Engines,
+    keyspace: &Keyspace,
+    shard: u32,
+) -> Result<(), Problem> {
+    let group = keyspace.group.shard(shard);
+    let has_copy = match keyspace.contract.is_placed() {
+        true => engines.raft.get(group).is_some_and(|group| !group.is_new()),
+        false => engines.runs(group) && !directory.topology().is_data(config.node),
+    };
+    if has_copy {
+        return Ok(());
+    }
+    let mut others = holders(directory, keyspace, group);
+    others.retain(|node| *node != config.node);
+    Err(no_copy_here(shard, &others))
+}
+
 /// A shard as of the last checkpoint. Requests a new checkpoint if the last lacks `index` or the session's state.
 pub(crate) fn view(
     config: &NodeConfig,
@@ -55,9 +94,7 @@ pub(crate) fn view(
     let keyspace = directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
     let contract = keyspace.contract;
     let group = keyspace.group.shard(keyspace::checked_shard(Some(shard), contract.shards)?);
-    if !engines.runs(group) {
-        return Err(problems::no_copy_here(shard, &directory.holders(group).current));
-    }
+    check_copy(config, directory, engines, keyspace, shard)?;
     if engines.raft.get(group).is_some_and(|group| group.differs().is_some()) {
         return Err(problems::replica_differs(name, config.node));
     }

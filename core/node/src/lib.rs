@@ -112,7 +112,7 @@ pub use raft::{
 pub use router::acquire::{leave, proclaim};
 pub use status::{
     GroupStatus, IdempotencyLimit, IdempotencyStatus, LeaderlessStatus, NodeStatus, PaxosStatus, PeerReplica,
-    RedisStatus, ReplicaStatus,
+    RedisStatus, RemoteShard, ReplicaStatus,
 };
 pub use types::Timing;
 pub use watch::{WatchEvent, WatchRequest};

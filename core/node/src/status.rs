@@ -30,6 +30,9 @@ pub struct NodeStatus {
     pub timing: Timing,
     /// Every Raft group it hosts, meta first.
     pub groups: Vec<GroupStatus>,
+    /// The Raft shards for which no replica serves on this node, sorted by keyspace and shard.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remote_shards: Vec<RemoteShard>,
     /// Replicas of keyspaces with `replication = leaderless`.
     pub leaderless: Vec<LeaderlessStatus>,
     /// Replicas of keyspaces with `replication = paxos`.
@@ -60,6 +63,34 @@ pub struct NodeStatus {
     pub decided_anew: u64,
     /// The conditions that changes of the nodes wait for.
     pub change_waits: Vec<ChangeWait>,
+}
+
+impl NodeStatus {
+    /// A shard, if this node forwards its requests.
+    pub fn remote_shard(&self, keyspace: &str, shard: u32) -> Option<&RemoteShard> {
+        let place = self
+            .remote_shards
+            .binary_search_by(|it| (it.keyspace.as_str(), it.shard).cmp(&(keyspace, shard)));
+        self.remote_shards.get(place.ok()?)
+    }
+
+    /// The Raft replicas, except those that a move adds or removes.
+    pub fn settled_groups(&self) -> impl Iterator<Item = &GroupStatus> {
+        self.groups.iter().filter(|group| self.remote_shard(&group.keyspace, group.shard).is_none())
+    }
+}
+
+/// A Raft shard whose requests this node forwards.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct RemoteShard {
+    /// Name of the keyspace.
+    pub keyspace: String,
+    /// Shard of the keyspace, from 0.
+    pub shard: u32,
+    /// The leader that this node knows.
+    pub leader: Option<NodeId>,
+    /// That leader's term.
+    pub term: Option<u64>,
 }
 
 /// The time for which a keyspace remembers idempotency keys, over this node's replicas of its shards.

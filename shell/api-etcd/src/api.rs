@@ -98,16 +98,16 @@ impl EtcdApi {
         self.view().map_or(versions::FIRST, NodeView::cluster_version)
     }
 
-    /// Whether a node is a voter, as far as this node knows.
-    pub(super) fn is_voter(&self, node: NodeId) -> bool {
+    /// Whether a node is a voter or a data node, as far as this node knows.
+    pub(super) fn is_full_member(&self, node: NodeId) -> bool {
         let state =
             self.view().and_then(|view| view.topology().borrow().nodes.get(&node).map(|record| record.state));
-        state == Some(NodeState::Active)
+        matches!(state, Some(NodeState::Active | NodeState::Data))
     }
 
-    /// Whether this node is a learner to etcd's clients: it does not vote yet, or it leaves.
+    /// Whether this node is a learner to etcd's clients: it still joins, or it leaves.
     pub(super) fn is_learner(&self) -> bool {
-        self.view().is_some() && !self.is_voter(self.0.gateway.node_id())
+        self.view().is_some() && !self.is_full_member(self.0.gateway.node_id())
     }
 
     /// The gateway to the node.
@@ -143,14 +143,14 @@ impl EtcdApi {
         Proposal(&self.0.metrics)
     }
 
-    /// Status of this node, and of its replica of the keyspace's first shard.
+    /// Status of this node, and of a replica of the keyspace's first shard.
     pub(super) async fn known(&self, call: &Call) -> Result<(NodeStatus, ReplicaView), Status> {
-        self.with_replica(self.handle(call)?.status().await.map_err(|problem| call.status(&problem))?)
+        self.with_replica(self.handle(call)?.status().await.map_err(|problem| call.status(&problem))?).await
     }
 
-    /// A status of this node, with its replica of the keyspace's first shard.
-    pub(super) fn with_replica(&self, known: NodeStatus) -> Result<(NodeStatus, ReplicaView), Status> {
-        let replica = ReplicaView::of(&known, self.keyspace(), 0);
+    /// A status of this node, with its replica of the keyspace's first shard, or else with the leader's replica.
+    pub(super) async fn with_replica(&self, known: NodeStatus) -> Result<(NodeStatus, ReplicaView), Status> {
+        let replica = self.gateway().replicas(&known, self.keyspace()).await.into_iter().next();
         let replica = replica.ok_or_else(|| {
             status(&Problem::not_applied(
                 ErrorCode::KeyspaceNotFound,
@@ -158,7 +158,7 @@ impl EtcdApi {
                 "create it (quorate keyspace create), or set `etcd_keyspace` to one that exists",
             ))
         })?;
-        Ok((known, replica))
+        Ok((known, replica.map_err(|problem| status(&problem))?))
     }
 
     /// Begins a watch.

@@ -44,8 +44,12 @@ async fn leaders(state: RequestState, uri: Uri) -> Result<Json<ShardLeaders>, Ht
     let keyspace = path::keyspace(&uri)?;
     params::Query::of(&uri)?.end("none")?;
     let status = state.node()?.under(vec![Need::Visible(keyspace.clone().into())]).status().await?;
-    let shards = status.groups.iter().filter(|group| group.keyspace == keyspace);
-    Ok(Json(ShardLeaders { leaders: shards.map(|shard| shard.leader.map(|leader| leader.0)).collect() }))
+    let own = |shard| status.groups.iter().find(|group| group.keyspace == keyspace && group.shard == shard);
+    let leaders = (0..).map_while(|shard| match status.remote_shard(&keyspace, shard) {
+        Some(remote) => Some(remote.leader),
+        None => Some(own(shard)?.leader),
+    });
+    Ok(Json(ShardLeaders { leaders: leaders.map(|leader| leader.map(|leader| leader.0)).collect() }))
 }
 
 /// `GET /v1/status`.
@@ -58,7 +62,7 @@ async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem
 /// This node's status, for clients and for peers.
 pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let state = &http.gateway;
-    let has_leaders = status.groups.iter().all(|group| group.leader.is_some());
+    let has_leaders = status.settled_groups().all(|group| group.leader.is_some());
     let ready = has_leaders && not_ready(state, &status).is_empty();
     let mut warnings = warnings(state, Some(&status));
     // The probes leave these warnings out, since they would tell anybody which API is open.
@@ -73,6 +77,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         members,
         timing,
         groups,
+        remote_shards,
         leaderless,
         paxos,
         pending_requests,
@@ -92,6 +97,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = timing;
     let LogStatus { sync_us, hand_overs, last_hand_over_ms } = log;
     let group = groups.iter().find(|group| group.keyspace == KEYSPACE_DEFAULT);
+    let remote = remote_shards.iter().find(|shard| shard.keyspace == KEYSPACE_DEFAULT && group.is_none());
     let announced = state.members();
     let own = |id: NodeId| announced.iter().find(move |member| member.node == id.0);
     Status {
@@ -104,8 +110,11 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         ready,
         healthy: ready && disk_has_space,
         role: group.map(|group| group.role.name().to_owned()),
-        term: group.map(|group| group.term),
-        leader: group.and_then(|group| group.leader).map(|leader| leader.0),
+        term: group.map(|group| group.term).or(remote.and_then(|shard| shard.term)),
+        leader: group
+            .and_then(|group| group.leader)
+            .or(remote.and_then(|shard| shard.leader))
+            .map(|leader| leader.0),
         commit_index: group.map(|group| group.commit_index),
         applied_index: group.map(|group| group.applied_index),
         pending_requests,
@@ -235,7 +244,7 @@ fn outside(state: &Gateway) -> Option<String> {
     }
     let own = state.view().ok()?.topology().borrow().nodes.get(&state.node_id()).map(|record| record.state);
     match own {
-        Some(NodeState::Learner | NodeState::Active) => None,
+        Some(NodeState::Learner | NodeState::Active | NodeState::Data) => None,
         Some(NodeState::Leaving | NodeState::Lost) => Some("this node is leaving the cluster".to_owned()),
         None => Some("this node has not joined the cluster yet".to_owned()),
     }
@@ -243,13 +252,21 @@ fn outside(state: &Gateway) -> Option<String> {
 
 /// Reasons why the node cannot serve one keyspace now, not even in a degraded way; empty if it can.
 pub(super) fn not_serving(state: &RequestState, status: &NodeStatus, keyspace: &str) -> Vec<String> {
-    let groups = || status.groups.iter().filter(|group| group.keyspace == keyspace);
+    let groups = || status.settled_groups().filter(|group| group.keyspace == keyspace);
     let needs_leader =
         |group: &&GroupStatus| group.provisional.as_ref().is_none_or(|of| of.degraded.is_none());
     let mut reasons: Vec<String> = groups().filter(needs_leader).filter_map(no_leader).collect();
     reasons.extend(groups().filter_map(differs));
     reasons.extend(groups().filter_map(incomplete).chain(outside(state)));
-    let is_served = groups().next().is_some()
+    let unled = status.remote_shards.iter().filter(|of| of.keyspace == keyspace && of.leader.is_none());
+    reasons.extend(unled.map(|of| format!("no leader is known for shard {} of {keyspace}", of.shard)));
+    let is_connected = status.groups.first().is_some_and(|meta| meta.leader.is_some());
+    let forwards = state.view().is_ok_and(|view| {
+        let is_data = view.topology().borrow().is_data(status.node);
+        view.contract(keyspace).is_some_and(|contract| contract.is_placed() || is_data && is_connected)
+    });
+    let is_served = forwards
+        || groups().next().is_some()
         || status.leaderless.iter().any(|of| of.keyspace == keyspace)
         || status.paxos.iter().any(|of| of.keyspace == keyspace && of.majority);
     if !is_served {
@@ -258,7 +275,7 @@ pub(super) fn not_serving(state: &RequestState, status: &NodeStatus, keyspace: &
     reasons
 }
 
-/// Reasons why the node cannot serve every keyspace, or another node must not stop yet; empty if it is ready.
+/// Reasons why the node cannot serve its own replicas, or another node must not stop yet; empty if it is ready.
 pub(super) fn not_ready(state: &Gateway, status: &NodeStatus) -> Vec<String> {
     let members = state.known_members();
     let not_caught_up = members.and_then(|members| members.not_caught_up());
@@ -268,14 +285,15 @@ pub(super) fn not_ready(state: &Gateway, status: &NodeStatus) -> Vec<String> {
         not_caught_up.is_none() && group.commit_index > 0 && is_brief
     };
     let mut reasons: Vec<String> =
-        status.groups.iter().filter(|group| !is_failing_over(group)).filter_map(no_leader).collect();
+        status.settled_groups().filter(|group| !is_failing_over(group)).filter_map(no_leader).collect();
     reasons.extend(members.and_then(|members| members.no_quorum_contact(status)));
     // A full disk cannot catch up, and clients must reach its node to delete data.
     reasons.extend(not_caught_up.filter(|_| status.disk_has_space));
     reasons.extend(status.groups.iter().filter_map(differs));
-    reasons.extend(status.groups.iter().filter_map(incomplete).chain(outside(state)));
+    reasons.extend(status.settled_groups().filter_map(incomplete).chain(outside(state)));
     reasons.extend(state.not_admitting());
-    let started = status.groups.len() - 1 + status.leaderless.len() + status.paxos.len();
+    let started =
+        status.groups.len() - 1 + status.remote_shards.len() + status.leaderless.len() + status.paxos.len();
     if started == 0 && reasons.is_empty() {
         reasons.push("no keyspace has started yet".to_owned());
     }

@@ -86,7 +86,7 @@ impl Keyspace {
     }
 
     pub(super) fn lead(&self) -> Option<Lead> {
-        self.node.leadership().of(&self.shared.name)
+        self.node.leadership().of_shard(&self.shared.name, 0)
     }
 
     /// Returns this node's leadership of the keyspace, once its replica has applied the entries of all earlier terms.

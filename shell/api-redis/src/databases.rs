@@ -109,7 +109,10 @@ impl RedisApi {
         let view = self.gateway().view()?;
         let is_cut_off = match view.contract(keyspace) {
             Some(contract) => {
+                // A placed shard can stop alone, which must not fail the health checks of all nodes.
+                let is_led = |shard| view.leadership().leader(keyspace, shard).is_some();
                 view.is_leaderless(keyspace)
+                    && !(contract.is_placed() && (0..contract.shards).any(is_led))
                     && contract.read != Read::Eventual
                     && !self.is_degraded(keyspace, None)
             }

@@ -215,14 +215,14 @@ impl RedisApi {
         Ok(Reply::text(text))
     }
 
-    /// Many clients send a plain `INFO` when they connect. Its numbers are those of this node's replicas, which need
-    /// neither a scan nor a majority.
+    /// Many clients send a plain `INFO` when they connect. Its numbers are those of one replica of each shard, which
+    /// need neither a scan nor a majority.
     async fn keyspace_section(
         &self,
         session: KeyspaceSession<'_>,
         is_exact: bool,
     ) -> Result<String, Failure> {
-        let (mut text, mut replicas) = ("# Keyspace\r\n".to_owned(), None);
+        let (mut text, mut status) = ("# Keyspace\r\n".to_owned(), None);
         if is_exact {
             self.gateway().view().map_err(|problem| Failure::from(&problem))?;
         }
@@ -239,12 +239,16 @@ impl RedisApi {
             let (keys, expires) = if is_exact {
                 self.tally(KeyspaceSession { keyspace, ..session }).await?
             } else {
-                if replicas.is_none() {
-                    replicas = self.gateway().probe_status().await.ok().map(|status| status.groups);
+                if status.is_none() {
+                    status = self.gateway().probe_status().await.ok();
                 }
-                let shards = replicas.iter().flatten().filter(|group| group.keyspace == *keyspace);
-                shards.fold((0, 0), |(keys, expires), shard| {
-                    (keys + shard.keys as usize, expires + shard.redis.deadlines as usize)
+                let Some(status) = &status else { continue };
+                let replicas: Result<Vec<_>, _> =
+                    self.gateway().replicas(status, keyspace).await.into_iter().collect();
+                // A client that connects must not fail because of one shard, and a partial sum would be wrong.
+                let Ok(replicas) = replicas else { continue };
+                replicas.iter().fold((0, 0), |(keys, expires), shard| {
+                    (keys + shard.keys as usize, expires + shard.deadlines as usize)
                 })
             };
             if keys > 0 {

@@ -235,11 +235,12 @@ impl RedisApi {
         Ok((keys, keys.min(expires + deadlines as usize)))
     }
 
-    /// Number of keys with a deadline in this node's replicas.
+    /// Number of keys with a deadline, in one replica of each shard.
     async fn deadlines(&self, keyspace: &str) -> Result<u64, Problem> {
         let node = self.node()?.under(vec![Need::all(Action::Read, keyspace, Kind::Keys).into_owned()]);
-        let groups = node.status().await?.groups;
-        Ok(groups.iter().filter(|group| group.keyspace == keyspace).map(|group| group.redis.deadlines).sum())
+        let status = node.status().await?;
+        let replicas = node.replicas(&status, keyspace).await;
+        replicas.into_iter().map(|replica| replica.map(|replica| replica.deadlines)).sum()
     }
 
     /// `RANDOMKEY`: every key has the same probability.

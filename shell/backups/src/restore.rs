@@ -296,7 +296,9 @@ impl Target<'_> {
             // them.
             Replication::Paxos => {
                 let status = self.node.under(vec![self.need()]).status().await?;
-                return Ok(status.paxos.iter().any(|own| own.keyspace == self.keyspace && own.keys > 0));
+                let replicas: Result<Vec<_>, _> =
+                    self.node.replicas(&status, &self.keyspace).await.into_iter().collect();
+                return Ok(replicas?.iter().any(|replica| replica.keys > 0));
             }
         };
         let query = Query::Range { range: keyspace::KeyRange::default(), limit: 1, keys_only: true };

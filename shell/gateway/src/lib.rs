@@ -33,6 +33,7 @@ pub mod pauses;
 mod peers;
 pub mod receipt_json;
 pub mod rejected_body;
+mod replicas;
 pub mod seldom;
 pub mod sites;
 pub mod slow;

@@ -45,6 +45,8 @@ pub(crate) enum Question {
     Report,
     /// A node answers with the result of its [`TopSource`]. The question is never repeated.
     Top(TopQuestion),
+    /// A node answers with the status of its replicas of a keyspace, by shard. The question is never repeated.
+    Replicas { keyspace: String },
     /// A node answers with its slow requests. The question is never repeated.
     Slow,
     /// A node answers with its [`ClusterPort`], or with null.

@@ -83,10 +83,9 @@ impl Gateway {
             let is_paxos = |name: &str| {
                 contracts.get(name).is_some_and(|contract| contract.replication == Replication::Paxos)
             };
-            let (spread, local): (Vec<String>, Vec<String>) = contracts
-                .keys()
-                .cloned()
-                .partition(|name| is_paxos(name) || replicas(name) < nodes || !is_member);
+            let (spread, local): (Vec<String>, Vec<String>) = contracts.keys().cloned().partition(|name| {
+                is_paxos(name) || replicas(name) < nodes || !is_member || contracts[name].is_placed()
+            });
             let of_peers = async {
                 match spread.is_empty() {
                     true => Default::default(),

@@ -1,12 +1,14 @@
 //! Status of a node's replica of one shard, for every kind of replication.
 
 use node::{GroupStatus, LeaderlessStatus, NodeStatus, PaxosStatus};
+use serde::{Deserialize, Serialize};
 use types::{NodeId, Role, contract::Replication};
 
 /// Status of a replica.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ReplicaView {
-    /// Kind of replication.
+    /// Kind of replication. Nodes do not send it to each other, since each has the contract.
+    #[serde(skip, default = "raft")]
     pub replication: Replication,
     /// Role in a Raft group. Without a leader every replica is a follower in term 0.
     pub role: Role,
@@ -33,6 +35,16 @@ pub struct ReplicaView {
     pub serves: bool,
     /// Whether its state differs from the majority's.
     pub differs: bool,
+    /// Number of Redis' keys with a deadline.
+    pub deadlines: u64,
+    /// Number of Redis' keys with pages.
+    pub collections: u64,
+    /// Whether the replica is on another node.
+    pub is_remote: bool,
+}
+
+fn raft() -> Replication {
+    Replication::Raft
 }
 
 impl ReplicaView {
@@ -60,6 +72,9 @@ impl ReplicaView {
             state_hash: own.state_hash.clone(),
             serves: own.leader.is_some() && own.differs_at_index.is_none(),
             differs: own.differs_at_index.is_some(),
+            deadlines: own.redis.deadlines,
+            collections: own.redis.collections,
+            is_remote: false,
         }
     }
 
@@ -78,6 +93,9 @@ impl ReplicaView {
             state_hash: state_hash.to_owned(),
             serves: true,
             differs: false,
+            deadlines: 0,
+            collections: 0,
+            is_remote: false,
         }
     }
 

@@ -8,7 +8,7 @@ use std::{
 use leaderless::Replica;
 use raft_group::RaftGroup;
 use storage::{GroupState, ReadRows, ScrubJob, StoreError};
-use types::{Degraded, GroupId, NodeId, Now, Problem, Topology};
+use types::{Degraded, GroupId, NodeId, Now, Problem, Topology, contract::Replication};
 
 use super::Node;
 use crate::{
@@ -19,11 +19,11 @@ use crate::{
         space_level::SpaceLevel,
         superseded::SupersededPage,
     },
-    catalog,
+    backup, catalog,
     members::suspicion::PeerStatus,
     problems,
     raft::{compare::ComparisonResult, group::Group, lost_writes, slow_log::LogStatus},
-    status::NodeStatus,
+    status::{NodeStatus, RemoteShard},
 };
 
 impl Node {
@@ -47,6 +47,7 @@ impl Node {
             members: self.members(),
             timing: self.config.timing,
             groups: self.engines.raft.ids().into_iter().map(group_status).collect(),
+            remote_shards: self.remote_shards(),
             leaderless: engines.leaderless_status(now, directory, store),
             paxos: engines.paxos_status(directory, store, peers),
             idempotency: self.idempotency_status(now),
@@ -63,6 +64,26 @@ impl Node {
             decided_anew: self.engines.paxos.decided_anew(),
             change_waits: self.change_waits(now),
         }
+    }
+
+    fn remote_shards(&self) -> Vec<RemoteShard> {
+        let shards =
+            self.directory.shards_with(Replication::Raft).filter(|(.., group)| !self.has_replica(*group));
+        let remote = |(keyspace, shard, group): (&str, u32, GroupId)| {
+            let (leader, term) = self.leader_of(group).unzip();
+            RemoteShard { keyspace: keyspace.to_owned(), shard, leader, term }
+        };
+        shards.map(remote).collect()
+    }
+
+    /// The shards of each keyspace in order: their groups, and the nodes with their replicas.
+    pub fn shard_holders(&self) -> BTreeMap<String, Vec<(GroupId, Vec<NodeId>)>> {
+        let keyspaces = self.directory.iter().map(|(name, keyspace)| {
+            let shards =
+                keyspace.groups().map(|group| (group, backup::holders(&self.directory, keyspace, group)));
+            (name.to_owned(), shards.collect())
+        });
+        keyspaces.collect()
     }
 
     /// The time that the node uses when its own clocks show `own`. A majority may overrule its wall clock.

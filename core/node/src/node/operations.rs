@@ -61,6 +61,10 @@ impl Node {
         if self.directory.topology().nodes.len() == 1 {
             return Err(problems::no_other_replica(keyspace));
         }
+        let groups: Vec<GroupId> = groups.into_iter().filter(|group| self.engines.runs(*group)).collect();
+        if groups.is_empty() {
+            return self.check_copy(keyspace, 0);
+        }
         self.engines.raft.rebuild(&groups);
         Ok(())
     }
@@ -78,11 +82,24 @@ impl Node {
         let keyspace = self.directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
         scan.step(self.disk.store(), &keyspace.contract, &|shard| {
             let group = keyspace.group.shard(shard);
+            if self.check_copy(name, shard).is_err() {
+                return Ok(None);
+            }
             if self.engines.raft.get(group).is_some_and(|group| group.is_new()) {
                 return Err(problems::joining(self.config.node));
             }
-            Ok(self.engines.runs(group).then_some(group))
+            Ok(Some(group))
         })
+    }
+
+    /// Checks that this node has a replica of a shard.
+    ///
+    /// # Errors
+    /// When there is no such keyspace or shard. Without a replica, the error names the nodes that have one.
+    pub fn check_copy(&self, name: &str, shard: u32) -> Result<(), Problem> {
+        let keyspace = self.directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
+        let shard = keyspace::checked_shard(Some(shard), keyspace.contract.shards)?;
+        backup::check_copy(&self.config, &self.directory, &self.engines, keyspace, shard)
     }
 
     /// A shard as of a checkpoint that includes everything that `session` has seen, and the `index` of an earlier call.

@@ -33,10 +33,9 @@ pub(super) fn listed(gateway: &Gateway, topology: Option<&Topology>) -> Vec<pb::
         let voter = |member: &Member| started(NodeId(member.node), &NodeAddresses::default(), false);
         return known.iter().map(voter).collect();
     };
-    let staying = topology
-        .nodes
-        .iter()
-        .filter(|(_, record)| matches!(record.state, NodeState::Learner | NodeState::Active));
+    let staying = topology.nodes.iter().filter(|(_, record)| {
+        matches!(record.state, NodeState::Learner | NodeState::Active | NodeState::Data)
+    });
     let bound =
         staying.map(|(node, record)| started(*node, &record.addresses, record.state == NodeState::Learner));
     // A member that has not started has neither a name nor client URLs.

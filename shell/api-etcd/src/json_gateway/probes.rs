@@ -43,7 +43,6 @@ enum Check {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
-    /// Always true, since every member votes.
     NonLearner,
 }
 
@@ -144,7 +143,7 @@ fn public(gateway: &JsonGateway, reason: String) -> String {
 
 async fn node_status(gateway: &JsonGateway) -> Result<(NodeStatus, ReplicaView), Status> {
     let known = gateway.api.gateway().probe_status().await;
-    gateway.api.with_replica(known.map_err(|problem| status(&problem))?)
+    gateway.api.with_replica(known.map_err(|problem| status(&problem))?).await
 }
 
 /// The format of Go's `http.Error`, which adds a line end.

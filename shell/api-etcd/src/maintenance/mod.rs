@@ -166,7 +166,9 @@ impl Maintenance {
         let call = self.admit(Call::of(&request)?, Need::Copy(self.keyspace())).await?;
         let (_, replica) = self.api.known(&call).await?;
         let hash = match replica.replication {
-            Replication::Raft => hash::of(&mut Walk::here(&self.api, &call, replica.revision)).await?,
+            Replication::Raft => {
+                hash::of(&mut Walk::of(&self.api, &call, &replica, replica.revision)).await?
+            }
             _ => last_bits(&replica)?,
         };
         Ok(Response::new(pb::HashResponse { header: Some(self.header_of(&replica)), hash }))
@@ -183,7 +185,7 @@ impl Maintenance {
             return hash_without_revisions(asked, &replica, self.header_of(&replica));
         }
         let at = asked.unwrap_or(replica.revision);
-        let mut walk = Walk::here(&self.api, &call, at);
+        let mut walk = Walk::of(&self.api, &call, &replica, at);
         let hash = hash::of(&mut walk).await?;
         // -1 stands for a store that was never compacted, as in etcd.
         let compact_revision = match walk.floor().await? {
@@ -218,7 +220,9 @@ impl Maintenance {
         if replica.role != Role::Leader {
             return Err(refused(error::NOT_LEADER));
         }
-        let to = node_of(request.into_inner().target_id).filter(|node| self.api.is_voter(*node));
+        let holders = self.api.handle(&call)?.leadership().replicas(self.api.keyspace(), 0);
+        let to = node_of(request.into_inner().target_id);
+        let to = to.filter(|node| self.api.is_full_member(*node) && holders.contains(node));
         let to = to.ok_or_else(|| refused(error::BAD_LEADER_TRANSFEREE))?;
         let begun = self.api.handle(&call)?.transfer_leadership(self.api.keyspace().to_owned(), to).await;
         begun.map_err(|problem| call.status(&problem))?;

@@ -24,10 +24,18 @@ pub(super) struct RedisKeys {
 }
 
 impl RedisKeys {
-    pub fn of(view: Box<ShardView>) -> Result<RedisKeys, StoreError> {
+    pub fn of(view: Option<Box<ShardView>>) -> Result<RedisKeys, StoreError> {
+        let none = RedisKeys {
+            view: None,
+            clock_ms: 0,
+            leases: BTreeMap::new(),
+            last_id: LeaseId(LEASES_FROM),
+            left_out: 0,
+        };
+        let Some(view) = view else { return Ok(none) };
         let (totals, clock_ms) = (program::totals(&view.rows, view.group)?, view.clock_ms()?);
         let view = (totals.deadlines + totals.collections > 0).then_some(view);
-        Ok(RedisKeys { view, clock_ms, leases: BTreeMap::new(), last_id: LeaseId(LEASES_FROM), left_out: 0 })
+        Ok(RedisKeys { view, clock_ms, ..none })
     }
 
     /// A key as etcd gets it.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use etcd::{error, revision};
+use gateway::ReplicaView;
 use keyspace::{Item, KeyRange, Query, QueryAnswer, Txn, history::NotReadable};
 use node::backup::ShardView;
 use storage::ReadRows;
@@ -29,24 +30,32 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    /// A walk at the newest committed revision, and this member's checkpoint of that revision.
-    pub async fn newest(api: &EtcdApi, call: &Call) -> Result<(Walk, Box<ShardView>), Status> {
+    /// A walk at the newest committed revision, and this member's checkpoint of that revision. Only Redis' deadlines
+    /// and pages need the checkpoint, so a member without a replica can walk a keyspace that has neither.
+    pub async fn newest(api: &EtcdApi, call: &Call) -> Result<(Walk, Option<Box<ShardView>>), Status> {
         let mut call = call.clone();
         call.options.read = Some(Read::Strong);
         let (_, receipt) = api.query(&call, Query::Txn(Txn::default())).await?;
+        let (_, replica) = api.known(&call).await?;
+        if replica.is_remote
+            && Some(replica.revision) >= receipt.revision
+            && replica.deadlines + replica.collections == 0
+        {
+            return Ok((Walk::of(api, &call, &replica, replica.revision), None));
+        }
         call.options.read = Some(Read::Causal);
         call.options.session = receipt.session.clone();
         let (node, deadline) = (api.handle(&call)?, Instant::now() + CHECKPOINT_TIMEOUT);
         let view = node.checkpointed(api.keyspace(), 0, receipt.session, deadline).await;
         let view = view.map_err(|problem| call.status(&problem))?;
         let revision = view.rows.state(view.group).revision;
-        Ok((Walk { api: api.clone(), call, revision, next: Some(Vec::new()) }, view))
+        Ok((Walk { api: api.clone(), call, revision, next: Some(Vec::new()) }, Some(view)))
     }
 
-    /// A walk over this member's data at the given revision.
-    pub fn here(api: &EtcdApi, call: &Call, revision: u64) -> Walk {
+    /// A walk over a replica at the given revision. Among other nodes, only the leader surely has that revision.
+    pub fn of(api: &EtcdApi, call: &Call, replica: &ReplicaView, revision: u64) -> Walk {
         let mut call = call.clone();
-        call.options.read = Some(Read::Eventual);
+        call.options.read = Some(if replica.is_remote { Read::Strong } else { Read::Eventual });
         Walk { api: api.clone(), call, revision, next: Some(Vec::new()) }
     }
 

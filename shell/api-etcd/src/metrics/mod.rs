@@ -136,10 +136,15 @@ impl StatusMetrics for EtcdMetrics {
         let size_bytes = file_bytes.max(status.map_or(0, used_bytes));
         let mut growth_bytes = disk_free_bytes.saturating_sub(self.disk_free_bytes_min);
         if let Some(status) = status {
-            let shards: Vec<ReplicaView> =
-                (0..).map_while(|shard| ReplicaView::of(status, &self.keyspace, shard)).collect();
-            self.has_leader.set((!shards.is_empty() && shards.iter().all(|shard| shard.serves)).into());
-            self.is_leader.set(shards.first().is_some_and(|shard| shard.role == Role::Leader).into());
+            let own = |shard| ReplicaView::of(status, &self.keyspace, shard);
+            let serves = |shard| match status.remote_shard(&self.keyspace, shard) {
+                Some(remote) => Some(remote.leader.is_some()),
+                None => Some(own(shard)?.serves),
+            };
+            let serving: Vec<bool> = (0..).map_while(serves).collect();
+            let shards: Vec<ReplicaView> = (0..serving.len() as u32).filter_map(own).collect();
+            self.has_leader.set((!serving.is_empty() && !serving.contains(&false)).into());
+            self.is_leader.set(own(0).is_some_and(|shard| shard.role == Role::Leader).into());
             set(&self.committed, shards.iter().map(|shard| shard.commit_index).sum());
             set(&self.applied, shards.iter().map(|shard| shard.applied_index).sum());
             let groups = status.groups.iter().filter(|group| group.keyspace == self.keyspace);

@@ -33,6 +33,11 @@ impl AccessState {
                 let source = self.peers.top_source.get()?;
                 source(question).await
             }
+            Question::Replicas { keyspace } => {
+                let link = self.link.get()?;
+                let status = link.status().await.ok()?;
+                serde_json::to_value(link.view().own_replicas(&status, &keyspace)).ok()
+            }
             Question::Slow => serde_json::to_value(self.peers.slow.get()?.report()).ok(),
             Question::ClusterPort => serde_json::to_value(&*self.peers.cluster_port.borrow()).ok(),
             Question::Report => serde_json::to_value(self.report()).ok(),

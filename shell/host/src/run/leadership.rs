@@ -1,7 +1,7 @@
-//! Notifications from the node's thread about the leaders of Raft keyspaces.
+//! Notifications from the node's thread about the leaders and replicas of all shards, also those on other nodes.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
@@ -26,39 +26,45 @@ pub struct Leadership(watch::Sender<GroupLeads>);
 
 #[derive(Debug, Default)]
 struct GroupLeads {
-    first_shards: BTreeMap<String, GroupId>,
+    /// The group and the holders of each keyspace's shards.
+    shards: BTreeMap<String, Vec<(GroupId, Vec<NodeId>)>>,
     leads: BTreeMap<GroupId, Lead>,
     /// The time at which each former leader of a group lost the lead.
     deposed: BTreeMap<GroupId, BTreeMap<NodeId, Instant>>,
 }
 
 impl Leadership {
-    /// Follows the node's events.
-    pub(super) fn note(&self, event: &NodeEvent) {
-        match *event {
-            NodeEvent::GroupStarted { group, ref keyspace } => self.0.send_modify(|known| {
-                known.first_shards.entry(keyspace.clone()).or_insert(group);
-            }),
-            NodeEvent::GroupStopped { group, .. } => self.0.send_modify(|known| {
-                known.first_shards.retain(|_, first| *first != group);
-                known.leads.remove(&group);
-                known.deposed.remove(&group);
-            }),
-            NodeEvent::Role { group, term, leader, .. } => self.0.send_modify(|known| {
-                let before = known.leads.insert(group, Lead { group, term, leader });
-                if let Some(former) =
-                    before.and_then(|lead| lead.leader).filter(|former| Some(*former) != leader)
-                {
-                    known.deposed.entry(group).or_default().insert(former, Instant::now());
-                }
-            }),
-            _ => {}
-        }
+    /// Follows the node's list of shards.
+    pub(super) fn follow(&self, shards: BTreeMap<String, Vec<(GroupId, Vec<NodeId>)>>) {
+        let groups: BTreeSet<GroupId> = shards.values().flatten().map(|(group, _)| *group).collect();
+        self.0.send_modify(|known| {
+            known.leads.retain(|group, _| groups.contains(group));
+            known.deposed.retain(|group, _| groups.contains(group));
+            known.shards = shards;
+        });
     }
 
-    /// The term and leader of a keyspace's first shard; `None` if this node has no such replica.
-    pub fn of(&self, keyspace: &str) -> Option<Lead> {
-        self.of_shard(keyspace, 0)
+    /// Follows the node's events.
+    pub(super) fn note(&self, event: &NodeEvent) {
+        let lead = match *event {
+            NodeEvent::Role { group, term, leader, .. } | NodeEvent::RemoteLeader { group, term, leader } => {
+                Lead { group, term, leader }
+            }
+            _ => return,
+        };
+        self.0.send_modify(|known| {
+            let former = known.leads.insert(lead.group, lead).and_then(|before| before.leader);
+            if let Some(former) = former.filter(|former| Some(*former) != lead.leader) {
+                known.deposed.entry(lead.group).or_default().insert(former, Instant::now());
+            }
+        });
+    }
+
+    /// The nodes with a replica of a shard. During a move, these include the old and the new node.
+    pub fn replicas(&self, keyspace: &str, shard: u32) -> Vec<NodeId> {
+        let known = self.0.borrow();
+        let found = known.shards.get(keyspace).and_then(|shards| shards.get(shard as usize));
+        found.map(|(_, nodes)| nodes.clone()).unwrap_or_default()
     }
 
     /// The leader of one of a keyspace's shards, if this node knows it. The APIs direct their clients by it.
@@ -72,9 +78,10 @@ impl Leadership {
         self.of_shard(keyspace, shard).and_then(deposed).is_some_and(|at| at.elapsed() < within)
     }
 
-    fn of_shard(&self, keyspace: &str, shard: u32) -> Option<Lead> {
+    /// The term and leader of a shard; `None` if this node knows no such shard.
+    pub fn of_shard(&self, keyspace: &str, shard: u32) -> Option<Lead> {
         let known = self.0.borrow();
-        let group = known.first_shards.get(keyspace)?.shard(shard);
+        let group = known.shards.get(keyspace)?.get(shard as usize)?.0;
         Some(known.leads.get(&group).copied().unwrap_or(Lead { group, term: 0, leader: None }))
     }
 

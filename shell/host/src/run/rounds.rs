@@ -303,6 +303,7 @@ impl Rounds {
         let revision = self.parts.node.facts_revision();
         if revision != self.facts_revision {
             self.facts_revision = revision;
+            self.parts.leadership.follow(self.parts.node.shard_holders());
             self.parts.facts.send_replace(Arc::new(self.parts.node.facts()?));
             self.parts.contracts.send_replace(contracts_of(&self.parts.node)?);
         }

@@ -3,7 +3,7 @@
 
 use node::Node;
 use tokio::sync::oneshot;
-use types::{ErrorCode, GroupId, Now, Problem};
+use types::{GroupId, Now, Problem};
 
 use super::inbox::Scrub;
 
@@ -33,11 +33,8 @@ impl Verifications {
         (keyspace, shard, verify): (&str, u32, bool),
         reply: oneshot::Sender<Result<Scrub, Problem>>,
     ) {
-        let groups = node.keyspace_groups(keyspace);
-        let group = groups.and_then(|groups| {
-            groups.get(shard as usize).copied().ok_or_else(|| no_shard(shard, groups.len()))
-        });
-        let group = match group {
+        let first = node.check_copy(keyspace, shard).and_then(|()| node.keyspace_group(keyspace));
+        let group = match first.map(|first| first.shard(shard)) {
             Ok(group) if verify => group,
             found => {
                 // The caller may have stopped waiting.
@@ -70,12 +67,4 @@ impl Verifications {
 fn scrub(now: Now, node: &Node, group: GroupId) -> Scrub {
     let (job, expected) = node.scrub_job(group);
     Scrub { job, expected, compared: node.compared(now, group) }
-}
-
-fn no_shard(shard: u32, shards: usize) -> Problem {
-    Problem::not_applied(
-        ErrorCode::InvalidArgument,
-        format!("shard {shard} does not exist: the keyspace has {shards} shards, numbered from 0"),
-        "use the number of an existing shard",
-    )
 }

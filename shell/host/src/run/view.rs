@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
+use node::NodeStatus;
 use tokio::sync::watch;
 use types::{Contract, Topology};
 
@@ -11,7 +12,7 @@ use super::{
     leadership::Leadership,
     rounds::{Contracts, Facts, Leaderless},
 };
-use crate::{liveness::Liveness, timeline::Timeline};
+use crate::{liveness::Liveness, replica::ReplicaView, timeline::Timeline};
 
 /// The contracts, leaders and records that a running node knows. Clones share them.
 #[derive(Clone, Debug)]
@@ -56,6 +57,16 @@ impl NodeView {
     /// Whether a keyspace has had no leader for so long that clients should stop waiting for events at this node.
     pub fn is_leaderless(&self, keyspace: &str) -> bool {
         self.leaderless.borrow().contains(keyspace)
+    }
+
+    /// This node's replicas of a keyspace by their shards, except those that a move adds or removes.
+    pub fn own_replicas(&self, status: &NodeStatus, keyspace: &str) -> BTreeMap<u32, ReplicaView> {
+        let is_data = self.topology.borrow().is_data(status.node);
+        let contract = self.contract(keyspace).filter(|contract| contract.is_placed() || !is_data);
+        (0..contract.map_or(0, |contract| contract.shards))
+            .filter(|shard| status.remote_shard(keyspace, *shard).is_none())
+            .filter_map(|shard| Some((shard, ReplicaView::of(status, keyspace, shard)?)))
+            .collect()
     }
 
     /// Completes once [`NodeView::is_leaderless`] holds.

@@ -41,7 +41,8 @@ impl Members {
     /// Reason why this node exchanges messages with no quorum of some group.
     pub fn no_quorum_contact(&self, status: &NodeStatus) -> Option<String> {
         let contacts = self.contacts(status);
-        let mut voter_sets = status.groups.iter().flat_map(|group| [&group.voters, &group.outgoing_voters]);
+        let mut voter_sets =
+            status.settled_groups().flat_map(|group| [&group.voters, &group.outgoing_voters]);
         voter_sets.find_map(|voters| {
             let missing = voters.iter().filter(|voter| !contacts.contains(voter));
             let missing: Vec<String> = missing.map(ToString::to_string).collect();
@@ -89,7 +90,7 @@ impl Members {
         progress.goals.retain(|_, (_, asked)| asked.elapsed() < GOALS_VALID);
         self.request_goals(&status, progress).await?;
         let mut missing = self.joining();
-        for group in &status.groups {
+        for group in status.settled_groups() {
             let (goal, name) = (progress.goals.get(&group.group), &group.keyspace);
             match goal.map(|(index, _)| index.saturating_sub(group.applied_index)) {
                 _ if progress.done.contains(&group.group) => {}
@@ -120,7 +121,7 @@ impl Members {
         progress: &mut Progress,
     ) -> Result<(), String> {
         let (mut leaders, now) = (BTreeSet::new(), Instant::now());
-        for group in &status.groups {
+        for group in status.settled_groups() {
             let is_open = !progress.done.contains(&group.group) && !progress.goals.contains_key(&group.group);
             let Some(leader) = group.leader.filter(|_| is_open) else { continue };
             // Release 0.1.0 states no cluster version, and answers no requests of members.
