@@ -1,6 +1,6 @@
 //! The shards of a keyspace that an operation involves.
 
-use types::{Problem, Sharding};
+use types::{Problem, Sharding, shard::has_tag};
 
 use crate::command::{Command, KeyRange, Query};
 use crate::lease::same_shard;
@@ -50,7 +50,23 @@ impl Command {
     }
 }
 
+impl KeyRange {
+    /// The shard of all keys in the range, if they share a prefix with a whole tag.
+    pub fn tagged_shard(&self, sharding: Sharding) -> Option<u32> {
+        let open = self.start.iter().position(|byte| *byte == b'{')?;
+        let close = open + self.start[open..].iter().position(|byte| *byte == b'}')?;
+        let prefix_end = [&self.start[..close], &[b'}' + 1]].concat();
+        (has_tag(&self.start) && *self.end.as_ref()? <= prefix_end).then(|| sharding.shard_of(&self.start))
+    }
+}
+
 impl Query {
+    /// The shard of a list whose range [has a tag](KeyRange::tagged_shard).
+    pub fn tagged_shard(&self, sharding: Sharding) -> Option<u32> {
+        let Query::Range { range, .. } = self else { return None };
+        range.tagged_shard(sharding)
+    }
+
     /// The shards that answer the query.
     ///
     /// # Errors
@@ -67,12 +83,15 @@ impl Query {
             Query::Lease(query) => query.placement(sharding),
             Query::Rewind(query) => query.checked_shard(shards).map(Placement::One),
             Query::Txn(txn) => Ok(txn.shard(sharding)?.map_or(Placement::Any, Placement::One)),
+            Query::At { query, .. } if let Some(shard) = query.tagged_shard(sharding) => {
+                Ok(Placement::One(shard))
+            }
             Query::At { query, .. } => match query.placement(sharding)? {
                 Placement::All => Err(invalid(
                     format!(
                         "the keyspace has {shards} shards, each with revisions of its own: no revision applies to all of them"
                     ),
-                    "read single keys at revisions of their shards, or use a keyspace with one shard",
+                    "read single keys or a prefix with a {tag} at revisions of their shards, or use a keyspace with one shard",
                 )),
                 one => Ok(one),
             },

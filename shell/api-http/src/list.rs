@@ -14,6 +14,7 @@ use node::Options;
 use quorate_api::keys::{self as api, Page};
 use types::{
     Receipt,
+    contract::Replication,
     limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
 };
 
@@ -62,10 +63,13 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let delimiter = query.bytes("delimiter").unwrap_or_default();
     let prefix_bytes = prefix.len();
     let range = range_within(prefix, &mut query)?;
-    let options = options::of_plain_read(&mut query, &headers)?;
+    let mut options = options::of_plain_read(&mut query, &headers)?;
     let revision = query.revision("revision")?;
     query.end(PARAMETERS)?;
-    let reader = RangeReader { node: state.node()?, keyspace, revision, values, options };
+    let node = state.node()?;
+    let contract = node.contract(&keyspace).filter(|contract| contract.replication == Replication::Raft);
+    options.shard = contract.filter(|it| it.shards > 1).and_then(|it| range.tagged_shard(it.sharding()));
+    let reader = RangeReader { node, keyspace, revision, values, options };
     let Listing { items, folders, next, receipt } = match delimiter.is_empty() {
         true => reader.read(range, limit, time_limit).await?,
         false => folders::read(reader, range, prefix_bytes, &delimiter, limit, time_limit).await?,

@@ -57,7 +57,7 @@ const PREV: Parameter =
     Parameter::query("prev", flag, "Include the key's previous version with each change.");
 
 const OF_SHARD: Parameter = SHARD.described(
-    "Shard to watch. This parameter is required to watch a key range in a keyspace with several shards.",
+    "Shard to watch. With several shards, a key range needs this parameter unless its prefix has a whole tag.",
 );
 
 const LAST_REVISION: Parameter = Parameter::header(

@@ -12,7 +12,7 @@ pub struct WatchRequest {
     pub keyspace: String,
     /// A key, or a range of keys.
     pub keys: Keys,
-    /// The shard, which a range needs in a keyspace of several.
+    /// The shard, which a range without a tag needs in a keyspace of several.
     pub shard: Option<u32>,
     /// The first revision to report. `None`: start after everything that this replica has applied and every write that
     /// this node has answered.
@@ -99,7 +99,10 @@ impl WatchRequest {
     pub(crate) fn shard(&self, sharding: Sharding) -> Result<u32, Problem> {
         match &self.keys {
             Keys::One(key) if self.shard.is_none() => Ok(sharding.shard_of(key)),
-            _ => checked_shard(self.shard, sharding.shards),
+            Keys::One(_) => checked_shard(self.shard, sharding.shards),
+            Keys::Range(range) => {
+                checked_shard(self.shard.or_else(|| range.tagged_shard(sharding)), sharding.shards)
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Refusals of requests that need a newer cluster version.
 
-use keyspace::Command;
-use types::{Problem, versions};
+use keyspace::{Command, Query};
+use types::{Contract, Feature, Problem, versions};
 
 use crate::{
     api::{Op, Request},
@@ -18,4 +18,11 @@ pub(crate) fn refuse_restore(directory: &Directory, request: &Request, version: 
     let Op::Command(Command::Restore { .. }) = request.op else { return None };
     let needed = directory.get(&request.keyspace)?.contract.restore_version();
     versions::require("restoring into a raft keyspace", needed, version).err()
+}
+
+/// Refuses a list of a tag at a revision, which a leader of an earlier release would not accept from a peer.
+pub(crate) fn refuse_tagged_past(contract: &Contract, request: &Request, version: u32) -> Option<Problem> {
+    let Op::Query(Query::At { query, .. }) = &request.op else { return None };
+    query.tagged_shard(contract.sharding()).filter(|_| contract.shards > 1)?;
+    versions::require("a list at a revision of one shard", Feature::Slots.since(), version).err()
 }

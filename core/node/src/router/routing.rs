@@ -12,7 +12,10 @@ use crate::{
     leaderless::cannot,
     problems,
     raft::RoutedRequest,
-    request::{Origin, value_kinds, versions::refuse_restore},
+    request::{
+        Origin, value_kinds,
+        versions::{refuse_restore, refuse_tagged_past},
+    },
 };
 
 impl PendingRequest {
@@ -69,6 +72,7 @@ pub(crate) fn refuse_by_contract(
     value_kinds::refuse_other_kind(directory, request)
         .or_else(|| value_kinds::refuse_copies(&contract, request))
         .or_else(|| degrade::refuse_by_contract(&contract, request))
+        .or_else(|| refuse_tagged_past(&contract, request, cluster_version))
         .or_else(|| refuse_restore(directory, request, cluster_version))
         .or_else(|| programs::refuse_by_contract(&contract, request, cluster_version))
 }
