@@ -208,6 +208,9 @@ fn refusal_code(refusal: &Refusal, role: Role) -> Code {
     match refusal {
         Refusal::OtherTerm | Refusal::StaleConnection | Refusal::OtherVersion(_) => role.moved(),
         Refusal::NoStream(_) | Refusal::NoPartition { .. } => Code::UNKNOWN_TOPIC_OR_PARTITION,
+        Refusal::OtherShard => role.moved(),
+        Refusal::Spread { .. } if appends => Code::INVALID_RECORD,
+        Refusal::Spread { .. } => Code::POLICY_VIOLATION,
         Refusal::Exists(_) => Code::TOPIC_ALREADY_EXISTS,
         Refusal::Invalid(_) if appends => Code::INVALID_RECORD,
         Refusal::Invalid(_) | Refusal::Taken | Refusal::Fenced | Refusal::Backwards { .. } => {

@@ -54,6 +54,11 @@ impl Topics {
         Ok(Partition::new(name, partition))
     }
 
+    /// Whether a partition exists.
+    pub fn has(&self, name: &str, index: i32) -> bool {
+        self.get(name).is_some_and(|stream| index.cast_unsigned() < stream.contract.partitions)
+    }
+
     /// The stream with this topic ID.
     pub fn by_id(&self, id: Uuid) -> Option<&Stream> {
         self.get(self.names.get(&(id.0 as u64))?).filter(|stream| self.id(stream) == id)

@@ -18,8 +18,14 @@ use tokio::{sync::Semaphore, time::timeout};
 use types::{NodeId, topology::NodeState, versions};
 
 use super::{
-    Close, Leader, call::Session, connection, departed::Departures, frames::Frames, groups::Coordinator,
-    keyspace::Keyspace, workers::Workers,
+    Close, Leader,
+    call::Session,
+    connection,
+    departed::Departures,
+    frames::Frames,
+    groups::Coordinator,
+    keyspace::{FIRST_SHARD, Keyspace},
+    workers::Workers,
 };
 use crate::{config::KafkaDoor, metrics::KafkaMetrics};
 
@@ -59,6 +65,7 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
             metrics,
         });
         let kafka_api = KafkaApi { shared, keyspace };
+        gateway::tasks::spawn(follow_departures(kafka_api.clone(), stopped.clone()));
         gateway::tasks::spawn(coordinate(kafka_api.clone(), stopped));
         kafka_api
     })
@@ -106,14 +113,17 @@ impl KafkaApi {
         &self.shared.config
     }
 
-    /// The voters, whether they run or not. A node becomes a voter once it has caught up in all groups. A leader that
-    /// leaves stays a broker until it has transferred its leadership.
-    pub(super) fn brokers(&self, leader: Option<NodeId>) -> Vec<Broker> {
+    /// The voters and data nodes, whether they run or not. A node that leaves stays a broker while it is one of the
+    /// `leaders`.
+    pub(super) fn brokers(&self, leaders: &[NodeId]) -> Vec<Broker> {
         let Ok(view) = self.gateway().view() else { return Vec::new() };
         let topology = view.topology().borrow().clone();
         let is_announced = |node: NodeId| {
-            Some(node) == leader
-                || topology.nodes.get(&node).is_some_and(|record| record.state == NodeState::Active)
+            leaders.contains(&node)
+                || topology
+                    .nodes
+                    .get(&node)
+                    .is_some_and(|record| matches!(record.state, NodeState::Active | NodeState::Data))
         };
         let members = self.gateway().members();
         let announced = members.iter().filter(|member| is_announced(NodeId(member.node)));
@@ -128,7 +138,11 @@ impl KafkaApi {
 
     /// Number of replicas of each partition. A node that waits to be admitted knows only itself.
     pub(super) fn replicas(&self) -> usize {
-        self.gateway().view().map_or(1, |view| view.topology().borrow().size().max(1)) as usize
+        let node = self.keyspace.node();
+        let placed = node.contract(&self.config().keyspace).filter(|contract| contract.is_placed());
+        placed
+            .and_then(|contract| contract.replicas)
+            .unwrap_or_else(|| node.topology().borrow().size().max(1)) as usize
     }
 
     pub(super) fn keyspace(&self) -> &Arc<Keyspace> {
@@ -150,13 +164,26 @@ impl KafkaApi {
     pub(super) fn settings(&self) -> Settings {
         let cluster_version = self.keyspace.node().cluster_version();
         Settings::new(self.replicas(), self.config().default_partitions, cluster_version)
+            .with_shards(self.keyspace.shards())
+    }
+}
+
+/// Notes each data node, since the topology forgets those that have left.
+async fn follow_departures(kafka_api: KafkaApi, mut stopped: Stopped) {
+    let mut topology = kafka_api.keyspace.node().topology().clone();
+    loop {
+        kafka_api.shared.departures.note_data_nodes(&topology.borrow_and_update());
+        tokio::select! {
+            Ok(()) = topology.changed() => {}
+            () = stopped.wait() => return,
+        }
     }
 }
 
 /// Starts the coordinator in each term that this node leads, so that silent members expire even without requests.
 async fn coordinate(kafka_api: KafkaApi, mut stopped: Stopped) {
     while timeout(COORDINATE_AFTER, stopped.wait()).await.is_err() {
-        if let Ok(leader) = Leader::of(&kafka_api.keyspace).await {
+        if let Ok(leader) = Leader::of(&kafka_api.keyspace, FIRST_SHARD).await {
             kafka_api.groups().begin(&leader);
             leader.lost().await;
         }

@@ -16,7 +16,7 @@ use kafka::{
 };
 use stream::{Producer, Transactional};
 
-use super::{Leader, api::KafkaApi};
+use super::{Leader, api::KafkaApi, keyspace::FIRST_SHARD};
 
 /// The reason why a connection ends.
 #[derive(Debug, thiserror::Error)]
@@ -112,7 +112,7 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn new(kafka_api: Arc<KafkaApi>, host: IpAddr, number: u64) -> Session {
         Session {
-            term: kafka_api.keyspace().lead().map(|lead| lead.term),
+            term: kafka_api.keyspace().lead(FIRST_SHARD).map(|lead| lead.term),
             kafka_api,
             host,
             number,
@@ -197,8 +197,9 @@ impl Call {
         Response { pieces, reserved: Vec::new() }
     }
 
+    /// This node as the coordinator.
     pub(super) async fn leader(&self) -> Result<Leader, Failure> {
-        Leader::of(self.kafka_api().keyspace()).await
+        Leader::of(self.kafka_api().keyspace(), FIRST_SHARD).await
     }
 
     /// Identifies the sender of a request about a transaction. A connection from an earlier term is closed: connection

@@ -11,7 +11,7 @@ use std::{
 };
 
 use kafka::messages::Broker;
-use types::{Replica, Topology, topology::NodeState};
+use types::{NodeId, Replica, Topology, topology::NodeState};
 
 /// The first release that drops unlisted brokers. Earlier releases would confuse two brokers with one address.
 pub(super) const LIBRDKAFKA_FROM: [u32; 2] = [2, 10];
@@ -24,17 +24,32 @@ const NO_HOST: &str = "removed.invalid";
 
 /// The time at which this process first noticed each departure. The topology records no such time.
 #[derive(Default)]
-pub(super) struct Departures(Mutex<BTreeMap<Replica, Instant>>);
+pub(super) struct Departures {
+    voters: Mutex<BTreeMap<Replica, Instant>>,
+    /// The data nodes, without a time while they are brokers.
+    data_nodes: Mutex<BTreeMap<NodeId, Option<Instant>>>,
+}
 
 impl Departures {
-    /// The IDs of the brokers that have left recently, in order.
+    /// Follows a change of the topology.
+    pub(super) fn note_data_nodes(&self, topology: &Topology) {
+        let mut known = self.data_nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        known.retain(|_, since| since.get_or_insert_with(Instant::now).elapsed() < LISTED_FOR);
+        let brokers = topology.nodes.iter().filter(|(_, record)| record.state == NodeState::Data);
+        known.extend(brokers.map(|(node, _)| (*node, None)));
+    }
+
+    /// The IDs of the brokers that have left recently.
     pub(super) fn recent(&self, topology: &Topology, now: Instant) -> Vec<i32> {
-        let mut noticed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noticed = self.voters.lock().unwrap_or_else(PoisonError::into_inner);
         let voters = topology.stages.iter().rev().take(STAGES_MAX).flat_map(|stage| &stage.replicas);
         let departed = voters.filter(|voter| topology.state_of(**voter) != Some(NodeState::Active));
         *noticed = departed.map(|voter| (*voter, noticed.get(voter).copied().unwrap_or(now))).collect();
-        let recent = noticed.iter().filter(|(_, since)| now < **since + LISTED_FOR);
-        recent.filter_map(|(voter, _)| i32::try_from(voter.node.0).ok()).collect()
+        let data_nodes = self.data_nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let of_data_nodes = data_nodes.iter().filter_map(|(node, since)| Some((*node, (*since)?)));
+        let all = noticed.iter().map(|(voter, since)| (voter.node, *since)).chain(of_data_nodes);
+        let recent = all.filter(|(_, since)| now < *since + LISTED_FOR);
+        recent.filter_map(|(node, _)| i32::try_from(node.0).ok()).collect()
     }
 }
 
@@ -50,8 +65,6 @@ pub(super) fn add_stand_ins(brokers: &mut Vec<Broker>, ids: Vec<i32>, follower: 
 
 #[cfg(test)]
 mod tests {
-    use types::NodeId;
-
     use super::*;
 
     #[test]

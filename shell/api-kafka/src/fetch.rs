@@ -1,5 +1,6 @@
 //! Fetch: sends stored batches as they are. There are no fetch sessions, so each request names all its partitions.
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use gateway::streams::FetchReservation;
 use kafka::{
     Code, Failure, Role, Topics,
@@ -8,9 +9,12 @@ use kafka::{
         AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchedPartition,
     },
 };
-use stream::{Fetch, FetchPart, FetchedBatches, Partition, Query, Refusal, Stream, limits::FETCH_BYTES_MAX};
+use stream::{
+    Fetch, FetchPart, FetchedBatches, LocatedBlocks, Partition, Query, Refusal, Stream,
+    limits::FETCH_BYTES_MAX,
+};
 
-use super::{Call, Close, Response, message_sets, metadata::Redirect};
+use super::{Call, Close, Response, leader::Leaders, message_sets, metadata::Redirect};
 
 /// Longest wait for records. The node keeps the fetch of a client that has disconnected until then.
 const WAIT_MS_MAX: u64 = 30_000;
@@ -28,8 +32,10 @@ pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
         }));
     }
     let read = match read_in_format(call, &request).await {
-        // The gate ends a whole fetch when one of its permissions ends. The repetition finds the topics at fault.
-        Err(failure) if failure.is_denial() => read_in_format(call, &request).await,
+        // A whole fetch ends with one of its permissions or leaderships. The repetition finds the partitions at fault.
+        Err(failure) if failure.is_denial() || failure == Failure::Refused(Refusal::OtherTerm) => {
+            read_in_format(call, &request).await
+        }
         read => read,
     };
     let (mut results, reserved) = match read {
@@ -37,22 +43,27 @@ pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
         Err(failure) => (Err(failure.code(Role::Reader)), None),
     };
     let mut redirect = Redirect::new(call.kafka_api());
-    let mut answer = |part: &FetchPartition| {
+    let by_id = call.version() >= IDS_FROM;
+    let mut answer = |topic: &FetchTopic<FetchPartition>, part: &FetchPartition| {
         let results = results.as_mut().map_err(|code| *code);
         let answer = match results.and_then(|results| results.next().expect("one for each partition")) {
             Ok(fetched) => records(fetched),
             Err(error_code) => FetchedPartition {
                 error_code,
-                current_leader: redirect.after(error_code),
+                current_leader: redirect.after(
+                    error_code,
+                    |topics| find(topics, topic, by_id).ok(),
+                    part.partition,
+                ),
                 ..Default::default()
             },
         };
         FetchedPartition { partition_index: part.partition, ..answer }
     };
-    let topics = request.topics.into_iter().map(|FetchTopic { topic, topic_id, partitions }| FetchTopic {
-        topic,
-        topic_id,
-        partitions: partitions.iter().map(&mut answer).collect(),
+    let topics = request.topics.into_iter().map(|topic| FetchTopic {
+        partitions: topic.partitions.iter().map(|part| answer(&topic, part)).collect(),
+        topic: topic.topic,
+        topic_id: topic.topic_id,
     });
     let response = FetchResponse {
         topics: topics.collect(),
@@ -75,26 +86,36 @@ pub(super) type Fetched = (Vec<Result<FetchedBatches, Code>>, FetchReservation);
 /// Reads the batches. The reservation has `spare_bytes` more than they need.
 pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) -> Result<Fetched, Failure> {
     let (keyspace, by_id) = (call.kafka_api().keyspace(), call.version() >= IDS_FROM);
-    let leader = call.leader().await?;
-    let has_all = |topics: &Topics| request.topics.iter().all(|topic| find(topics, topic, by_id).is_ok());
-    let topics = keyspace.recent_topics(has_all).await?;
+    let has_all = |topics: &Topics| {
+        request.topics.iter().all(|topic| {
+            let count = find(topics, topic, by_id).map_or(0, |stream| stream.contract.partitions);
+            topic.partitions.iter().all(|part| part.partition.cast_unsigned() < count)
+        })
+    };
+    let (topics, mut leaders) = (keyspace.topics_to_lead(has_all).await?, Leaders::new(keyspace));
     let readable = call.topics();
     readable.prepare(request.topics.iter().filter_map(|topic| name_of(&topics, topic, by_id))).await;
     let (mut parts, mut ids) = (Vec::new(), Vec::new());
     for topic in &request.topics {
         let permitted = name_of(&topics, topic, by_id).map_or(Ok(()), |name| readable.code(name));
         let stream = permitted.and(find(&topics, topic, by_id));
-        ids.extend(topic.partitions.iter().map(|part| {
-            let stream = leader.check_epoch(part.current_leader_epoch).and(stream)?;
-            // Negative numbers become too large, and are refused as such.
-            let at = Partition::new(&stream.name, part.partition.cast_unsigned());
-            parts.push(FetchPart {
-                at,
-                offset: part.fetch_offset.cast_unsigned(),
-                max_bytes: amount(part.partition_max_bytes),
-            });
-            Ok(stream.id)
-        }));
+        for part in &topic.partitions {
+            let added = async {
+                let stream = stream?;
+                let leader =
+                    leaders.of(stream, part.partition).await.map_err(|failure| failure.code(Role::Reader))?;
+                leader.check_epoch(part.current_leader_epoch)?;
+                // Negative numbers become too large, and are refused as such.
+                let at = Partition::new(&stream.name, part.partition.cast_unsigned());
+                parts.push(FetchPart {
+                    at,
+                    offset: part.fetch_offset.cast_unsigned(),
+                    max_bytes: amount(part.partition_max_bytes),
+                });
+                Ok::<u64, Code>(stream.id)
+            };
+            ids.push(added.await);
+        }
     }
     let budget = call.kafka_api().gateway().fetch_budget();
     let max_bytes = amount(request.max_bytes).min(budget.share_bytes().clamp(1, FETCH_BYTES_MAX));
@@ -105,14 +126,23 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
         max_bytes,
         committed: request.isolation_level == READ_COMMITTED,
     };
-    let located = tokio::select! {
-        located = keyspace.locate(fetch) => located?,
-        () = leader.lost() => return Err(Refusal::OtherTerm.into()),
+    let leaders = leaders.all();
+    let located = if fetch.parts.is_empty() && fetch.wait_ms == 0 {
+        LocatedBlocks::loaded(Vec::new())
+    } else {
+        let only_shard = if let [only] = leaders[..] { Some(only.shard()) } else { None };
+        let mut losses: FuturesUnordered<_> = leaders.iter().map(|leader| leader.lost()).collect();
+        tokio::select! {
+            located = keyspace.locate(only_shard, fetch) => located?,
+            Some(()) = losses.next() => return Err(Refusal::OtherTerm.into()),
+        }
     };
     let (results, reserved) = budget.load_with_spare(located, spare_bytes).await;
     // This error resets a consumer's position, so a deposed leader with a short log must not send it.
     if results.iter().any(|result| matches!(result, Err(Refusal::OutOfRange { .. }))) {
-        leader.query(Query::Version).await?;
+        for leader in leaders {
+            leader.query(Query::Version).await?;
+        }
     }
     let mut results = results.into_iter();
     let mut next = |id| match results.next().expect("one for each part") {

@@ -18,7 +18,12 @@ use kafka::{
 use stream::{Answer, Change, Partition, ProducerInfo, Query, Refusal, TransactionInfo, TransactionState};
 use types::contract::Read;
 
-use super::{Call, Close, Leader, Response, keyspace::Keyspace, permissions::Permissions, topics::each};
+use super::{
+    Call, Close, Leader, Response,
+    keyspace::{FIRST_SHARD, Keyspace},
+    permissions::Permissions,
+    topics::each,
+};
 
 /// Most producers in one response, each counted once for each partition. They take about 10 MiB.
 const PRODUCERS_MAX: usize = 262_144;
@@ -165,7 +170,7 @@ pub(super) async fn producer_of(call: &Call, id: &str) -> Result<i64, Failure> {
     match call
         .kafka_api()
         .keyspace()
-        .query_prechecked(Query::Transaction { id: id.to_owned() }, Read::Eventual)
+        .query_prechecked(Some(FIRST_SHARD), Query::Transaction { id: id.to_owned() }, Read::Eventual)
         .await?
     {
         Answer::Transaction(Some((info, _))) => Ok(info.producer.id),
@@ -206,9 +211,9 @@ pub(super) async fn describe_producers(call: &Call) -> Result<Response, Close> {
     let (keyspace, readable) = (call.kafka_api().keyspace(), call.topics());
     readable.prepare(topics.iter().map(|topic| topic.name.as_str())).await;
     let mut found = match keyspace.topics(Read::Strong).await {
-        Ok(known) => {
-            producers(keyspace, places(&known, &topics, readable)).await.map(|producers| (known, producers))
-        }
+        Ok(known) => producers(keyspace, places(&known, keyspace.shards(), &topics, readable))
+            .await
+            .map(|producers| (known, producers)),
         Err(failure) => Err(failure),
     };
     let mut answer = |name: &str, partition_index: i32| {
@@ -232,23 +237,32 @@ fn place_of(known: &Topics, name: &str, index: i32) -> Result<Place, Refusal> {
     Ok((known.require(name)?.id, known.partition(name, index)?.partition))
 }
 
-/// The partitions that exist and are readable, in ascending order.
-fn places(known: &Topics, topics: &[Topic<i32>], readable: Permissions<'_>) -> Vec<Place> {
-    let mut places = BTreeSet::new();
+/// The partitions that exist and are readable, by their shards.
+fn places(
+    known: &Topics,
+    shards: u32,
+    topics: &[Topic<i32>],
+    readable: Permissions<'_>,
+) -> BTreeMap<u32, BTreeSet<Place>> {
+    let mut places = BTreeMap::<u32, BTreeSet<Place>>::new();
     for topic in topics.iter().filter(|topic| readable.allows(&topic.name)) {
-        places.extend(topic.partitions.iter().filter_map(|index| place_of(known, &topic.name, *index).ok()));
+        let Some(stream) = known.get(&topic.name) else { continue };
+        for place in topic.partitions.iter().filter_map(|index| place_of(known, &topic.name, *index).ok()) {
+            places.entry(stream.shard_of(place.1, shards)).or_default().insert(place);
+        }
     }
-    Vec::from_iter(places)
+    places
 }
 
 async fn producers(
     keyspace: &Keyspace,
-    partitions: Vec<Place>,
+    mut places: BTreeMap<u32, BTreeSet<Place>>,
 ) -> Result<BTreeMap<Place, Vec<ActiveProducer>>, Failure> {
     let (mut all, mut count, mut after) = (BTreeMap::<Place, Vec<ActiveProducer>>::new(), 0, None);
-    loop {
-        let page = Query::Producers { partitions: partitions.clone(), after };
-        let Answer::Producers { producers, next } = keyspace.query_prechecked(page, Read::Strong).await?
+    while let Some((&shard, partitions)) = places.first_key_value() {
+        let page = Query::Producers { partitions: partitions.iter().copied().collect(), after };
+        let Answer::Producers { producers, next } =
+            keyspace.query_prechecked(Some(shard), page, Read::Strong).await?
         else {
             return Err(unexpected().into());
         };
@@ -270,7 +284,8 @@ async fn producers(
         }
         after = next;
         if after.is_none() {
-            return Ok(all);
+            places.remove(&shard);
         }
     }
+    Ok(all)
 }

@@ -1,6 +1,7 @@
 //! Requests to the keyspace that the Kafka API serves, and a cache of its streams.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -11,7 +12,8 @@ use kafka::{Failure, Topics};
 use keyspace::Outcome;
 use node::{Op, Options, ReplyBody, Request};
 use stream::{Answer, Change, ChangeResult, Command, Fetch, LocatedBlocks, Query, Refusal};
-use types::{ClusterId, ErrorCode, GroupId, NodeId, Problem, contract::Read};
+use tokio::time::timeout;
+use types::{ClusterId, ErrorCode, GroupId, NodeId, Problem, SessionToken, contract::Read};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Time limit of a request to the node. Clients wait for 30 s by default.
@@ -21,7 +23,14 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for which Produce and Fetch use the cache without comparing its version.
 const CACHE_AGE_MAX: Duration = Duration::from_millis(100);
 
-/// The keyspace, as one caller can use it at any of its replicas.
+/// With several shards: the longest wait of Produce and Fetch for that comparison, and the time until the next attempt
+/// after a failure.
+const COMPARE_TIMEOUT: Duration = Duration::from_millis(250);
+const COMPARE_AGAIN_AFTER: Duration = Duration::from_secs(2);
+/// The shard with the list of streams, producer IDs, groups and transactions.
+pub(super) const FIRST_SHARD: u32 = 0;
+
+/// The keyspace, as one caller can use it at any node.
 pub(super) struct Keyspace {
     node: NodeHandle,
     /// The handle for Produce and Fetch. Only they count for `requests_per_s`, so that load never breaks up a group.
@@ -49,9 +58,9 @@ struct SharedKeyspace {
 
 #[derive(Default)]
 struct TopicCache {
-    /// The term and leader for which the local replica is known to have applied the entries of all earlier terms.
-    caught_up: Option<Lead>,
-    /// The group that `topics` belongs to, and the last time at which they were current.
+    /// For each shard, the lead for which the local replica has applied the entries of all earlier terms.
+    caught_up: BTreeMap<u32, Lead>,
+    /// The group that `topics` belongs to, and the time until which they count as current.
     checked: Option<(GroupId, Instant)>,
     topics: Arc<Topics>,
 }
@@ -85,17 +94,33 @@ impl Keyspace {
         &self.node
     }
 
-    pub(super) fn lead(&self) -> Option<Lead> {
-        self.node.leadership().of_shard(&self.shared.name, 0)
+    /// Number of shards; 1 while this node does not know the keyspace.
+    pub(super) fn shards(&self) -> u32 {
+        self.node.contract(&self.shared.name).map_or(1, |contract| contract.shards)
     }
 
-    /// Returns this node's leadership of the keyspace, once its replica has applied the entries of all earlier terms.
-    pub(super) async fn own_lead(&self) -> Result<Lead, Failure> {
-        let lead =
-            self.lead().filter(|lead| lead.leader == Some(self.shared.node_id)).ok_or(Refusal::OtherTerm)?;
-        if self.known().caught_up != Some(lead) {
-            self.topics(Read::Strong).await?;
-            self.known().caught_up = Some(lead);
+    pub(super) fn lead(&self, shard: u32) -> Option<Lead> {
+        self.node.leadership().of_shard(&self.shared.name, shard)
+    }
+
+    /// The nodes with a replica of a shard.
+    pub(super) fn holders(&self, shard: u32) -> Vec<NodeId> {
+        self.node.leadership().replicas(&self.shared.name, shard)
+    }
+
+    /// Returns this node's leadership of a shard, once its replica has applied the entries of all earlier terms.
+    pub(super) async fn own_lead(&self, shard: u32) -> Result<Lead, Failure> {
+        let lead = self
+            .lead(shard)
+            .filter(|lead| lead.leader == Some(self.shared.node_id))
+            .ok_or(Refusal::OtherTerm)?;
+        if self.known().caught_up.get(&shard) != Some(&lead) {
+            if shard == FIRST_SHARD {
+                self.topics(Read::Strong).await?;
+            } else {
+                self.query_prechecked(Some(shard), Query::Version, Read::Strong).await?;
+            }
+            self.known().caught_up.insert(shard, lead);
         }
         Ok(lead)
     }
@@ -109,28 +134,38 @@ impl Keyspace {
         }
     }
 
-    /// Queues a command behind the task's earlier commands, and returns the future of its outcome.
-    pub(super) async fn submit(
+    /// Queues a shard's batches behind the task's earlier batches, and returns the future of their outcome.
+    pub(super) async fn produce(
         &self,
+        shard: u32,
         command: Command,
         time_limit: Duration,
     ) -> impl Future<Output = Result<ChangeResult, Failure>> + use<> {
-        let node = if matches!(command.change, Change::Produce { .. }) { &self.paced } else { &self.node };
-        self.submit_through(node, command, time_limit).await
+        self.submit_through(&self.paced, Some(shard), command, time_limit).await
     }
 
     /// Applies a coordinator's command as the server. The request behind it must have been checked.
     pub(super) async fn coordinate(&self, command: Command) -> Result<ChangeResult, Failure> {
-        self.submit_through(&self.shared.server.serving(access::Api::Kafka), command, TIME_LIMIT).await.await
+        self.submit_through(
+            &self.shared.server.serving(access::Api::Kafka),
+            Some(FIRST_SHARD),
+            command,
+            TIME_LIMIT,
+        )
+        .await
+        .await
     }
 
     async fn submit_through(
         &self,
         node: &NodeHandle,
+        shard: Option<u32>,
         command: Command,
         time_limit: Duration,
     ) -> impl Future<Output = Result<ChangeResult, Failure>> + use<> {
-        let request = Request::new(self.shared.name.clone(), Op::Command(keyspace::Command::Stream(command)));
+        let mut request =
+            Request::new(self.shared.name.clone(), Op::Command(keyspace::Command::Stream(command)));
+        request.options.shard = shard;
         let submitted = node.submit(Box::new(request), time_limit).await;
         async {
             match submitted?.await?.body {
@@ -142,7 +177,7 @@ impl Keyspace {
 
     /// Applies a change at whichever node leads.
     pub(super) async fn change(&self, change: Change) -> Result<ChangeResult, Failure> {
-        self.submit(change.into(), TIME_LIMIT).await.await
+        self.submit_through(&self.node, None, change.into(), TIME_LIMIT).await.await
     }
 
     /// Like [`Keyspace::change`], with these permissions in place of those of the change.
@@ -151,36 +186,50 @@ impl Keyspace {
         needs: Vec<Need<'static>>,
         change: Change,
     ) -> Result<ChangeResult, Failure> {
-        self.submit_through(&self.node.under(needs), change.into(), TIME_LIMIT).await.await
+        self.submit_through(&self.node.under(needs), None, change.into(), TIME_LIMIT).await.await
     }
 
-    pub(super) async fn query(&self, query: Query, read: Read) -> Result<Answer, Failure> {
-        self.query_through(&self.node, query, read).await
+    pub(super) async fn query(&self, shard: u32, query: Query, read: Read) -> Result<Answer, Failure> {
+        Ok(self.query_through(&self.node, query, reading(Some(shard), read)).await?.0)
     }
 
-    /// A query whose names the request has checked, and whose answer the request filters.
-    pub(super) async fn query_prechecked(&self, query: Query, read: Read) -> Result<Answer, Failure> {
-        self.query_through(&self.prechecked, query, read).await
+    /// A query whose names the request has checked, and whose answer the request filters. Without a shard, the node
+    /// asks all shards that the query concerns.
+    pub(super) async fn query_prechecked(
+        &self,
+        shard: Option<u32>,
+        query: Query,
+        read: Read,
+    ) -> Result<Answer, Failure> {
+        Ok(self.query_through(&self.prechecked, query, reading(shard, read)).await?.0)
     }
 
-    async fn query_through(&self, node: &NodeHandle, query: Query, read: Read) -> Result<Answer, Failure> {
-        let time_limit = if read == Read::Strong { CONFIRM_TIMEOUT } else { TIME_LIMIT };
-        let options = Options { read: Some(read), ..Options::default() };
-        Ok(node.query_streams(Scope::new(&self.shared.name, time_limit).with(options), query).await?.0?)
+    async fn query_through(
+        &self,
+        node: &NodeHandle,
+        query: Query,
+        options: Options,
+    ) -> Result<(Answer, SessionToken), Failure> {
+        let time_limit = if options.read == Some(Read::Strong) { CONFIRM_TIMEOUT } else { TIME_LIMIT };
+        let (answer, receipt) =
+            node.query_streams(Scope::new(&self.shared.name, time_limit).with(options), query).await?;
+        Ok((answer?, receipt.session))
     }
 
-    /// Finds batches in the local replica.
-    pub(super) async fn locate(&self, fetch: Fetch) -> Result<LocatedBlocks, Failure> {
+    /// Finds batches in the local replica of one shard, or else of each partition's shard.
+    pub(super) async fn locate(&self, shard: Option<u32>, fetch: Fetch) -> Result<LocatedBlocks, Failure> {
         let time_limit = TIME_LIMIT + Duration::from_millis(fetch.wait_ms);
-        Ok(self.paced.locate(Scope::new(&self.shared.name, time_limit), fetch).await?.0)
+        let scope = Scope::new(&self.shared.name, time_limit).with(Options { shard, ..Options::default() });
+        Ok(self.paced.locate(scope, fetch).await?.0)
     }
 
     /// All topics at a read level, also those that the caller may not see.
     pub(super) async fn topics(&self, read: Read) -> Result<Arc<Topics>, Failure> {
-        let answer =
-            self.query_prechecked(Query::Version, read).await.inspect_err(|failure| self.log(failure))?;
+        let mut options = reading(Some(FIRST_SHARD), read);
+        let answered = self.query_through(&self.prechecked, Query::Version, options.clone()).await;
+        let (answer, session) = answered.inspect_err(|failure| self.log(failure))?;
         let Answer::Version(version) = answer else { return Err(unexpected().into()) };
-        let group = self.lead().ok_or(Refusal::OtherTerm)?.group;
+        let group = self.lead(FIRST_SHARD).ok_or(Refusal::OtherTerm)?.group;
         if let Some(topics) = self.cached(group, version) {
             return Ok(topics);
         }
@@ -190,10 +239,16 @@ impl Keyspace {
         }
         // The pages are read after the version. If a stream changes in between, the cached version is outdated, which
         // causes another listing.
+        if read == Read::Eventual {
+            // Another replica may answer, and must not be behind the version.
+            (options.read, options.session) = (Some(Read::Causal), session);
+        }
         let mut all: Vec<stream::Stream> = Vec::new();
         loop {
             let page = Query::Streams { after: all.last().map(|last| last.name.clone()) };
-            let Answer::Streams { streams, more } = self.query_prechecked(page, read).await? else {
+            let Answer::Streams { streams, more } =
+                self.query_through(&self.prechecked, page, options.clone()).await?.0
+            else {
                 return Err(unexpected().into());
             };
             all.extend(streams);
@@ -203,29 +258,62 @@ impl Keyspace {
         }
         let topics = Arc::new(Topics::new(xxh3_64_with_seed(&self.shared.cluster.0, group.0), version, all));
         let mut known = self.known();
-        (known.checked, known.topics) = (Some((group, Instant::now())), topics.clone());
+        (known.checked, known.topics) = (Some((group, Instant::now() + CACHE_AGE_MAX)), topics.clone());
         Ok(topics)
     }
 
-    /// The topics of a moment ago if they `suffice`, or else those of the local replica.
-    pub(super) async fn recent_topics(
+    /// The topics for a request to the leaders of partitions: those of a moment ago if they `suffice`, or else the
+    /// current topics. With one shard, it fails unless this node leads.
+    pub(super) async fn topics_to_lead(
         &self,
         suffice: impl FnOnce(&Topics) -> bool,
     ) -> Result<Arc<Topics>, Failure> {
-        let recent = {
-            let known = self.known();
-            known.checked.filter(|(_, at)| at.elapsed() < CACHE_AGE_MAX).map(|_| known.topics.clone())
-        };
-        match recent.filter(|topics| suffice(topics)) {
-            Some(topics) => Ok(topics),
-            None => self.topics(Read::Eventual).await,
+        let has_one_shard = self.shards() == 1;
+        if has_one_shard {
+            self.own_lead(FIRST_SHARD).await?;
         }
+        let is_current = self.known().checked.is_some_and(|(_, until)| Instant::now() < until);
+        match Some(self.last_topics()).filter(|topics| suffice(topics)) {
+            Some(last) if is_current => Ok(last),
+            _ if has_one_shard => self.topics(Read::Eventual).await,
+            None => self.topics(Read::Strong).await,
+            // The other shards keep working while the first is down. Each checks that it has the partition.
+            Some(last) => {
+                if let Ok(Ok(topics)) = timeout(COMPARE_TIMEOUT, self.topics(Read::Eventual)).await {
+                    return Ok(topics);
+                }
+                if let Some((_, until)) = &mut self.known().checked {
+                    *until = Instant::now() + COMPARE_AGAIN_AFTER;
+                }
+                Ok(last)
+            }
+        }
+    }
+
+    /// The topics of the last listing, however old it is.
+    pub(super) fn last_topics(&self) -> Arc<Topics> {
+        let (group, known) = (self.lead(FIRST_SHARD).map(|lead| lead.group), self.known());
+        let is_same_keyspace = known.checked.map(|(listed, _)| listed) == group;
+        if is_same_keyspace { known.topics.clone() } else { Arc::default() }
+    }
+
+    /// The refusal of a transaction's write to a stream. It is logged, since many clients show only its code.
+    pub(super) fn check_transactional(&self, stream: &stream::Stream) -> Result<(), Failure> {
+        if !stream.is_spread(self.shards()) {
+            return Ok(());
+        }
+        let refusal =
+            Refusal::Spread { stream: stream.name.clone(), what: "a transactional write".to_owned() };
+        if self.shared.failures_logged.admit(Instant::now()).is_some() {
+            tracing::warn!(keyspace = self.shared.name, "refused a Kafka transaction: {refusal}");
+        }
+        Err(refusal.into())
     }
 
     fn cached(&self, group: GroupId, version: u64) -> Option<Arc<Topics>> {
         let mut known = self.known();
         known.checked.filter(|(cached, _)| *cached == group && known.topics.version() >= version)?;
-        known.checked = Some((group, Instant::now()));
+        known.checked = Some((group, Instant::now() + CACHE_AGE_MAX));
         Some(known.topics.clone())
     }
 
@@ -243,4 +331,8 @@ impl Keyspace {
             tracing::warn!(keyspace = self.shared.name, "the Kafka API cannot use its keyspace: {failure}");
         }
     }
+}
+
+fn reading(shard: Option<u32>, read: Read) -> Options {
+    Options { shard, read: Some(read), ..Options::default() }
 }

@@ -1,10 +1,10 @@
-//! This node as the keyspace's leader, for one term.
+//! This node as the leader of a shard, for one term.
 
-use std::{cmp::Ordering, sync::Arc};
+use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
 
 use gateway::Lead;
 use kafka::{Code, Failure, Topics};
-use stream::{Answer, Change, ChangeResult, Command, Query, Refusal};
+use stream::{Answer, Change, ChangeResult, Command, Query, Refusal, Stream};
 use types::contract::Read;
 
 use super::keyspace::Keyspace;
@@ -13,7 +13,55 @@ use super::keyspace::Keyspace;
 #[derive(Clone)]
 pub(super) struct Leader {
     keyspace: Arc<Keyspace>,
+    shard: u32,
     lead: Lead,
+}
+
+/// The shards of one request's partitions. Each shard's leadership is checked once.
+pub(super) struct Leaders {
+    keyspace: Arc<Keyspace>,
+    shards: u32,
+    confirms: bool,
+    found: BTreeMap<u32, Result<Leader, Failure>>,
+}
+
+impl Leaders {
+    pub(super) fn new(keyspace: &Arc<Keyspace>) -> Leaders {
+        Leaders {
+            keyspace: keyspace.clone(),
+            shards: keyspace.shards(),
+            confirms: false,
+            found: BTreeMap::new(),
+        }
+    }
+
+    /// Leaders that a majority confirms during the request.
+    pub(super) fn confirmed(keyspace: &Arc<Keyspace>) -> Leaders {
+        Leaders { confirms: true, ..Leaders::new(keyspace) }
+    }
+
+    /// Fails unless the partition exists, and this node leads it.
+    pub(super) async fn of(&mut self, stream: &Stream, index: i32) -> Result<Leader, Failure> {
+        let (partition, partitions) = (index.cast_unsigned(), stream.contract.partitions);
+        if partition >= partitions {
+            return Err(Refusal::NoPartition { partition, partitions }.into());
+        }
+        let shard = stream.shard_of(partition, self.shards);
+        if let Some(known) = self.found.get(&shard) {
+            return known.clone();
+        }
+        let found = match Leader::of(&self.keyspace, shard).await {
+            Ok(leader) if self.confirms => leader.query(Query::Version).await.map(|_| leader),
+            found => found,
+        };
+        self.found.insert(shard, found.clone());
+        found
+    }
+
+    /// The leaderships so far.
+    pub(super) fn all(&self) -> Vec<&Leader> {
+        self.found.values().flatten().collect()
+    }
 }
 
 /// A term as a leader epoch.
@@ -23,13 +71,17 @@ pub(super) fn epoch_of(term: u64) -> i32 {
 
 impl Leader {
     /// Fails with `OtherTerm` unless this node leads.
-    pub(super) async fn of(keyspace: &Arc<Keyspace>) -> Result<Leader, Failure> {
-        Ok(Leader { lead: keyspace.own_lead().await?, keyspace: keyspace.clone() })
+    pub(super) async fn of(keyspace: &Arc<Keyspace>, shard: u32) -> Result<Leader, Failure> {
+        Ok(Leader { lead: keyspace.own_lead(shard).await?, shard, keyspace: keyspace.clone() })
     }
 
     /// The same leadership, for the caller of `keyspace`.
     pub(super) fn through(&self, keyspace: Arc<Keyspace>) -> Leader {
-        Leader { keyspace, lead: self.lead }
+        Leader { keyspace, shard: self.shard, lead: self.lead }
+    }
+
+    pub(super) fn shard(&self) -> u32 {
+        self.shard
     }
 
     pub(super) fn term(&self) -> u64 {
@@ -64,7 +116,7 @@ impl Leader {
 
     /// A strong query, which also confirms the leader. The request checks its names, and filters its answer.
     pub(super) async fn query(&self, query: Query) -> Result<Answer, Failure> {
-        let answer = self.keyspace.query_prechecked(query, Read::Strong).await;
+        let answer = self.keyspace.query_prechecked(Some(self.shard), query, Read::Strong).await;
         self.check().and(answer)
     }
 
@@ -74,6 +126,10 @@ impl Leader {
     }
 
     fn check(&self) -> Result<(), Failure> {
-        if self.keyspace.lead() == Some(self.lead) { Ok(()) } else { Err(Refusal::OtherTerm.into()) }
+        if self.keyspace.lead(self.shard) == Some(self.lead) {
+            Ok(())
+        } else {
+            Err(Refusal::OtherTerm.into())
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Requests about the placement of partitions. Each node has every partition in its data directory.
+//! Requests about the placement of partitions.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ use super::{Call, Close, Response};
 /// The name of the directory for callers without `monitor`.
 const HIDDEN_PATH: &str = "data_dir";
 
-/// Describes the local replica, so a node without a majority answers too.
+/// Describes the local replicas, so a node without a majority answers too.
 pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
     let request: DescribeLogDirsRequest = call.decode()?;
     let mut dir = LogDir { log_dir: HIDDEN_PATH.to_owned(), ..LogDir::default() };
@@ -41,43 +41,46 @@ pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
     Ok(call.respond(&DescribeLogDirsResponse { results: vec![dir], ..Default::default() }))
 }
 
-/// The sizes of the wanted partitions that exist and are visible; `None` stands for all.
+/// The sizes of the wanted partitions that are on this node and visible; `None` stands for all.
 async fn sizes(call: &Call, wanted: Option<&[Topic<i32>]>) -> Result<Vec<Topic<StoredPartition>>, Failure> {
     let keyspace = call.kafka_api().keyspace();
     let named = wanted.unwrap_or_default().iter();
     let named: BTreeSet<(&str, i32)> =
         named.flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.as_str(), *index))).collect();
     let (known, mut topics) = (keyspace.topics(Read::Eventual).await?, Vec::new());
+    let (shards, own) = (keyspace.shards(), call.kafka_api().gateway().node_id());
+    let held: Vec<u32> = (0..shards).filter(|shard| keyspace.holders(*shard).contains(&own)).collect();
     for stream in known.iter() {
-        let is_wanted = |index: i32| wanted.is_none() || named.contains(&(stream.name.as_str(), index));
-        if !(0..stream.contract.partitions.cast_signed()).any(is_wanted)
-            || !call.topics().allows(&stream.name)
-        {
-            continue;
+        let mut partitions = Vec::new();
+        for &shard in &held {
+            let is_wanted = |index: u32| {
+                stream.shard_of(index, shards) == shard
+                    && (wanted.is_none() || named.contains(&(stream.name.as_str(), index.cast_signed())))
+            };
+            if !(0..stream.contract.partitions).any(is_wanted) || !call.topics().allows(&stream.name) {
+                continue;
+            }
+            let query = Query::Stream { stream: stream.name.clone() };
+            let bounds = match keyspace.query_prechecked(Some(shard), query, Read::Eventual).await {
+                Ok(Answer::Stream { partitions, .. }) => partitions,
+                Ok(_) => return Err(unexpected().into()),
+                Err(Failure::Refused(Refusal::NoStream(_) | Refusal::OtherShard)) => continue,
+                Err(failure) => return Err(failure),
+            };
+            let found = (0_u32..).zip(bounds).filter(|(index, _)| is_wanted(*index));
+            partitions.extend(found.map(|(index, bounds)| StoredPartition {
+                partition_index: index.cast_signed(),
+                partition_size: bounds.bytes.cast_signed(),
+                ..Default::default()
+            }));
         }
-        let bounds = match keyspace
-            .query_prechecked(Query::Stream { stream: stream.name.clone() }, Read::Eventual)
-            .await
-        {
-            Ok(Answer::Stream { partitions, .. }) => partitions,
-            Ok(_) => return Err(unexpected().into()),
-            Err(Failure::Refused(Refusal::NoStream(_))) => continue,
-            Err(failure) => return Err(failure),
-        };
-        let partitions =
-            (0..).zip(bounds).filter(|(index, _)| is_wanted(*index)).map(|(partition_index, bounds)| {
-                StoredPartition {
-                    partition_index,
-                    partition_size: bounds.bytes.cast_signed(),
-                    ..Default::default()
-                }
-            });
-        topics.push(Topic { name: stream.name.clone(), partitions: partitions.collect() });
+        partitions.sort_by_key(|partition| partition.partition_index);
+        topics.extend((!partitions.is_empty()).then(|| Topic { name: stream.name.clone(), partitions }));
     }
     Ok(topics)
 }
 
-/// Partitions never move, so no reassignment is ever in progress.
+/// Clients cannot reassign partitions. The placer moves whole shards, and lists its moves itself.
 pub(super) fn list_reassignments(call: &Call) -> Result<Response, Close> {
     call.decode::<ListPartitionReassignmentsRequest>()?;
     Ok(call.respond(&ListPartitionReassignmentsResponse::default()))

@@ -1,5 +1,5 @@
-//! Metadata, DescribeCluster and FindCoordinator. Every node answers them, and names only a leader that a majority
-//! has confirmed during the request.
+//! Metadata, DescribeCluster and FindCoordinator. Every node answers them, and names a coordinator only if a
+//! majority has confirmed it during the request. The leaders of further shards are those that the node knows.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,6 +20,7 @@ use super::{
     Call, Close, Response,
     api::KafkaApi,
     departed,
+    keyspace::FIRST_SHARD,
     leader::epoch_of,
     permissions::{CREATE, Permissions},
 };
@@ -78,7 +79,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
         None => view.brokers,
     };
     Ok(call.respond(&MetadataResponse {
-        controller_id: view.partition.leader_id,
+        controller_id: view.controller_id(),
         brokers: brokers.into_iter().map(Into::into).collect(),
         cluster_id: cluster_id(kafka_api),
         topics,
@@ -118,7 +119,7 @@ pub(super) async fn describe_cluster(call: &Call) -> Result<Response, Close> {
             Code::MISMATCHED_ENDPOINT_TYPE
         },
         cluster_id: cluster_id(call.kafka_api()),
-        controller_id: view.partition.leader_id,
+        controller_id: view.controller_id(),
         brokers: view.brokers,
         ..DescribeClusterResponse::default()
     }))
@@ -169,65 +170,85 @@ fn node_of(broker: &Broker) -> NodeId {
     NodeId(broker.node_id as u64)
 }
 
-/// The brokers, the leader among them and its epoch, as this node knows them.
-fn known_brokers(kafka_api: &KafkaApi) -> (Vec<Broker>, Option<Broker>, i32) {
-    let (leader, epoch) =
-        kafka_api.keyspace().lead().map_or((None, 0), |lead| (lead.leader, epoch_of(lead.term)));
-    let brokers = kafka_api.brokers(leader);
-    let leader = brokers.iter().find(|broker| Some(node_of(broker)) == leader).cloned();
-    (brokers, leader, epoch)
-}
-
-fn known_leader(kafka_api: &KafkaApi) -> (Option<Broker>, i32) {
-    let (_, leader, epoch) = known_brokers(kafka_api);
-    (leader, epoch)
+/// The brokers, and each shard's leader among them with its epoch, as this node knows them.
+fn known_brokers(kafka_api: &KafkaApi) -> (Vec<Broker>, Vec<(Option<Broker>, i32)>) {
+    let keyspace = kafka_api.keyspace();
+    let lead = |shard| keyspace.lead(shard).map_or((None, 0), |lead| (lead.leader, epoch_of(lead.term)));
+    let leads: Vec<_> = (0..keyspace.shards()).map(lead).collect();
+    let brokers = kafka_api.brokers(&leads.iter().filter_map(|(leader, _)| *leader).collect::<Vec<_>>());
+    let broker =
+        |leader: Option<NodeId>| brokers.iter().find(|broker| Some(node_of(broker)) == leader).cloned();
+    let leaders = leads.into_iter().map(|(leader, epoch)| (broker(leader), epoch)).collect();
+    (brokers, leaders)
 }
 
 /// The cluster as a client gets to see it.
 struct View {
     topics: Arc<Topics>,
+    /// The leader of the first shard, which is the controller and the coordinator.
     leader: Option<Broker>,
     /// The brokers that run.
     brokers: Vec<Broker>,
     /// All brokers.
     replicas: Vec<Broker>,
-    /// The description that all partitions share.
-    partition: PartitionMetadata,
+    /// The description that the partitions of each shard share.
+    shards: Vec<PartitionMetadata>,
 }
 
 impl View {
     async fn of(kafka_api: &KafkaApi) -> View {
-        let (topics, is_confirmed) = match kafka_api.keyspace().topics(Read::Strong).await {
+        let keyspace = kafka_api.keyspace();
+        let (topics, is_confirmed) = match keyspace.topics(Read::Strong).await {
             Ok(topics) => (topics, true),
-            Err(_) => (kafka_api.keyspace().topics(Read::Eventual).await.unwrap_or_default(), false),
+            Err(_) => {
+                (keyspace.topics(Read::Eventual).await.unwrap_or_else(|_| keyspace.last_topics()), false)
+            }
         };
-        let (replicas, leader, epoch) = known_brokers(kafka_api);
-        let leader = leader.filter(|_| is_confirmed);
+        let (replicas, mut leaders) = known_brokers(kafka_api);
+        let (first, _) = &mut leaders[FIRST_SHARD as usize];
+        first.take_if(|_| !is_confirmed);
+        let leader = first.clone();
         // A node that is cut off lists all brokers, so that its clients can find the others.
         let (brokers, offline): (Vec<_>, _) = replicas.iter().cloned().partition(|broker| {
-            leader.as_ref().is_none_or(|leader| leader == broker)
+            leader.is_none()
+                || leaders.iter().any(|(leader, _)| leader.as_ref() == Some(broker))
                 || node_of(broker) == kafka_api.gateway().node_id()
                 || kafka_api
                     .gateway()
                     .known_members()
                     .is_some_and(|members| members.is_connected(node_of(broker)))
         });
-        let ids = |brokers: &[Broker]| brokers.iter().map(|broker| broker.node_id).collect();
-        let (error_code, leader_id, leader_epoch) = match &leader {
-            Some(leader) => (Code::NONE, leader.node_id, epoch),
-            // The previous epoch is reported, so that a client that knows this term's leader keeps using it.
-            None => (Code::LEADER_NOT_AVAILABLE, -1, epoch - 1),
+        let describe = |(shard, (leader, epoch)): (u32, (Option<Broker>, i32))| {
+            let mut holders = keyspace.holders(shard);
+            holders.extend(leader.as_ref().map(node_of));
+            let ids = |brokers: &[Broker]| {
+                brokers
+                    .iter()
+                    .filter(|broker| holders.contains(&node_of(broker)))
+                    .map(|broker| broker.node_id)
+                    .collect()
+            };
+            let (error_code, leader_id, leader_epoch) = match &leader {
+                Some(leader) => (Code::NONE, leader.node_id, epoch),
+                // The previous epoch is reported, so that a client that knows this term's leader keeps using it.
+                None => (Code::LEADER_NOT_AVAILABLE, -1, epoch - 1),
+            };
+            PartitionMetadata {
+                error_code,
+                partition_index: 0,
+                leader_id,
+                leader_epoch,
+                replica_nodes: ids(&replicas),
+                isr_nodes: ids(&brokers),
+                offline_replicas: ids(&offline),
+            }
         };
-        let partition = PartitionMetadata {
-            error_code,
-            partition_index: 0,
-            leader_id,
-            leader_epoch,
-            replica_nodes: ids(&replicas),
-            isr_nodes: ids(&brokers),
-            offline_replicas: ids(&offline),
-        };
-        View { topics, leader, brokers, replicas, partition }
+        let shards = (0..).zip(leaders).map(describe).collect();
+        View { topics, leader, brokers, replicas, shards }
+    }
+
+    fn controller_id(&self) -> i32 {
+        self.shards[FIRST_SHARD as usize].leader_id
     }
 
     /// All brokers, with stand-ins for the departed brokers unless the keyspace has no transactional producers.
@@ -236,8 +257,10 @@ impl View {
         if ids.is_empty() {
             return brokers;
         }
-        let known =
-            kafka_api.keyspace().query_prechecked(Query::Transactions { after: None }, Read::Eventual).await;
+        let known = kafka_api
+            .keyspace()
+            .query_prechecked(Some(FIRST_SHARD), Query::Transactions { after: None }, Read::Eventual)
+            .await;
         if !matches!(known, Ok(Answer::Transactions { transactions, more: false }) if transactions.is_empty())
         {
             let followers = self.brokers.iter().filter(|broker| Some(*broker) != self.leader.as_ref());
@@ -275,11 +298,14 @@ impl View {
     }
 
     fn describe(&self, stream: &Stream) -> TopicMetadata {
-        let partition = |partition_index| PartitionMetadata { partition_index, ..self.partition.clone() };
+        let partition = |index: u32| {
+            let shard = &self.shards[stream.shard_of(index, self.shards.len() as u32) as usize];
+            PartitionMetadata { partition_index: index.cast_signed(), ..shard.clone() }
+        };
         TopicMetadata {
             name: Some(stream.name.clone()),
             topic_id: self.topics.id(stream),
-            partitions: (0..stream.contract.partitions.cast_signed()).map(partition).collect(),
+            partitions: (0..stream.contract.partitions).map(partition).collect(),
             ..TopicMetadata::default()
         }
     }
@@ -288,27 +314,43 @@ impl View {
 /// Names the new leader in a response to Produce or Fetch, which saves the client a Metadata request (KIP-951).
 pub(super) struct Redirect<'a> {
     kafka_api: &'a KafkaApi,
-    known: Option<(Option<Broker>, i32)>,
+    /// The leader and epoch of each shard, once a hint needs them.
+    leaders: Option<Vec<(Option<Broker>, i32)>>,
+    named: Vec<Broker>,
 }
 
 impl Redirect<'_> {
     pub(super) fn new(kafka_api: &KafkaApi) -> Redirect<'_> {
-        Redirect { kafka_api, known: None }
+        Redirect { kafka_api, leaders: None, named: Vec::new() }
     }
 
-    /// The hint for a partition with this error.
-    pub(super) fn after(&mut self, error: Code) -> CurrentLeader {
-        if matches!(error, Code::NOT_LEADER_OR_FOLLOWER | Code::FENCED_LEADER_EPOCH)
-            && let (Some(leader), leader_epoch) =
-                self.known.get_or_insert_with(|| known_leader(self.kafka_api))
-        {
-            return CurrentLeader { leader_id: leader.node_id, leader_epoch: *leader_epoch };
+    /// The hint for a partition with this error. `find` selects the partition's topic.
+    pub(super) fn after(
+        &mut self,
+        error: Code,
+        find: impl FnOnce(&Topics) -> Option<&Stream>,
+        index: i32,
+    ) -> CurrentLeader {
+        if !matches!(error, Code::NOT_LEADER_OR_FOLLOWER | Code::FENCED_LEADER_EPOCH) {
+            return CurrentLeader::default();
         }
-        CurrentLeader::default()
+        let topics = self.kafka_api.keyspace().last_topics();
+        let leaders = self.leaders.get_or_insert_with(|| known_brokers(self.kafka_api).1);
+        let shard = match leaders.len() as u32 {
+            1 => Some(FIRST_SHARD),
+            shards => find(&topics).map(|stream| stream.shard_of(index.cast_unsigned(), shards)),
+        };
+        let Some((Some(leader), leader_epoch)) = shard.map(|shard| &leaders[shard as usize]) else {
+            return CurrentLeader::default();
+        };
+        if !self.named.contains(leader) {
+            self.named.push(leader.clone());
+        }
+        CurrentLeader { leader_id: leader.node_id, leader_epoch: *leader_epoch }
     }
 
     /// The brokers that the hints name.
     pub(super) fn endpoints(self) -> Vec<Broker> {
-        self.known.and_then(|(leader, _)| leader).into_iter().collect()
+        self.named
     }
 }

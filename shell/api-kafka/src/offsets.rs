@@ -1,7 +1,7 @@
-//! ListOffsets and OffsetForLeaderEpoch. A majority confirms the leader once for each request, so its answers are
-//! linearizable.
+//! ListOffsets and OffsetForLeaderEpoch. A majority confirms each shard's leader once for each request, so its answers
+//! are linearizable.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use gateway::{streams::NodeStreams, unexpected};
 use kafka::{
@@ -17,7 +17,10 @@ use stream::{Answer, Bounds, Partition, Query, consume::seek};
 use types::contract::Read;
 
 use super::{
-    Call, Close, Leader, Response, api::KafkaApi, fetch::READ_COMMITTED, leader::epoch_of,
+    Call, Close, Leader, Response,
+    api::KafkaApi,
+    fetch::READ_COMMITTED,
+    leader::{Leaders, epoch_of},
     permissions::Permissions,
 };
 
@@ -31,12 +34,15 @@ const LATEST_TIERED: i64 = -5;
 pub(super) async fn list(call: &Call) -> Result<Response, Close> {
     let request: ListOffsetsRequest = call.decode()?;
     call.topics().prepare(request.topics.iter().map(|topic| topic.name.as_str())).await;
-    let (log, committed) = (Log::confirmed(call).await, request.isolation_level == READ_COMMITTED);
+    let (mut log, committed) = (
+        Log::of(call, &request.topics, |wanted| wanted.partition_index).await,
+        request.isolation_level == READ_COMMITTED,
+    );
     let mut topics = Vec::new();
     for topic in request.topics {
-        let (mut bounds, mut partitions) = (Vec::new(), Vec::new());
+        let (mut bounds, mut partitions) = (BTreeMap::new(), Vec::new());
         for wanted in &topic.partitions {
-            let found = match &log {
+            let found = match &mut log {
                 Ok(log) if call.version() == 0 => {
                     log.old_style_offsets(&topic.name, wanted, &mut bounds).await
                 }
@@ -54,12 +60,12 @@ pub(super) async fn list(call: &Call) -> Result<Response, Close> {
 pub(super) async fn epoch_ends(call: &Call) -> Result<Response, Close> {
     let request: OffsetForLeaderEpochRequest = call.decode()?;
     call.topics().prepare(request.topics.iter().map(|topic| topic.name.as_str())).await;
-    let log = Log::confirmed(call).await;
+    let mut log = Log::of(call, &request.topics, |wanted| wanted.partition).await;
     let mut topics = Vec::new();
     for topic in request.topics {
         let mut partitions = Vec::new();
         for wanted in &topic.partitions {
-            let found = match &log {
+            let found = match &mut log {
                 Ok(log) => log.epoch_end(&topic.name, wanted).await,
                 Err(code) => Err(*code),
             };
@@ -71,45 +77,52 @@ pub(super) async fn epoch_ends(call: &Call) -> Result<Response, Close> {
     Ok(call.respond(&OffsetForLeaderEpochResponse { throttle_time_ms: 0, topics }))
 }
 
-/// The local replica of a leader that was confirmed during the request.
+/// The local replicas of leaders that are confirmed during the request.
 struct Log<'a> {
     kafka_api: &'a KafkaApi,
     visible: Permissions<'a>,
-    leader: Leader,
+    leaders: Leaders,
     topics: Arc<Topics>,
 }
 
-impl Log<'_> {
-    async fn confirmed(call: &Call) -> Result<Log<'_>, Code> {
-        let leader = call.leader().await.map_err(code)?;
-        leader.query(Query::Version).await.map_err(code)?;
+impl<'a> Log<'a> {
+    async fn of<P>(call: &'a Call, named: &[Topic<P>], index: fn(&P) -> i32) -> Result<Log<'a>, Code> {
+        let keyspace = call.kafka_api().keyspace();
+        let has_all = |topics: &Topics| {
+            named.iter().all(|topic| topic.partitions.iter().all(|part| topics.has(&topic.name, index(part))))
+        };
+        let mut topics = keyspace.topics_to_lead(has_all).await.map_err(code)?;
+        if !has_all(&topics) {
+            topics = keyspace.topics(Read::Strong).await.map_err(code)?;
+        }
         Ok(Log {
             kafka_api: call.kafka_api(),
             visible: call.topics(),
-            topics: leader.topics().await.map_err(code)?,
-            leader,
+            topics,
+            leaders: Leaders::confirmed(keyspace),
         })
     }
 
-    fn partition(&self, topic: &str, index: i32, epoch: i32) -> Result<Partition, Code> {
+    async fn partition(&mut self, topic: &str, index: i32, epoch: i32) -> Result<(Partition, Leader), Code> {
         self.visible.code(topic)?;
-        self.leader.check_epoch(epoch)?;
-        self.topics.partition(topic, index).map_err(code)
+        let leader = self.leaders.of(self.topics.require(topic).map_err(code)?, index).await.map_err(code)?;
+        leader.check_epoch(epoch)?;
+        Ok((Partition::new(topic, index.cast_unsigned()), leader))
     }
 
-    async fn query(&self, query: Query) -> Result<Answer, Code> {
-        self.kafka_api.keyspace().query(query, Read::Eventual).await.map_err(code)
+    async fn query(&self, leader: &Leader, query: Query) -> Result<Answer, Code> {
+        self.kafka_api.keyspace().query(leader.shard(), query, Read::Eventual).await.map_err(code)
     }
 
-    /// `bounds` keeps the bounds of the topic's partitions between calls.
+    /// `bounds` keeps the bounds of the topic's partitions in each shard between calls.
     async fn offset(
-        &self,
+        &mut self,
         topic: &str,
         wanted: &WantedOffset,
         committed: bool,
-        bounds: &mut Vec<Bounds>,
+        bounds: &mut BTreeMap<u32, Vec<Bounds>>,
     ) -> Result<ListedOffset, Code> {
-        let at = self.partition(topic, wanted.partition_index, wanted.current_leader_epoch)?;
+        let (at, leader) = self.partition(topic, wanted.partition_index, wanted.current_leader_epoch).await?;
         match wanted.timestamp {
             LATEST | EARLIEST | EARLIEST_LOCAL => {}
             // No record is in tiered storage.
@@ -118,9 +131,15 @@ impl Log<'_> {
             time_ms @ 0.. => return self.search(&at, Some(time_ms), committed).await,
             _ => return Err(Code::UNSUPPORTED_VERSION),
         }
+        let bounds = bounds.entry(leader.shard()).or_default();
         if bounds.is_empty()
-            && let Answer::Stream { partitions, .. } = self.query(Query::Stream { stream: at.stream }).await?
+            && let Answer::Stream { stream, partitions } =
+                self.query(&leader, Query::Stream { stream: at.stream }).await?
         {
+            // A new topic of the same name can have other partitions in this shard.
+            if stream.shard_of(at.partition, self.kafka_api.keyspace().shards()) != leader.shard() {
+                return Err(Code::NOT_LEADER_OR_FOLLOWER);
+            }
             *bounds = partitions;
         }
         let bounds = bounds.get(at.partition as usize).ok_or(Code::UNKNOWN_TOPIC_OR_PARTITION)?;
@@ -130,16 +149,16 @@ impl Log<'_> {
             _ => bounds.end,
         };
         // Clients order positions by epoch first, so the epoch must not be above that of a later record.
-        let leader_epoch = if offset == bounds.end { epoch_of(self.leader.term()) } else { -1 };
+        let leader_epoch = if offset == bounds.end { epoch_of(leader.term()) } else { -1 };
         Ok(ListedOffset { offset: offset.cast_signed(), leader_epoch, ..ListedOffset::default() })
     }
 
     /// Version 0 asks for offsets from which a consumer misses no record since a time. The answer is the last of them.
     async fn old_style_offsets(
-        &self,
+        &mut self,
         topic: &str,
         wanted: &WantedOffset,
-        bounds: &mut Vec<Bounds>,
+        bounds: &mut BTreeMap<u32, Vec<Bounds>>,
     ) -> Result<ListedOffset, Code> {
         // The end is read first, so that it is not beyond a record that arrives after the search.
         let end = self.offset(topic, &WantedOffset { timestamp: LATEST, ..*wanted }, false, bounds).await?;
@@ -169,13 +188,15 @@ impl Log<'_> {
         }))
     }
 
-    async fn epoch_end(&self, topic: &str, wanted: &WantedEpoch) -> Result<EpochEnd, Code> {
-        let (at, epoch) =
-            (self.partition(topic, wanted.partition, wanted.current_leader_epoch)?, wanted.leader_epoch);
-        if !(0..=epoch_of(self.leader.term())).contains(&epoch) {
+    async fn epoch_end(&mut self, topic: &str, wanted: &WantedEpoch) -> Result<EpochEnd, Code> {
+        let ((at, leader), epoch) = (
+            self.partition(topic, wanted.partition, wanted.current_leader_epoch).await?,
+            wanted.leader_epoch,
+        );
+        if !(0..=epoch_of(leader.term())).contains(&epoch) {
             return Ok(EpochEnd::default());
         }
-        match self.query(Query::EpochEnd { at, epoch }).await? {
+        match self.query(&leader, Query::EpochEnd { at, epoch }).await? {
             Answer::EpochEnd(end) => {
                 Ok(EpochEnd { leader_epoch: epoch, end_offset: end.cast_signed(), ..Default::default() })
             }

@@ -1,7 +1,7 @@
-//! Produce: checks batches, and appends them with as few log entries as possible.
+//! Produce: checks batches, and appends them with as few log entries in each shard as possible.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     iter, mem,
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -12,7 +12,6 @@ use gateway::unexpected;
 use kafka::{
     Code, Failure, Role, Topics,
     messages::{ProduceRequest, ProduceResponse, ProducedPartition, RecordError},
-    settings::Settings,
 };
 use stream::{
     BatchPosition, Change, ChangeResult, Command, Partition, Refusal,
@@ -21,7 +20,7 @@ use stream::{
 };
 
 use super::{
-    Call, Close, Leader, Response, api::KafkaApi, inspection, keyspace::TIME_LIMIT, message_sets,
+    Call, Close, Response, api::KafkaApi, inspection, keyspace::TIME_LIMIT, leader::Leaders, message_sets,
     metadata::Redirect,
 };
 
@@ -43,8 +42,12 @@ type Batch = (Partition, Bytes);
 /// The producer of each transactional ID that requests name, or the reason why the caller cannot use the ID.
 type Producers = BTreeMap<String, Result<i64, Failure>>;
 
+/// A shard, and the term in which this node leads it.
+type ShardTerm = (u32, u64);
+
 /// A batch before its check.
 struct UncheckedBatch {
+    to: ShardTerm,
     at: Partition,
     bytes: Bytes,
     rules: BatchRules,
@@ -62,27 +65,34 @@ pub(super) async fn submit(
     let requests: Requests = requests.collect::<Result<_, _>>()?;
     let timeout_ms = requests.iter().map(|(_, request)| request.timeout_ms.unsigned_abs()).min().unwrap_or(0);
 
-    let context = context(kafka_api, &requests).await;
+    let topics = topics(kafka_api, &requests).await;
     let (call, _) = &requests[0];
     call.topics()
         .prepare(requests.iter().flat_map(|(_, request)| &request.topics).map(|topic| topic.name.as_str()))
         .await;
     let producers = transactional_producers(call, &requests).await;
-    let topics = context.as_ref().map(|(_, topics)| &**topics);
-    let checked = check(kafka_api, admit(&requests, kafka_api.settings(), topics, producers.as_ref())).await;
-    let mut batches = Vec::with_capacity(checked.len());
-    let refusals: Vec<_> = checked.into_iter().map(|batch| batch.map(|batch| batches.push(batch))).collect();
-    let (term, mut entries) = (context.ok().map(|(leader, _)| leader.term()), Vec::new());
-    for (earlier, batches) in (0_u32..).zip(split(batches)) {
-        let (count, longest) = (batches.len(), TIME_LIMIT + TIME_PER_ENTRY * earlier);
-        let time_limit = Duration::from_millis(timeout_ms.into()).clamp(TIME_LIMIT_MIN, longest);
-        let command = Command { term, change: Change::Produce { batches, joins } };
-        entries.push((count, kafka_api.keyspace().submit(command, time_limit).await));
+    let admitted = admit(kafka_api, &requests, topics.as_deref(), producers.as_ref()).await;
+    let (mut shards, mut destinations) = (BTreeMap::<ShardTerm, Vec<Batch>>::new(), Vec::new());
+    for checked in check(kafka_api, admitted).await {
+        destinations.push(checked.map(|(to, batch)| {
+            shards.entry(to).or_default().push(batch);
+            to.0
+        }));
+    }
+    let mut entries = Vec::new();
+    for ((shard, term), batches) in shards {
+        for batches in split(batches) {
+            let (count, longest) = (batches.len(), TIME_LIMIT + TIME_PER_ENTRY * entries.len() as u32);
+            let time_limit = Duration::from_millis(timeout_ms.into()).clamp(TIME_LIMIT_MIN, longest);
+            let command = Command { term: Some(term), change: Change::Produce { batches, joins } };
+            entries.push((shard, count, kafka_api.keyspace().produce(shard, command, time_limit).await));
+        }
     }
 
     Ok(async move {
-        let mut outcomes = Vec::new();
-        for (count, outcome) in entries {
+        let mut shards = BTreeMap::<u32, VecDeque<Result<BatchPosition, Failure>>>::new();
+        for (shard, count, outcome) in entries {
+            let outcomes = shards.entry(shard).or_default();
             match outcome.await {
                 Ok(ChangeResult::Produced(each)) if each.len() == count => {
                     outcomes.extend(each.into_iter().map(|outcome| outcome.map_err(explained)));
@@ -91,10 +101,9 @@ pub(super) async fn submit(
                     .extend(iter::repeat_n(Err(other.err().unwrap_or_else(|| unexpected().into())), count)),
             }
         }
-        let mut outcomes = outcomes.into_iter();
-        let mut results = refusals
-            .into_iter()
-            .map(|admitted| admitted.and_then(|()| outcomes.next().expect("one for each admitted batch")));
+        let mut results = destinations.into_iter().map(|shard| {
+            shards.get_mut(&shard?).and_then(VecDeque::pop_front).expect("one for each admitted batch")
+        });
         let mut responses = Response::default();
         for (call, request) in &requests {
             responses.append(respond(call, request, &mut results)?);
@@ -103,16 +112,16 @@ pub(super) async fn submit(
     })
 }
 
-async fn context(kafka_api: &KafkaApi, requests: &Requests) -> Result<(Leader, Arc<Topics>), Failure> {
+async fn topics(kafka_api: &KafkaApi, requests: &Requests) -> Result<Arc<Topics>, Failure> {
     // The gate counts the merged requests as one for the user's limit.
     for _ in 1..requests.len() {
         kafka_api.keyspace().node().charge(0).await?;
     }
     let has_all = |topics: &Topics| {
         let mut named = requests.iter().flat_map(|(_, request)| &request.topics);
-        named.all(|topic| topics.get(&topic.name).is_some())
+        named.all(|topic| topic.partitions.iter().all(|part| topics.has(&topic.name, part.index)))
     };
-    Ok((Leader::of(kafka_api.keyspace()).await?, kafka_api.keyspace().recent_topics(has_all).await?))
+    kafka_api.keyspace().topics_to_lead(has_all).await
 }
 
 /// A batch names its transaction only by its producer, so that producer must be the one of the request's transactional
@@ -152,37 +161,47 @@ fn check_transaction(
 }
 
 /// Each batch of the requests, with the rules for its records. The state machine checks the rest of the contract.
-fn admit(
+async fn admit(
+    kafka_api: &KafkaApi,
     requests: &Requests,
-    settings: Settings,
     topics: Result<&Topics, &Failure>,
     producers: Option<&Producers>,
 ) -> Vec<Result<UncheckedBatch, Failure>> {
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
-    let mut batches = Vec::new();
+    let (keyspace, settings) = (kafka_api.keyspace(), kafka_api.settings());
+    let (mut leaders, mut batches) = (Leaders::new(keyspace), Vec::new());
     for (call, request) in requests {
         for topic in &request.topics {
             let permitted = call.topics().permit(&topic.name);
-            batches.extend(topic.partitions.iter().map(|part| {
-                permitted.clone()?;
-                if let Some(producers) = producers {
-                    check_transaction(call, producers, request.transactional_id.as_ref(), &part.records)?;
-                }
-                if !(-1..=1).contains(&request.acks) {
-                    return Err(Code::INVALID_REQUIRED_ACKS.because("acks must be all, 0 or 1"));
-                }
-                let contract = &topics.map_err(Failure::clone)?.require(&topic.name)?.contract;
-                if part.records.len() > BATCH_BYTES_MAX {
-                    let (bytes, limit) = (part.records.len() as u64, contract.batch_bytes_max);
-                    return Err(explained(Refusal::TooLarge { bytes, limit }));
-                }
-                Ok(UncheckedBatch {
-                    at: Partition::new(&topic.name, part.index.cast_unsigned()),
-                    bytes: part.records.clone(),
-                    rules: settings.batch_rules(contract, wall_ms),
-                    may_be_message_set: call.version() < message_sets::PRODUCES_BATCHES_FROM,
-                })
-            }));
+            let stream = topics.map_err(Failure::clone).and_then(|topics| Ok(topics.require(&topic.name)?));
+            for part in &topic.partitions {
+                let admitted = async {
+                    permitted.clone()?;
+                    if let (Ok(stream), Some(_)) = (&stream, &request.transactional_id) {
+                        keyspace.check_transactional(stream)?;
+                    }
+                    if let Some(producers) = producers {
+                        check_transaction(call, producers, request.transactional_id.as_ref(), &part.records)?;
+                    }
+                    if !(-1..=1).contains(&request.acks) {
+                        return Err(Code::INVALID_REQUIRED_ACKS.because("acks must be all, 0 or 1"));
+                    }
+                    let stream = stream.clone()?;
+                    let (leader, contract) = (leaders.of(stream, part.index).await?, &stream.contract);
+                    if part.records.len() > BATCH_BYTES_MAX {
+                        let (bytes, limit) = (part.records.len() as u64, contract.batch_bytes_max);
+                        return Err(explained(Refusal::TooLarge { bytes, limit }));
+                    }
+                    Ok(UncheckedBatch {
+                        to: (leader.shard(), leader.term()),
+                        at: Partition::new(&topic.name, part.index.cast_unsigned()),
+                        bytes: part.records.clone(),
+                        rules: settings.batch_rules(contract, wall_ms),
+                        may_be_message_set: call.version() < message_sets::PRODUCES_BATCHES_FROM,
+                    })
+                };
+                batches.push(admitted.await);
+            }
         }
     }
     batches
@@ -207,7 +226,7 @@ fn explained(refusal: Refusal) -> Failure {
 async fn check(
     kafka_api: &KafkaApi,
     batches: Vec<Result<UncheckedBatch, Failure>>,
-) -> Vec<Result<Batch, Failure>> {
+) -> Vec<Result<(ShardTerm, Batch), Failure>> {
     let is_plain = |bytes: &Bytes| Header::parse(bytes).and_then(|header| header.codec()) == Ok(Codec::None);
     let plain_bytes: Option<usize> = batches
         .iter()
@@ -216,7 +235,7 @@ async fn check(
         .sum();
     let deadline = Instant::now() + TIME_LIMIT;
     let mut names_left = NAMED_RECORDS_MAX;
-    let mut verify = move |UncheckedBatch { at, bytes, rules, may_be_message_set }| {
+    let mut verify = move |UncheckedBatch { to, at, bytes, rules, may_be_message_set }| {
         if Instant::now() > deadline {
             return Err(
                 Code::REQUEST_TIMED_OUT.because("the batch was not checked in time, and not appended; retry")
@@ -229,7 +248,7 @@ async fn check(
             invalid.shrink_to_fit();
             names_left -= invalid.len() - 1;
         }
-        Ok((at, verified?))
+        Ok((to, (at, verified?)))
     };
     let work = move || batches.into_iter().map(|batch| batch.and_then(&mut verify)).collect();
     if plain_bytes.is_some_and(|bytes| bytes <= INLINE_BYTES_MAX) {
@@ -261,7 +280,7 @@ fn respond(
     results: &mut impl Iterator<Item = Result<BatchPosition, Failure>>,
 ) -> Result<Response, Close> {
     let (mut redirect, mut last_failure) = (Redirect::new(call.kafka_api()), None);
-    let mut answer = |index| match results.next().expect("one for each batch") {
+    let mut answer = |name: &str, index| match results.next().expect("one for each batch") {
         Ok(produced) => ProducedPartition {
             index,
             base_offset: produced.offset.cast_signed(),
@@ -274,7 +293,7 @@ fn respond(
             call.kafka_api().metrics().batch_failed(error_code);
             let record_errors = record_errors(&failure);
             last_failure = Some(failure);
-            let current_leader = redirect.after(error_code);
+            let current_leader = redirect.after(error_code, |topics| topics.get(name), index);
             ProducedPartition {
                 index,
                 error_code,
@@ -285,7 +304,8 @@ fn respond(
             }
         }
     };
-    let topics = request.topics.iter().map(|topic| topic.map(|part| answer(part.index))).collect();
+    let topics =
+        request.topics.iter().map(|topic| topic.map(|part| answer(&topic.name, part.index))).collect();
     match (request.acks, last_failure) {
         // As in Kafka, a closed connection makes the producer refresh its metadata.
         (0, Some(failure)) => Err(Close::Failed(failure)),
@@ -300,6 +320,10 @@ fn respond(
 
 /// The records that caused a failure. Clients report the other records of the batch with another error.
 fn record_errors(failure: &Failure) -> Vec<RecordError> {
+    // librdkafka shows only the messages of records.
+    if let Failure::Refused(Refusal::Spread { .. }) = failure {
+        return vec![RecordError { batch_index: 0, batch_index_error_message: Some(failure.to_string()) }];
+    }
     let Failure::Batch(BatchError::Records(invalid)) = failure else { return Vec::new() };
     let errors = invalid.iter().map(|record| RecordError {
         batch_index: record.index.cast_signed(),

@@ -21,6 +21,7 @@ use types::contract::Read;
 use super::{
     Call, Close, Response,
     api::KafkaApi,
+    keyspace::FIRST_SHARD,
     permissions::{Permissions, WRITE},
 };
 
@@ -214,7 +215,10 @@ impl Admin<'_> {
                 Err(Failure::Refused(Refusal::OtherVersion(_))) => {}
                 result => return result.map(drop),
             }
-            current = match keyspace.query_prechecked(Query::Stream { stream: name }, Read::Strong).await? {
+            current = match keyspace
+                .query_prechecked(Some(FIRST_SHARD), Query::Stream { stream: name }, Read::Strong)
+                .await?
+            {
                 Answer::Stream { stream, .. } => *stream,
                 _ => return Err(unexpected().into()),
             };

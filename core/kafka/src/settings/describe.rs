@@ -1,9 +1,9 @@
 //! Settings as DescribeConfigs shows them.
 
-use stream::{Contract, limits::TRANSACTION_MS_MAX};
+use stream::{Contract, SPREAD, limits::TRANSACTION_MS_MAX};
 
 use super::{
-    Settings,
+    Settings, is_spread,
     kind::Kind,
     table::{Effect, SETTINGS, Setting},
 };
@@ -20,6 +20,10 @@ const FROM_DEFAULT: i8 = 5;
 impl Settings {
     /// All settings of a topic. A setting that was set has the value that it was set to.
     pub fn describe(self, contract: &Contract) -> Vec<DescribedConfig> {
+        let spread = (self.shards > 1).then(|| {
+            let source = if is_spread(contract) { FROM_DEFAULT } else { FROM_TOPIC };
+            described(SPREAD, Kind::Boolean, is_spread(contract).to_string(), source)
+        });
         let described = SETTINGS.iter().map(|setting| {
             let (own, default) = (self.own_value(contract, setting), self.default_value(setting));
             let documentation = match setting.effect {
@@ -41,7 +45,7 @@ impl Settings {
             }
             DescribedConfig { documentation, ..config }
         });
-        described.collect()
+        described.chain(spread).collect()
     }
 
     /// The settings of a broker that tools look for, and the defaults of topics.

@@ -11,7 +11,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use stream::{
-    Cleanup, Contract, Timestamps,
+    Cleanup, Contract, SPREAD, Timestamps,
     batch::{BatchRules, RECORDS_BYTES_MAX, TimestampLimit, UNPACKED_BYTES_MAX},
     limits::{HINTS_BYTES_MAX, STREAM_PARTITIONS_MAX},
 };
@@ -34,17 +34,23 @@ const SUBTRACT: i8 = 3;
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     replicas: u64,
+    shards: u32,
     default_partitions: u32,
     cluster_version: u32,
 }
 
 impl Settings {
-    /// Settings for a cluster of `replicas` nodes.
+    /// Settings for a keyspace with one shard on `replicas` nodes.
     pub fn new(replicas: usize, default_partitions: u32, cluster_version: u32) -> Settings {
-        Settings { replicas: replicas as u64, default_partitions, cluster_version }
+        Settings { replicas: replicas as u64, shards: 1, default_partitions, cluster_version }
     }
 
-    /// The contract of a new topic. Assignments only count its partitions, since each node has all of them.
+    /// The same settings for a keyspace with this number of shards.
+    pub fn with_shards(self, shards: u32) -> Settings {
+        Settings { shards, ..self }
+    }
+
+    /// The contract of a new topic. Assignments only count its partitions, since shards decide their nodes.
     pub fn create(self, topic: &NewTopic) -> Result<Contract, Failure> {
         stream::validate_name(&topic.name)
             .map_err(|refusal| Code::INVALID_TOPIC_EXCEPTION.because(refusal.to_string()))?;
@@ -62,14 +68,17 @@ impl Settings {
         let (factor, replicas) = (assigned.unwrap_or(topic.replication_factor.into()), self.replicas);
         if factor != -1 && !(1..=replicas).contains(&factor.cast_unsigned()) {
             let message = format!(
-                "the replication factor is {factor}; use 1 to {replicas}, the number of nodes, or -1"
+                "the replication factor is {factor}; use 1 to {replicas}, the number of replicas, or -1"
             );
             return Err(Code::INVALID_REPLICATION_FACTOR.because(message));
         }
-        self.replace(
-            Contract { partitions: more_partitions(0, partitions)?, ..Contract::default() },
-            &topic.configs,
-        )
+        let mut contract = Contract { partitions: more_partitions(0, partitions)?, ..Contract::default() };
+        if self.shards > 1 {
+            let given = topic.configs.iter().find(|config| config.name == SPREAD);
+            let value = given.and_then(|config| Kind::Boolean.normalize(config.value.as_deref()?));
+            contract.hints.insert(SPREAD.to_owned(), value.unwrap_or_else(|| true.to_string()));
+        }
+        self.replace(contract, &topic.configs)
     }
 
     /// The contract with more partitions.
@@ -88,6 +97,10 @@ impl Settings {
             self.set(&mut contract, setting, None)?;
         }
         for config in configs {
+            if config.name == SPREAD {
+                self.check_spread(&contract, config.value.as_deref())?;
+                continue;
+            }
             self.set(&mut contract, find(&config.name)?, config.value.as_deref())?;
         }
         self.validated(contract)
@@ -97,6 +110,10 @@ impl Settings {
     pub fn change(self, mut contract: Contract, changes: &[ConfigChange]) -> Result<Contract, Failure> {
         let mut changed = BTreeSet::new();
         for ConfigChange { name, config_operation, value } in changes {
+            if name == SPREAD {
+                self.check_spread(&contract, value.as_deref().filter(|_| *config_operation != DELETE))?;
+                continue;
+            }
             let setting = find(name)?;
             if !changed.insert(name) {
                 return Err(Code::INVALID_REQUEST.because(format!("the request changes {name} twice")));
@@ -141,6 +158,17 @@ impl Settings {
                 UNPACKED_BYTES_MAX
             },
         }
+    }
+
+    /// Refuses a change of [`SPREAD`]; `None` stands for its default. With one shard, the setting has no effect.
+    fn check_spread(self, contract: &Contract, given: Option<&str>) -> Result<(), Failure> {
+        let given = given.unwrap_or("true");
+        let step = match Kind::Boolean.normalize(given) {
+            Some(value) if self.shards == 1 || value == is_spread(contract).to_string() => return Ok(()),
+            Some(_) => "it is fixed when a topic is created, so create another topic",
+            None => "use true or false",
+        };
+        Err(Code::INVALID_CONFIG.because(format!("{SPREAD} cannot be {given:?}; {step}")))
     }
 
     /// Sets a value; `None` restores the default.
@@ -193,6 +221,10 @@ impl Settings {
         }
         Ok(contract)
     }
+}
+
+fn is_spread(contract: &Contract) -> bool {
+    contract.hint(SPREAD) == Some(true)
 }
 
 fn find(name: &str) -> Result<&'static Setting, Failure> {

@@ -20,7 +20,7 @@ use stream::{
 use types::{ClusterVersion, Feature, contract::Read};
 
 use super::{Call, Close, LedTerm, term::TermOfCall};
-use crate::permissions::MANAGE;
+use crate::{keyspace::FIRST_SHARD, permissions::MANAGE};
 
 /// From this version a TxnOffsetCommit needs no AddOffsetsToTxn before it (KIP-890).
 const JOINING_VERSION: i16 = 5;
@@ -257,12 +257,17 @@ async fn read(call: &Call, wanted: &WantedOffsets) -> Result<Vec<GroupOffset>, F
             Vec::from_iter(named).chunks(COMMITTED_PARTITIONS_MAX).map(query).collect()
         }
     };
+    let keyspace = call.kafka_api().keyspace();
     while let Some(query) = queries.pop() {
-        let Answer::Offsets { offsets, next } =
-            call.kafka_api().keyspace().query_prechecked(query, Read::Strong).await?
-        else {
-            return Err(unexpected().into());
-        };
+        let mut answer = keyspace.query_prechecked(Some(FIRST_SHARD), query.clone(), Read::Strong).await?;
+        // A group begins an added partition at its start, which only the partition's own shard knows.
+        if keyspace.shards() > 1
+            && let Answer::Offsets { offsets, .. } = &answer
+            && offsets.iter().any(|offset| offset.committed.is_some() && offset.committed_ms.is_none())
+        {
+            answer = keyspace.query_prechecked(None, query, Read::Strong).await?;
+        }
+        let Answer::Offsets { offsets, next } = answer else { return Err(unexpected().into()) };
         all.extend(offsets.into_iter().filter(|offset| call.topics().allows(&offset.at.stream)));
         queries.extend(next.map(|after| page(Some(after))));
     }
