@@ -221,7 +221,7 @@ impl Directory {
 
     /// The members that a Raft group moves towards.
     pub fn goal(&self, group: GroupId) -> Goal<'_> {
-        Goal::new(group, &self.topology, self.placement(group), self.revision)
+        Goal::new(group, &self.topology, self.placement(group))
     }
 
     /// Records that the directory has the keyspaces of this revision of the meta group.

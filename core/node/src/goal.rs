@@ -12,25 +12,16 @@ pub(crate) struct Goal<'a> {
     group: GroupId,
     topology: &'a Topology,
     placement: Option<&'a ShardPlacement>,
-    revision: u64,
 }
 
 impl<'a> Goal<'a> {
-    /// The goal by the rows of a meta group that has reached `meta_revision`.
-    pub fn new(
-        group: GroupId,
-        topology: &'a Topology,
-        placement: Option<&'a ShardPlacement>,
-        meta_revision: u64,
-    ) -> Goal<'a> {
-        let changed = topology.revision.max(placement.map_or(0, |placement| placement.revision));
-        // A recovery writes rows ahead of a survivor's state, which may still lack the conversion of the keyspace.
-        Goal { group, topology, placement, revision: changed.min(meta_revision) }
+    pub fn new(group: GroupId, topology: &'a Topology, placement: Option<&'a ShardPlacement>) -> Goal<'a> {
+        Goal { group, topology, placement }
     }
 
     /// Revision of the meta group that last changed the goal; 0 if none has. It also grows across a conversion.
     pub fn revision(self) -> u64 {
-        self.revision
+        self.topology.revision.max(self.placement.map_or(0, |placement| placement.revision))
     }
 
     pub fn is_placed(self) -> bool {

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Largest inspection or plan, in bytes.
-const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Runs a step of `quorate recover`.
 ///

@@ -69,12 +69,10 @@ pub(crate) fn follow(
     known.revision = rows.meta(GroupId::META, PLACER_CHANGES)?.map_or(0, |row| row.mod_revision);
     known.settings = decode_settings(rows.get(GroupId::META, SETTINGS)?.as_ref()).map_err(damaged)?;
     let placed = keyspaces.iter().filter(|keyspace| keyspace.contract.is_placed());
-    let living: BTreeSet<u64> = placed.clone().map(|keyspace| keyspace.group.create_revision()).collect();
+    // After a recovery, a survivor that lags has the rows before the creation or conversion of their keyspace.
+    let living: BTreeSet<u64> = keyspaces.iter().map(|keyspace| keyspace.group.create_revision()).collect();
     known.shards.retain(|group, _| living.contains(&group.create_revision()));
     known.first.retain(|group, _| living.contains(&group.create_revision()));
-    if living.is_empty() {
-        return Ok(());
-    }
     for keyspace in placed {
         if !known.shards.contains_key(&keyspace.group)
             && let Some(record) = rows.get(GroupId::META, &records::keyspace_key(&keyspace.name))?
@@ -86,7 +84,8 @@ pub(crate) fn follow(
     rows.scan_meta(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
         let is_new =
             |group: &GroupId| known.shards.get(group).is_none_or(|shard| shard.revision != row.mod_revision);
-        changed.extend(group_of(key).filter(is_new));
+        changed
+            .extend(group_of(key).filter(is_new).filter(|group| living.contains(&group.create_revision())));
         true
     })?;
     for group in changed {

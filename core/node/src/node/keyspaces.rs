@@ -79,7 +79,7 @@ impl Node {
         for group in keyspace.groups() {
             let (topology, own) = (self.directory.topology(), self.config.own());
             let belongs_here = match keyspace.contract.replication {
-                Replication::Raft => !keyspace.contract.is_placed() && !topology.is_data(own.node),
+                Replication::Raft => self.directory.placement(group).is_none() && !topology.is_data(own.node),
                 Replication::Paxos => true,
                 Replication::Leaderless => topology.has_copy(group, keyspace.fixed_replicas, own),
             };

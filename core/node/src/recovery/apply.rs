@@ -13,11 +13,13 @@ use types::{ClusterVersion, Feature, GroupId, LogPosition, Members, Replica, con
 use super::{
     FORMAT, GroupPlan, Inspection, KeyspaceSummary, Plan, Progress, RecoveryError, StoppedNode, disks,
     inspect,
+    placed::{self, OwnReplicas},
     replay::{self, LogTail},
 };
 use crate::{
     api::{Fatal, lost_writes::RecoveryRisks},
-    catalog::{first_revisions, records, topology},
+    catalog::{first_revisions, placements, records, topology},
+    goal::Goal,
 };
 
 /// The result of [`apply`].
@@ -47,9 +49,11 @@ pub fn apply(
         }
         return Ok(ApplyOutcome::AppliedBefore);
     }
-    check_unchanged(&node, inspection, plan)?;
+    let replicas = placed::own_replicas(&node)?;
+    check_unchanged(&node, &replicas, inspection, plan)?;
     let own = node.own();
-    let StoppedNode { mut store, log, .. } = node;
+    let StoppedNode { mut store, mut log, .. } = node;
+    log.groups.retain(|group, _| !placed::is_erasing(&replicas, *group));
     let survivor = Survivor { own, plan, log: &log };
     survivor.recover_group(&mut store, GroupId::META, None)?;
     // Until its snapshot arrives, a survivor also runs keyspaces that the meta group's source has deleted.
@@ -62,7 +66,16 @@ pub fn apply(
     }
     for (done, (&group, &keyspace)) in (0..).zip(&shards) {
         progress(Progress { done, groups: shards.len() as u64 });
-        survivor.recover_group(&mut store, group, Some(keyspace))?;
+        if placed::is_erasing(&replicas, group) {
+            if plan.raft_groups.get(&group).is_none_or(|planned| planned.source != own) {
+                continue;
+            }
+            placed::finish_erasure(&mut store, &log, group)?;
+        }
+        // A keyspace that the plan drops may have a replica on any node.
+        if !plan.raft_groups.contains_key(&group) || survivor.goal(group).has_node(own.node) {
+            survivor.recover_group(&mut store, group, Some(keyspace))?;
+        }
     }
     survivor.record(&mut store)?;
     // A source defines its group's state. The marks go first, because a repeated call ends early after the checkpoint.
@@ -92,11 +105,23 @@ fn own_inspection<'a>(node: &StoppedNode, plan: &'a Plan) -> Result<&'a Inspecti
 }
 
 /// Checks that the logs are as they were inspected. A start by mistake changes no log unless it finds a quorum.
-fn check_unchanged(node: &StoppedNode, inspection: &Inspection, plan: &Plan) -> Result<(), RecoveryError> {
+fn check_unchanged(
+    node: &StoppedNode,
+    replicas: &OwnReplicas,
+    inspection: &Inspection,
+    plan: &Plan,
+) -> Result<(), RecoveryError> {
     let (start, inspected) = (node.start, inspection.start);
     let mut is_unchanged =
         start == inspected || (start.disk == inspected.disk && start.count > inspected.count);
     for (group, planned) in &plan.raft_groups {
+        if placed::is_erasing(replicas, *group) {
+            let kept = plan.placements.get(group).and_then(|shard| shard.on(node.identity.node));
+            // A start by mistake can begin an erasure without a quorum.
+            is_unchanged &=
+                placed::is_erasing(&inspection.own_replicas, *group) || kept == replicas.get(group).copied();
+            continue;
+        }
         let tail = LogTail::of(&node.store, &node.log, *group)?;
         let last = inspection.raft_groups.get(group).map_or((0, 0), |own| (own.last_index, own.last_term));
         is_unchanged &= (tail.last.index, tail.last.term) == last && tail.term < planned.term;
@@ -112,6 +137,10 @@ struct Survivor<'a> {
 }
 
 impl Survivor<'_> {
+    fn goal(&self, group: GroupId) -> Goal<'_> {
+        Goal::new(group, &self.plan.topology, self.plan.placements.get(&group))
+    }
+
     /// Makes the group's source its only voter. `keyspace` is `None` for the meta group.
     fn recover_group(
         &self,
@@ -121,6 +150,8 @@ impl Survivor<'_> {
     ) -> Result<(), RecoveryError> {
         let planned = self.plan.raft_groups.get(&group);
         let source = planned.unwrap_or(&self.plan.raft_groups[&GroupId::META]).source;
+        let placed = self.plan.placements.get(&group).and_then(|shard| shard.on(source.node));
+        let voter = placed.map_or(source, |replica| replica.member);
         let ids_from = keyspace.map_or(0, |keyspace| keyspace.revisions_from);
         let tail = LogTail::of(store, self.log, group)?;
         replay::begin(store, group, ids_from)?;
@@ -150,14 +181,15 @@ impl Survivor<'_> {
             };
             keyspace::recovery::jump(store, group, &jump, unproven)
                 .map_err(|error| replay::fatal(group, store.state(group).applied_index + 1, error))?;
-            learners = self.plan.topology.goal_voters();
-            learners.retain(|replica| *replica != source);
+            learners.extend(
+                self.goal(group).replicas().map(|(member, _)| member).filter(|member| *member != voter),
+            );
         }
         // Every other survivor is no member in its own state, so it neither campaigns nor serves that state.
         let members = Members {
             index: store.state(group).applied_index,
             topology_revision: self.plan.revision(),
-            voters: vec![source],
+            voters: vec![voter],
             outgoing: Vec::new(),
             learners,
         };
@@ -169,6 +201,10 @@ impl Survivor<'_> {
     fn record(&self, store: &mut Store) -> Result<(), Fatal> {
         let (plan, revision) = (self.plan, self.plan.revision());
         let mut rows = vec![(topology::KEY.to_vec(), topology::encode(&plan.topology))];
+        // An outdated placement could erase a replica that the plan keeps.
+        rows.extend(
+            plan.placements.iter().map(|(group, shard)| (placements::key(*group), placements::encode(shard))),
+        );
         if !inspect::cluster_version(store)?.has(Feature::NodeChanges)
             && let Command::Put { key, value, .. } = records::raise_version(Feature::NodeChanges.since(), 0)
         {

@@ -22,7 +22,7 @@ pub enum RecoveryError {
     #[error("no node was inspected")]
     NoSurvivor,
     /// The survivors exceed the limit of voters.
-    #[error("{0} nodes were inspected, and at most {VOTERS_MAX} nodes can vote")]
+    #[error("{0} nodes were inspected besides data nodes, and at most {VOTERS_MAX} nodes can vote")]
     TooManySurvivors(usize),
     /// The inputs are from different clusters.
     #[error("cluster {0} and cluster {1} cannot be recovered together")]

@@ -2,18 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use keyspace::{Effect, Outcome};
+use keyspace::{Effect, Outcome, entry::decode_entry};
 use serde::{Deserialize, Serialize};
 use storage::{ReadRows, RecoveredWal, Store};
-use types::{Contract, GroupId, KnownStart, Replica, Topology, contract::Replication, versions};
+use types::{
+    Contract, GroupId, KnownStart, Members, Replica, Topology,
+    contract::Replication,
+    topology::{PlacedReplica, ShardPlacement},
+    versions,
+};
 
 use super::{
-    DiskRecords, FORMAT, Progress, RecoveryError, StoppedNode, disks,
+    DiskRecords, FORMAT, Progress, RecoveryError, StoppedNode, disks, placed,
     replay::{self, LogTail},
 };
 use crate::{
     api::Fatal,
     catalog::{self, first_revisions, records, topology},
+    directory::{Placements, creates_keyspace},
 };
 
 /// Number of blocks that are listed at once.
@@ -40,6 +46,12 @@ pub struct Inspection {
     pub keyspaces: Vec<KeyspaceSummary>,
     /// The meta group, and each Raft group of which the survivor has an entry.
     pub raft_groups: BTreeMap<GroupId, GroupInspection>,
+    /// The placements at the end of the survivor's log, without their revisions.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub placements: BTreeMap<GroupId, ShardPlacement>,
+    /// The survivor's replicas of placed shards, as its checkpoint of the meta group has them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub own_replicas: BTreeMap<GroupId, PlacedReplica>,
 }
 
 /// A keyspace's record in the meta group.
@@ -93,32 +105,45 @@ pub struct GroupInspection {
 /// # Errors
 /// [`RecoveryError::Disk`].
 pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<Inspection, RecoveryError> {
-    let replica = node.own();
+    cluster_version(&node.store)?;
+    let (replica, own_replicas) = (node.own(), placed::own_replicas(&node)?);
     let StoppedNode { identity, founders, start, log, mut store, .. } = node;
     let founding = Topology::founding(&founders);
     // The source's log may lack a deletion that this log has, so each keyspace that was ever listed is inspected.
     let mut seen: BTreeMap<GroupId, KeyspaceSummary> = BTreeMap::new();
+    let mut first = Placements::default();
     let mut note_keyspaces = |store: &Store| -> Result<(), Fatal> {
         cluster_version(store)?;
         seen.extend(keyspaces(store, &founding)?.into_iter().map(|keyspace| (keyspace.group, keyspace)));
+        first.first.extend(placed::read(store, &founding)?.first);
         Ok(())
     };
     note_keyspaces(&store)?;
-    let mut meta = inspect_group(&mut store, &log, GroupId::META, &founding, &mut note_keyspaces)?;
+    let mut meta = inspect_group(
+        &mut store,
+        &log,
+        GroupId::META,
+        &founding.first_members(GroupId::META),
+        &mut note_keyspaces,
+    )?;
     let mut topology = topology::read(&store, &founders)?;
     // After an earlier recovery, the row is ahead of a replica that still waits for its snapshot.
     meta.revision = meta.revision.max(std::mem::take(&mut topology.revision));
     let keyspaces = keyspaces(&store, &topology)?;
+    let mut placements = placed::read(&store, &topology)?.shards;
+    placements.values_mut().for_each(|placement| placement.revision = 0);
 
     let mut raft_groups = BTreeMap::from([(GroupId::META, meta)]);
     let with_log = seen.values().filter(|keyspace| keyspace.contract.replication == Replication::Raft);
     let shards: Vec<(GroupId, u64)> = with_log
         .flat_map(|keyspace| keyspace.groups().map(move |group| (group, keyspace.revisions_from)))
+        .filter(|(group, _)| !placed::is_erasing(&own_replicas, *group))
         .collect();
     for (done, &(group, revisions_from)) in (0..).zip(&shards) {
         progress(Progress { done, groups: shards.len() as u64 });
         replay::begin(&mut store, group, revisions_from)?;
-        let found = inspect_group(&mut store, &log, group, &topology, &mut |_| Ok(()))?;
+        let found =
+            inspect_group(&mut store, &log, group, &first.first_members(&topology, group), &mut |_| Ok(()))?;
         store.forget(group);
         if found.last_index > 0 {
             raft_groups.insert(group, found);
@@ -128,22 +153,33 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
         raft_groups.entry(*group).and_modify(|found| found.differs = true);
     }
     let (cluster, disks) = (identity.cluster.to_string(), disks::inspect(&store)?);
-    Ok(Inspection { format: FORMAT, cluster, replica, start, disks, topology, keyspaces, raft_groups })
+    Ok(Inspection {
+        format: FORMAT,
+        cluster,
+        replica,
+        start,
+        disks,
+        topology,
+        keyspaces,
+        raft_groups,
+        placements,
+        own_replicas,
+    })
 }
 
-/// Applies a group's whole log in memory. `created` is called after each entry that puts a new key.
+/// Applies a group's whole log in memory. `created` is called after each entry that puts a new key or keyspace.
 fn inspect_group(
     store: &mut Store,
     log: &RecoveredWal,
     group: GroupId,
-    topology: &Topology,
+    first_members: &Members,
     created: &mut dyn FnMut(&Store) -> Result<(), Fatal>,
 ) -> Result<GroupInspection, Fatal> {
     let tail = LogTail::of(store, log, group)?;
     let commit_index = tail.last.index - tail.unconfirmed.len() as u64;
     let mut voter_sets: Vec<Vec<Replica>> = Vec::new();
     let mut note_voters = |store: &Store| -> Result<(), Fatal> {
-        let members = keyspace::members::read(store, group)?.unwrap_or_else(|| topology.first_members(group));
+        let members = keyspace::members::read(store, group)?.unwrap_or_else(|| first_members.clone());
         for set in [members.voters, members.outgoing] {
             if !set.is_empty() && !voter_sets.contains(&set) {
                 voter_sets.push(set);
@@ -156,7 +192,10 @@ fn inspect_group(
             note_voters(store)?;
         }
         let effect = replay::apply_entry(store, group, entry)?;
-        if matches!(effect, Some(Effect::Done { outcome: Outcome::Put { version: 1, .. }, .. })) {
+        if matches!(effect, Some(Effect::Done { outcome: Outcome::Put { version: 1, .. }, .. }))
+            || (group == GroupId::META
+                && decode_entry(&entry.data).is_ok_and(|decoded| creates_keyspace(&decoded.command)))
+        {
             created(store)?;
         }
     }

@@ -7,7 +7,8 @@
 //! The source of a Raft group is the survivor with the highest last term and index. It applies its whole log, becomes
 //! the only voter, and continues far ahead in term, index and revision. Every other survivor applies only the entries
 //! that it knows to be committed, and is no member until it has the source's snapshot. Groups without a log begin a
-//! [stage](types::topology::Stage) in which the data of all survivors is merged.
+//! [stage](types::topology::Stage) in which the data of all survivors is merged. A placed shard keeps its surviving
+//! replicas (`placed`), and the placer adds the missing replicas once the nodes run.
 //!
 //! Guarantee G-RECOVERY: a write is kept if any survivor knows that it was committed, and a group whose survivors are a
 //! quorum loses no committed write. Each revision, offset, ID and fencing token that is assigned after the recovery is
@@ -21,6 +22,7 @@ mod apply;
 mod disks;
 mod error;
 mod inspect;
+mod placed;
 mod plan;
 mod replay;
 mod risks;

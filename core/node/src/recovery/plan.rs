@@ -10,10 +10,10 @@ use types::{
     GroupId, NodeId, Replica, Topology,
     contract::Replication,
     limits::{SHARDS_MAX, VOTERS_MAX},
-    topology::{NodeState, Promotion, Stage},
+    topology::{NodeState, Promotion, ReplicaState, ShardPlacement, Stage},
 };
 
-use super::{FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, risks};
+use super::{FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, disks, placed, risks};
 use crate::directory::META_NAME;
 
 /// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery.
@@ -24,6 +24,8 @@ const JUMP_PER_TERM: u64 = 1_000_000;
 const DOUBLINGS_MAX: usize = 10;
 /// Highest number in an inspection, so that no jump overflows.
 const NUMBER_MAX: u64 = u64::MAX / 4 * 3;
+/// Number of data nodes that become voters if no other node survives.
+const PROMOTED_MAX: usize = 3;
 
 /// The operator's part of a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +75,9 @@ pub struct Plan {
     pub raft_groups: BTreeMap<GroupId, GroupPlan>,
     /// The cluster's nodes after the recovery.
     pub topology: Topology,
+    /// The placements after the recovery.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub placements: BTreeMap<GroupId, ShardPlacement>,
     /// The operator's input.
     pub request: PlanRequest,
     /// The survivors, sorted.
@@ -167,6 +172,11 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
     let known = planner.source(GroupId::META).ok_or(RecoveryError::Edited("it lacks the meta group"))?;
     let lost = lost_members(&known.topology, &inspections, request)?;
 
+    let voters = planner.voters(known).count();
+    if voters > VOTERS_MAX {
+        return Err(RecoveryError::TooManySurvivors(voters));
+    }
+
     let meta = planner.raft_group(GroupId::META, 0, known);
     let mut raft_groups = BTreeMap::from([(GroupId::META, meta)]);
     let mut keyspaces = vec![KeyspacePlan {
@@ -210,7 +220,8 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
     let dropped = listed.filter(|listed| known.keyspaces.iter().all(|kept| kept.name != listed.name));
     let dropped_keyspaces =
         BTreeSet::from_iter(dropped.map(|listed| listed.name.clone())).into_iter().collect();
-    let (jump, topology) = (planner.jump, planner.topology(&known.topology, meta.revision, undone));
+    let (jump, topology) = (planner.jump, planner.topology(known, meta.revision, undone));
+    let placements = planner.placements(known, &raft_groups);
     let request = request.clone();
     Ok(Plan {
         format: FORMAT,
@@ -220,6 +231,7 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
         dropped_keyspaces,
         raft_groups,
         topology,
+        placements,
         request,
         inspections,
     })
@@ -245,19 +257,21 @@ fn check_inputs(inspections: &[Inspection], request: &PlanRequest) -> Result<(),
         if !inspection.keyspaces.iter().all(is_keyspace) {
             return Err(RecoveryError::Edited("a keyspace has impossible shards"));
         }
+        if inspection.own_replicas.values().any(|own| own.member.node != inspection.replica.node) {
+            return Err(RecoveryError::Edited("a survivor lists the replica of another node"));
+        }
         let groups = inspection.raft_groups.values();
         let mut numbers = groups
             .flat_map(|found| [found.last_index, found.term, found.revision])
             .chain(inspection.keyspaces.iter().map(|keyspace| keyspace.revisions_from))
             .chain([inspection.topology.next_replica.0, inspection.topology.unused_node().0]);
-        if numbers.any(|number| number > NUMBER_MAX) {
+        if numbers.any(|number| number > NUMBER_MAX)
+            || inspection.placements.values().any(|shard| shard.last_added > u32::MAX / 2)
+        {
             return Err(RecoveryError::Edited("a number is impossibly high"));
         }
     }
-    match inspections.len() {
-        count if count > VOTERS_MAX => Err(RecoveryError::TooManySurvivors(count)),
-        _ => Ok(()),
-    }
+    Ok(())
 }
 
 /// The members that have no inspection. The operator may name further nodes, which joined after the survivors' last
@@ -319,6 +333,36 @@ impl<'a> Planner<'a> {
             .any(|found| found.replica == replica && !disks::is_old_copy(found, self.inspections))
     }
 
+    /// As [`Planner::is_intact`], for a member of a Raft group. An erased member has forgotten its writes.
+    fn is_intact_member(&self, member: Replica, group: GroupId, known: &Inspection) -> bool {
+        if !known.placements.contains_key(&group) {
+            return self.is_intact(member);
+        }
+        self.holders_of_placed(group, known)
+            .any(|(found, own)| own == member && self.is_intact(found.replica))
+    }
+
+    /// The survivors that have a replica of a placed shard and do not erase it, each with its member.
+    fn holders_of_placed(
+        &self,
+        group: GroupId,
+        known: &Inspection,
+    ) -> impl Iterator<Item = (&'a Inspection, Replica)> {
+        self.inspections.iter().filter_map(move |found| {
+            let own = placed::replica_of(found, known, group)?;
+            (own.state != ReplicaState::Erasing).then_some((found, own.member))
+        })
+    }
+
+    /// The survivors that vote after the recovery, the meta group's source first if it is among them.
+    fn voters(&self, known: &'a Inspection) -> impl Iterator<Item = &'a Inspection> + use<'a> {
+        let is_data = move |found: &Inspection| known.topology.is_data(found.replica.node);
+        let promoted = if self.inspections.iter().all(is_data) { PROMOTED_MAX } else { 0 };
+        let others = self.inspections.iter().filter(move |found| found.replica != known.replica);
+        let all = std::iter::once(known).chain(others).enumerate();
+        all.filter(move |(place, found)| *place < promoted || !is_data(found)).map(|(_, found)| found)
+    }
+
     /// The survivor with the highest last term and index. Its log has all entries that any survivor has applied (thesis
     /// 3.6). A replica whose state differs is the last choice. Among equal logs, the replica with the most complete
     /// streams is chosen.
@@ -332,18 +376,27 @@ impl<'a> Planner<'a> {
         self.replicas(group).min_by_key(|(_, own)| Reverse(rank(own))).map(|(found, _)| found)
     }
 
-    /// Plans a Raft group. `known` is the meta group's source, which also begins a group that no survivor has.
+    /// Plans a Raft group. `known` is the meta group's source. A group of which no survivor has data begins on one of its
+    /// empty replicas, or else on a voter.
     fn raft_group(&self, group: GroupId, revisions_from: u64, known: &'a Inspection) -> GroupPlan {
-        let source = self.source(group).unwrap_or(known);
-        let own = source.raft_groups.get(&group).cloned().unwrap_or_else(|| GroupInspection {
-            voter_sets: vec![known.topology.first_members(group).voters],
-            ..GroupInspection::default()
+        let mut empty =
+            self.holders_of_placed(group, known).map(|(found, _)| found).chain(self.voters(known));
+        let source = self.source(group).or_else(|| empty.next()).expect("a survivor votes");
+        let own = source.raft_groups.get(&group).cloned().unwrap_or_else(|| {
+            let voters = match known.placements.get(&group) {
+                // Earlier replicas may have had the data.
+                Some(shard) if shard.last_added > 0 || shard.moving.is_some() => Vec::new(),
+                Some(shard) => shard.in_state(ReplicaState::Voter).collect(),
+                None => known.topology.first_members(group).voters,
+            };
+            GroupInspection { voter_sets: vec![voters], ..GroupInspection::default() }
         });
         let highest = |number: fn(&GroupInspection) -> u64| {
             self.replicas(group).map(|(_, other)| number(other)).max().unwrap_or(0)
         };
-        let has_majority =
-            |set: &Vec<Replica>| set.iter().filter(|voter| self.is_intact(**voter)).count() > set.len() / 2;
+        let has_majority = |set: &Vec<Replica>| {
+            set.iter().filter(|voter| self.is_intact_member(**voter, group, known)).count() > set.len() / 2
+        };
         let is_newest = self
             .replicas(group)
             .all(|(_, other)| (other.last_term, other.last_index) <= (own.last_term, own.last_index));
@@ -365,6 +418,28 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// The placements that have only surviving replicas.
+    fn placements(
+        &self,
+        known: &Inspection,
+        planned: &BTreeMap<GroupId, GroupPlan>,
+    ) -> BTreeMap<GroupId, ShardPlacement> {
+        let mut after = BTreeMap::new();
+        for keyspace in &known.keyspaces {
+            let wanted = keyspace.contract.replicas.unwrap_or(0) as usize;
+            for group in keyspace.groups() {
+                let Some((before, plan)) = known.placements.get(&group).zip(planned.get(&group)) else {
+                    continue;
+                };
+                let replicas =
+                    self.inspections.iter().filter_map(|found| placed::replica_of(found, known, group));
+                let jump = self.jump.div_ceil(JUMP_PER_TERM) as u32;
+                after.insert(group, placed::placement(before, replicas.collect(), plan.source, wanted, jump));
+            }
+        }
+        after
+    }
+
     /// For a keyspace without a log: whether the survivors are a quorum of each shard, and whether a shard has no
     /// survivor.
     fn holders(&self, keyspace: &KeyspaceSummary, topology: &Topology) -> (bool, bool) {
@@ -380,16 +455,22 @@ impl<'a> Planner<'a> {
         (has_quorum, is_empty)
     }
 
-    /// The topology in which all survivors are active, whatever change was under way. The lost nodes may have bound
-    /// further disks, so the next replica ID and node number jump. Each undone recovery gets a stage too, because
-    /// the stages decide the revisions of Paxos keys and the next jump.
-    fn topology(&self, before: &Topology, revision: u64, undone: usize) -> Topology {
+    /// The topology in which each survivor is a voter or a data node, whatever change was under way. The lost nodes may
+    /// have bound further disks, so the next replica ID and node number jump. Each undone recovery gets a stage too,
+    /// because the stages decide the revisions of Paxos keys and the next jump.
+    fn topology(&self, known: &'a Inspection, revision: u64, undone: usize) -> Topology {
+        let before = &known.topology;
         let mut after = before.clone();
         let bound = before.nodes.iter().map(|(node, record)| Replica { node: *node, id: record.replica });
         after.lost.extend(bound.filter(|replica| !self.survives(*replica)));
         after.nodes.retain(|node, record| self.survives(Replica { node: *node, id: record.replica }));
-        for record in after.nodes.values_mut() {
-            (record.state, record.promotion) = (NodeState::Active, Promotion::default());
+        for (node, record) in &mut after.nodes {
+            (record.state, record.promotion) = if self.voters(known).any(|voter| voter.replica.node == *node)
+            {
+                (NodeState::Active, Promotion::default())
+            } else {
+                (NodeState::Data, Promotion { replaces: None, ..record.promotion })
+            };
         }
         after.invitations.clear();
         after.next_replica.0 += self.jump.div_ceil(JUMP_PER_TERM);

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use leaderless::{Config, Limits};
 use storage::{Checkpoint, ReadRows, RecoveredWal, Store, StoreError};
-use types::{Contract, GroupId, NodeId, contract::Replication};
+use types::{Contract, GroupId, NodeId, contract::Replication, topology::ShardPlacement};
 
 use super::{
-    StoppedNode, inspect,
+    StoppedNode, inspect, placed,
     replay::{self, LogTail},
 };
 use crate::{
@@ -47,10 +47,10 @@ impl StoppedState {
     /// # Errors
     /// If the disk is damaged, is from a newer release, or has no usable list of keyspaces.
     pub fn of(node: StoppedNode) -> Result<StoppedState, Fatal> {
-        let own = node.own();
+        inspect::cluster_version(&node.store)?;
+        let (own, replicas) = (node.own(), placed::own_replicas(&node)?);
         let StoppedNode { founders, mut log, mut store, .. } = node;
         let differing = storage::differing::list(&*store.files()).map_err(StoreError::from)?;
-        inspect::cluster_version(&store)?;
         apply_raft_log(&mut store, &log, GroupId::META)?;
         inspect::cluster_version(&store)?;
         if store.state(GroupId::META).applied_index == 0 || differing.contains_key(&GroupId::META) {
@@ -59,13 +59,14 @@ impl StoppedState {
         }
         let topology = topology::read(&store, &founders)?;
         let keyspaces = catalog::keyspaces(&topology, &store)?;
+        let placements = placed::read(&store, &topology)?;
         let mut copies = BTreeMap::new();
         for keyspace in &keyspaces {
             let revisions_from = first_revisions::revisions_from(&store, &keyspace.name)?;
             for group in (0..keyspace.contract.shards).map(|shard| keyspace.group.shard(shard)) {
                 let mut unconfirmed_entries = 0;
                 match keyspace.contract.replication {
-                    _ if differing.contains_key(&group) => continue,
+                    _ if differing.contains_key(&group) || placed::is_erasing(&replicas, group) => continue,
                     Replication::Raft => {
                         replay::begin(&mut store, group, revisions_from)?;
                         unconfirmed_entries = apply_raft_log(&mut store, &log, group)?;
@@ -80,7 +81,12 @@ impl StoppedState {
                     }
                 }
                 // A node that joined later has nothing until the group's data is copied to it.
-                let is_first = || topology.first_members(group).voters.contains(&own);
+                let is_listed =
+                    |shard: &ShardPlacement| shard.on(own.node).is_some_and(|listed| listed.member == own);
+                let is_first = || {
+                    placements.first_members(&topology, group).voters.contains(&own)
+                        && placements.shards.get(&group).is_none_or(is_listed)
+                };
                 if store.state(group).applied_index > 0 || is_first() {
                     copies.insert(group, unconfirmed_entries);
                 }

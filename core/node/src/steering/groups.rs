@@ -33,8 +33,10 @@ pub(crate) fn next_members(members: &Members, goal: Goal<'_>, view: &LeaderView)
     }
     // After an abandoned move, the members are right already. A later leader might still know only that move.
     let confirmed = || {
-        let is_due = !goal.is_confirmed_by(members) && goal.revision() > members.topology_revision;
-        is_due.then(|| members.clone()).inspect(|_| types::mark!("placement_confirmed"))
+        (!goal.is_confirmed_by(members)).then(|| {
+            types::mark!("placement_confirmed");
+            members.clone()
+        })
     };
     let next = with_next_learners(members, goal, view)
         .or_else(|| entered(members, goal, view))
@@ -122,7 +124,7 @@ mod tests {
     }
 
     fn goal_of(topology: &Topology) -> Goal<'_> {
-        Goal::new(GroupId::META, topology, None, topology.revision)
+        Goal::new(GroupId::META, topology, None)
     }
 
     fn view(running: &[u64], ready: &[u64]) -> LeaderView {
@@ -208,7 +210,7 @@ mod tests {
         };
         let (nodes, rows) = (topology(&[0, 1, 2, 3, 4], &[]), [placement(10, 2), placement(11, 3)]);
         let [begun, abandoned] =
-            rows.each_ref().map(|row| Goal::new(GroupId::of_keyspace(1), &nodes, Some(row), 11));
+            rows.each_ref().map(|row| Goal::new(GroupId::of_keyspace(1), &nodes, Some(row)));
         let (before, view) =
             (Members { topology_revision: 10, ..members(&[0, 1, 2], &[3]) }, view(&[0, 1, 2, 3], &[3]));
         assert!(next_members(&before, begun, &view).is_some() && !abandoned.has_voters_of(&before));
