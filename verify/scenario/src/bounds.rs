@@ -59,8 +59,19 @@ impl Findings {
 
 /// Returns a text for each value that is out of bounds.
 pub fn check(scenario: &Scenario) -> Vec<String> {
-    let Scenario { name: _, about, cluster, workload, faults, timeline, network, disk, duration, checkers } =
-        scenario;
+    let Scenario {
+        name: _,
+        about,
+        cluster,
+        placement,
+        workload,
+        faults,
+        timeline,
+        network,
+        disk,
+        duration,
+        checkers,
+    } = scenario;
     let mut found = Findings::default();
     let chars = about.chars().count();
     if chars == 0 || chars > ABOUT_CHARS_MAX || about.contains('\n') {
@@ -71,6 +82,14 @@ pub fn check(scenario: &Scenario) -> Vec<String> {
     found.list("cluster.nodes", cluster.nodes.as_ref(), (1, 9));
     found.list("cluster.clock_drift_ppm", cluster.clock_drift_ppm.as_ref(), (0, 100_000));
 
+    if let Some(placement) = placement {
+        found.list("placement.replicas", placement.replicas.as_ref(), (3, 7));
+        found.list("placement.zones", placement.zones.as_ref(), (0, 9));
+        found.list("placement.data_nodes", placement.data_nodes.as_ref(), (0, 9));
+        found.list("placement.repair_after_s", placement.repair_after_s.as_ref(), (1, 3_600));
+        found.number("placement.idle_shards", placement.idle_shards, (0, 1_000));
+        found.number("placement.growth", placement.growth, (6, 64));
+    }
     if let Some(kinds) = &workload.kinds {
         let names: Vec<String> = kinds.iter().map(|kind| format!("{kind:?}")).collect();
         found.names("workload.kinds", &names);

@@ -186,6 +186,20 @@ faults! {
     MajorityLoss "majority_loss",
     /// Two disks of at least five are lost at once, and an operator follows the cluster's advice.
     TwoDisksLost "two_disks_lost",
+    /// An operator adds a data node on a spare machine.
+    AddDataNode "add_data_node",
+    /// An operator moves a replica of a placed shard to another node, and back.
+    MoveShard "move_shard",
+    /// An operator converts a keyspace to balanced placement, or changes its number of replicas.
+    PlaceKeyspace "place_keyspace",
+    /// A node stays down until the placer has replaced its replicas.
+    DeadNode "dead_node",
+    /// The target of a move dies.
+    DeadTarget "dead_target",
+    /// The disk of a move's target is full for a while.
+    FullTarget "full_target",
+    /// All nodes of a zone are down for longer than the placer waits.
+    ZoneOutage "zone_outage",
 }
 
 impl fmt::Display for Fault {

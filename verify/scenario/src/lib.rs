@@ -14,6 +14,6 @@ mod timeline;
 pub use fault::Fault;
 pub use read::{Problem, load, load_folder, parse};
 pub use scenario::{
-    Checkers, Cluster, Disk, Duration, Faults, Kind, Network, Probe, Scenario, Span, Workload,
+    Checkers, Cluster, Disk, Duration, Faults, Kind, Network, Placement, Probe, Scenario, Span, Workload,
 };
 pub use timeline::{ConcreteFault, TimedFault, node_list};

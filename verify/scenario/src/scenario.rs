@@ -16,6 +16,8 @@ pub struct Scenario {
     /// Number and clocks of the nodes.
     #[serde(default)]
     pub cluster: Cluster,
+    /// Placed keyspaces, zones and data nodes. Only the simulator reads this part.
+    pub placement: Option<Placement>,
     /// Operations of the clients.
     #[serde(default)]
     pub workload: Workload,
@@ -60,6 +62,24 @@ pub struct Cluster {
     pub clock_drift_ppm: Option<Vec<u64>>,
     /// Whether nodes use several lanes. In the simulator, strong reads then also share proofs, as on real nodes.
     pub threads: bool,
+}
+
+/// Placed keyspaces, zones and data nodes. One value of each list is drawn.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Placement {
+    /// Number of replicas of each Raft shard. Without it, no keyspace is placed.
+    pub replicas: Option<Vec<u64>>,
+    /// Number of zones, to which the machines belong in turn. 0: no machine has a zone.
+    pub zones: Option<Vec<u64>>,
+    /// Number of data nodes that join at the start.
+    pub data_nodes: Option<Vec<u64>>,
+    /// Silence after which the placer replaces a node's replicas.
+    pub repair_after_s: Option<Vec<u64>>,
+    /// Number of further placed shards, which no client uses.
+    pub idle_shards: Option<u64>,
+    /// Number of nodes to which the cluster grows. It then loses a node and a zone, and shrinks to its founders.
+    pub growth: Option<u64>,
 }
 
 /// Operations of the clients.

@@ -14,7 +14,9 @@ impl World {
         self.hosts[replica.node.0 as usize].is_drained = true;
         let host = &self.hosts[replica.node.0 as usize];
         let provisional = self.degradable.iter().find_map(|shard| shard.left_behind(host));
-        match provisional.or_else(|| self.unshared_change(host)) {
+        let placed =
+            self.oracle.placements.needs(replica).map(|group| format!("group {group} needs its replica"));
+        match provisional.or(placed).or_else(|| self.unshared_change(host)) {
             None => Ok(()),
             Some(left) => Err(Violation::safety(
                 "drained_loses_nothing",

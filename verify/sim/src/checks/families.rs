@@ -290,7 +290,8 @@ families! {
     }
     topology {
         /// A replica ID belongs to one node on one disk. A node's states follow their order, and a removed replica
-        /// never returns. No replica acts on a message that was meant for another replica.
+        /// never returns. No replica acts on a message that was meant for another replica. An erased replica leaves
+        /// nothing on its disk, and returns only as a new member.
         replica_ids_are_used_once,
         /// The simulator replays the committed changes of each Raft group's members (`membership.rs`). Every replica
         /// has the replay's members at its applied index. Voters change only through a joint step.
@@ -312,6 +313,15 @@ families! {
         /// After the loss of two disks, a leaderless write that a quorum acknowledged is missing only if an operator
         /// had to accept that, and the list of lost writes names its keyspace (`lost_disks.rs`).
         no_loss_without_consent,
+    }
+    placement {
+        /// A node erases only a replica that the meta group has marked as erasing. That replica never votes again,
+        /// and a quorum of the other replicas has each committed entry and each block (`placement/erasure.rs`).
+        erasure_loses_nothing,
+        /// After the faults, moves stop. Each shard then has its replicas in the most zones, and no single move
+        /// could make the counts of replicas or leaders more even. The replicas of a dead node are replaced. No move
+        /// gives one of three zones a majority, or makes a calm cluster less even (`placement/balance.rs`).
+        placer_settles,
     }
     damage {
         /// A node does not start with a corrupt log, and does not change the log.

@@ -8,7 +8,10 @@ use storage::StoreError;
 use types::{GroupId, versions};
 
 use crate::{
-    checks::invariants::CheckOutcome,
+    checks::{
+        invariants::CheckOutcome,
+        placement::{is_holder, raft_groups},
+    },
     clients::{Task, TaskOp, transactions::TOGETHER},
     world::{
         World,
@@ -103,6 +106,7 @@ impl World {
                 }
                 (by_us, String::new())
             }
+            Stage::Settling { by_us } if self.awaits_placer(by_us)? => (by_us, String::new()),
             Stage::Settling { by_us } => match self.all_settled() {
                 // A stalled disk can make a provisional write durable after the previous stage has ended.
                 Ok(()) if self.awaits_outcomes() => (by_us, "a provisional write has no outcome".into()),
@@ -156,7 +160,7 @@ impl World {
             .node
             .known_lost()
             .map_err(|reason| Violation::safety("lost_writes_are_listed", format!("no list: {reason}")))?;
-        let living = process.node.groups().into_iter().collect();
+        let living = raft_groups(&process.node);
         self.early.check_list(&self.oracle, &self.hosts, &listed, &living)?;
         self.counts.add("early_writes_lost", self.early.lost);
         self.counts.add("early_writes_forgotten", self.early.forgotten);
@@ -180,10 +184,10 @@ impl World {
         self.histories_are_reclaimed()
     }
 
-    /// Checks that all nodes run the same groups in the same state, have applied all entries, and hear each other.
+    /// Checks that all nodes run their groups in the same states, have applied all entries, and hear each other.
     /// Returns a text about the first difference.
     fn settled(&self) -> Result<(), String> {
-        let mut first: Option<BTreeMap<GroupId, (u64, u128)>> = None;
+        let mut states: BTreeMap<GroupId, (u64, u128)> = BTreeMap::new();
         for host in &self.hosts {
             if host.gone {
                 continue;
@@ -198,17 +202,28 @@ impl World {
             if let Some(peer) = heard.iter().find(|peer| peer.suspected && !gone(peer.node)) {
                 return Err(format!("node {} suspects {peer:?}", host.id));
             }
-            let mut states = BTreeMap::new();
-            for group in process.node.groups() {
+            let (known, runs) = (raft_groups(&process.node), process.node.groups());
+            if !known.iter().filter(|group| is_holder(&process.node, **group)).eq(&runs) {
+                return Err(format!("node {} runs {runs:?} of {known:?}", host.id));
+            }
+            for group in runs {
                 let raft = process.node.raft(group).expect("a group that is listed runs").status();
                 let state = process.node.group_state(group);
                 if raft.leader.is_none() || state.applied_index != raft.last_index {
                     return Err(format!("node {} group {group}: {raft:?}", host.id));
                 }
-                states.insert(group, (state.applied_index, state.state_hash));
+                let own = (state.applied_index, state.state_hash);
+                let first = *states.entry(group).or_insert(own);
+                if own != first {
+                    return Err(format!(
+                        "node {} group {group} is at {own:?}, another node at {first:?}",
+                        host.id
+                    ));
+                }
             }
             let listed = process.node.known_lost()?;
-            let gone = |item: &&LostItem| matches!(item, LostItem::Write(write) if !states.contains_key(&write.group));
+            let gone =
+                |item: &&LostItem| matches!(item, LostItem::Write(write) if !known.contains(&write.group));
             if let Some(item) = listed.iter().find(gone) {
                 return Err(format!("node {} lists {item:?} of a deleted keyspace", host.id));
             }
@@ -218,15 +233,8 @@ impl World {
             } else {
                 1 + self.plan.configured()
             };
-            if states.len() != usual + briefs + self.degraders.groups() {
-                return Err(format!("node {} runs {states:?}", host.id));
-            }
-            match &first {
-                None => first = Some(states),
-                Some(first) if *first != states => {
-                    return Err(format!("node {} is at {states:?}, node 0 at {first:?}", host.id));
-                }
-                Some(_) => {}
+            if known.len() != usual + briefs + self.degraders.groups() + self.plan.idle_shards() as usize {
+                return Err(format!("node {} knows {known:?}", host.id));
             }
         }
         Ok(())

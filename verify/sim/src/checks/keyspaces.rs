@@ -7,7 +7,7 @@ use std::{
 };
 
 use node::{KeyspaceInfo, Node};
-use types::{Contract, ErrorCode, GroupId, NodeId, Problem};
+use types::{Contract, ErrorCode, GroupId, NodeId, Problem, contract::Placement};
 
 use crate::{
     machine::host::Host,
@@ -34,6 +34,8 @@ pub struct Catalog {
     acknowledged: BTreeMap<String, KeyspaceInfo>,
     /// Names of keyspaces whose creation was acknowledged as new.
     created: BTreeSet<String>,
+    /// The numbers of replicas that an operator has requested for each keyspace.
+    pub placed: BTreeSet<(String, u32)>,
 }
 
 impl Catalog {
@@ -82,7 +84,7 @@ impl Catalog {
             return Err(broken("keyspaces_are_created_once", format!("{:?} was, twice", keyspace.name)));
         }
         let known = self.acknowledged.entry(keyspace.name.clone()).or_insert_with(|| keyspace.clone());
-        if !is_same(known, keyspace) {
+        if !is_same(&self.placed, known, keyspace) {
             return Err(broken("contracts_stay", format!("{keyspace:?} was acknowledged as {known:?}")));
         }
         Ok(())
@@ -98,7 +100,7 @@ impl Catalog {
             let found = found.map_err(|error| broken("contracts_are_understood", error.to_string()))?;
             for keyspace in self.acknowledged.values() {
                 let runs = process.node.keyspace_group(&keyspace.name).ok() == Some(keyspace.group);
-                if !found.iter().any(|found| is_same(found, keyspace)) || !runs {
+                if !found.iter().any(|found| is_same(&self.placed, found, keyspace)) || !runs {
                     let message =
                         format!("node {} lacks {keyspace:?}, which was acknowledged: {found:?}", host.id);
                     return Err(broken("acknowledged_keyspaces_exist", message));
@@ -132,11 +134,19 @@ pub fn recorded_contract(keyspace: &KeyspaceInfo) -> Contract {
     Contract { replicas: keyspace.fixed_replicas, ..keyspace.contract }
 }
 
-/// Whether two descriptions differ at most by the cluster's size at their time.
-fn is_same(one: &KeyspaceInfo, other: &KeyspaceInfo) -> bool {
+/// Whether two descriptions differ at most by the cluster's size at their time, and by a requested placement.
+fn is_same(placed: &BTreeSet<(String, u32)>, one: &KeyspaceInfo, other: &KeyspaceInfo) -> bool {
     let recorded =
         |keyspace: &KeyspaceInfo| KeyspaceInfo { contract: recorded_contract(keyspace), ..keyspace.clone() };
-    recorded(one) == recorded(other)
+    let (older, newer) = if one.version < other.version { (one, other) } else { (other, one) };
+    let (mut expected, replicas) = (older.clone(), newer.fixed_replicas);
+    if older.version < newer.version
+        && replicas.is_some_and(|count| placed.contains(&(newer.name.clone(), count)))
+    {
+        (expected.version, expected.fixed_replicas) = (newer.version, replicas);
+        expected.contract.placement = Placement::Balanced;
+    }
+    recorded(&expected) == recorded(newer)
 }
 
 fn broken(invariant: &'static str, message: String) -> Violation {

@@ -9,13 +9,14 @@ use std::{
 
 use types::{
     Entry, GroupId, Members, NodeId, Receipt, ReplicaId, Topology,
+    limits::SHARDS_MAX,
     topology::{Holders, NodeState},
 };
 
 use crate::{
     checks::invariants::CheckOutcome,
     machine::{
-        host::Host,
+        host::{Host, disk_of},
         summaries::{MembersSummary, TopologySummary},
     },
     world::failure::Violation,
@@ -38,6 +39,8 @@ pub struct Membership {
     asked_us: BTreeMap<u64, u64>,
     /// The replicas whose disks a fault has destroyed, with the time.
     pub destroyed_us: BTreeMap<ReplicaId, u64>,
+    /// Whether members can change although the topology does not.
+    has_placed_groups: bool,
 }
 
 /// The replay of one group.
@@ -92,7 +95,8 @@ impl Membership {
         let before = self.newest().clone();
         self.topologies.push((now_us, topology.clone()));
         let message = || format!("{} follows {}", TopologySummary(&topology), TopologySummary(&before));
-        let order = [NodeState::Learner, NodeState::Active, NodeState::Leaving, NodeState::Lost];
+        let order =
+            [NodeState::Learner, NodeState::Data, NodeState::Active, NodeState::Leaving, NodeState::Lost];
         let rank = |state: NodeState| order.iter().position(|known| *known == state);
         // A recovery makes every survivor active.
         let is_recovery = self.jumps.is_some() && !before.stages.iter().any(|stage| stage.is_recovery);
@@ -110,8 +114,17 @@ impl Membership {
         self.check_alive(&Members::first(topology.goal_voters()), message)
     }
 
+    /// Whether a fault has destroyed a member's disk.
+    pub fn is_destroyed(&self, member: ReplicaId) -> bool {
+        self.destroyed_us.contains_key(&disk_of(member))
+    }
+
+    fn are_members_fixed(&self) -> bool {
+        self.topologies.len() == 1 && !self.has_placed_groups
+    }
+
     fn check_alive(&self, members: &Members, message: impl FnOnce() -> String) -> Result<(), Violation> {
-        let has_disk = |node| members.replica_of(node).is_some_and(|id| !self.destroyed_us.contains_key(&id));
+        let has_disk = |node| members.replica_of(node).is_some_and(|id| !self.is_destroyed(id));
         if members.is_quorum(has_disk) {
             return Ok(());
         }
@@ -126,12 +139,15 @@ impl Membership {
     }
 
     /// Records a group that a node runs. Returns the index below which its replicas are from before a recovery.
-    pub fn begin(&mut self, group: GroupId) -> u64 {
+    /// A placed group begins with the members of its first replica, and all other replicas must agree.
+    pub fn begin(&mut self, group: GroupId, placed: Option<&Members>) -> u64 {
+        self.has_placed_groups |= placed.is_some();
         if let Place::Vacant(place) = self.groups.entry(group) {
             let mut earlier = self.topologies.iter().rev().map(|(_, topology)| topology);
             let at_creation = earlier.find(|topology| topology.revision <= group.create_revision());
             let stage = at_creation.expect("the first topology has the revision 0").last_stage();
-            place.insert(GroupMembers::above(Members::first(stage.to_vec())));
+            let voters = placed.map_or(stage, |members| &members.voters);
+            place.insert(GroupMembers::above(Members::first(voters.to_vec())));
         }
         self.jumps.as_ref().map_or(0, |jumps| jumps.get(&group).copied().unwrap_or(u64::MAX))
     }
@@ -176,7 +192,7 @@ impl Membership {
     /// Returns the last members up to an index, after their predecessors if they have any. The list is empty if the
     /// replay has not reached the index.
     fn last_two(&self, group: GroupId, index: u64) -> &[(u64, Members)] {
-        let is_known = |own: &&GroupMembers| index <= own.replayed || self.topologies.len() == 1;
+        let is_known = |own: &&GroupMembers| index <= own.replayed || self.are_members_fixed();
         let Some(own) = self.groups.get(&group).filter(is_known) else { return &[] };
         let end = own.history.partition_point(|(_, members)| members.index <= index);
         &own.history[end.saturating_sub(2)..end]
@@ -251,7 +267,7 @@ impl Membership {
 
     /// Records the arrival of a request.
     pub fn on_request(&mut self, now_us: u64, token: u64) {
-        if self.topologies.len() > 1 {
+        if !self.are_members_fixed() {
             self.asked_us.entry(token).or_insert(now_us);
         }
     }
@@ -265,9 +281,11 @@ impl Membership {
     /// Returns the smallest quorum of members that have `voters` voters in all or in their larger set, and were in
     /// force during a request. `first` is the first group of the request's keyspace, if it is known.
     pub fn quorum_during(&self, token: u64, first: Option<GroupId>, voters: u32) -> Option<u32> {
-        let is_asked =
-            |group: GroupId| first.is_none_or(|first| first.create_revision() == group.create_revision());
-        let groups = self.groups.iter().filter(|(group, _)| is_asked(**group)).map(|(_, own)| &own.history);
+        let asked = first.map_or(GroupId(0)..=GroupId(u64::MAX), |first| match first {
+            GroupId::META => first..=first,
+            _ => first..=first.shard(SHARDS_MAX - 1),
+        });
+        let groups = self.groups.range(asked).map(|(_, own)| &own.history);
         let in_force =
             groups.flat_map(|history| &history[self.count_before(token, history).saturating_sub(2)..]);
         in_force

@@ -15,6 +15,7 @@ pub(crate) mod membership;
 mod moves;
 pub(crate) mod oracle;
 pub(crate) mod past;
+pub(crate) mod placement;
 pub(crate) mod promises;
 pub(crate) mod read_leases;
 pub(crate) mod receipts;

@@ -68,10 +68,11 @@ impl World {
         message: &PeerMessage,
     ) -> Option<(GroupId, RaftState)> {
         let Some(PeerBody::Raft(raft)) = &message.body else { return None };
-        if ReplicaId::from_field(raft.to_replica, to) == self.hosts[to.0 as usize].replica {
+        let group = GroupId(message.group);
+        let own = self.hosts[to.0 as usize].process.as_ref()?.node.raft(group)?.own();
+        if ReplicaId::from_field(raft.to_replica, to) == own.id {
             return None;
         }
-        let group = GroupId(message.group);
         Some((group, self.raft_state(to, group)?))
     }
 
@@ -99,7 +100,8 @@ impl World {
         }
         let topology = self.oracle.membership.newest();
         let goal = topology.goal_voters();
-        let is_final = topology.nodes.len() == goal.len() && topology.last_stage() == goal;
+        let data: Vec<_> = topology.in_state(NodeState::Data).collect();
+        let is_final = topology.nodes.len() == goal.len() + data.len() && topology.last_stage() == goal;
         if !is_final || topology.is_moving || !topology.invitations.is_empty() {
             return Err(format!("the last is {}", TopologySummary(topology)));
         }
@@ -114,9 +116,10 @@ impl World {
             if node.topology().revision != topology.revision {
                 return Err(format!("node {id} follows {}", TopologySummary(node.topology())));
             }
-            for group in node.groups() {
+            for group in node.groups().into_iter().filter(|group| node.placement(*group).is_none()) {
+                let learners = if group == GroupId::META { &data[..] } else { &[] };
                 let members = node.raft(group).expect("a group that is listed runs").members();
-                if members.voters != goal || members.all().count() != goal.len() || members.is_joint() {
+                if members.voters != goal || members.learners != learners || members.is_joint() {
                     return Err(format!("node {id} group {group} has {}", MembersSummary(members)));
                 }
             }

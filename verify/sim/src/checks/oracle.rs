@@ -21,6 +21,7 @@ use crate::{
         leases::Lifetimes,
         membership::Membership,
         past::{Compaction, RevisionHistory},
+        placement::Placements,
         read_leases,
     },
     clients::{keyspaces::TransientKeyspaces, transactions, typed_values},
@@ -74,7 +75,8 @@ pub struct Oracle {
     committed: BTreeMap<(GroupId, u64), (u64, Option<u64>)>,
     /// Revision and state hash of each group at each applied index.
     states: BTreeMap<(GroupId, u64), (u64, u128)>,
-    seen: BTreeMap<(NodeId, GroupId), (u64, ObservedState)>,
+    /// The last state of each replica, with its boot and its member ID.
+    seen: BTreeMap<(GroupId, NodeId), ((u64, ReplicaId), ObservedState)>,
     /// Time at which any node first had each revision of a group, in virtual microseconds.
     revisions: BTreeMap<(GroupId, u64), u64>,
     /// Places of each written value in the logs, by the value's hash.
@@ -87,6 +89,8 @@ pub struct Oracle {
     pub effects: Effects,
     /// The topologies, and the members of each group.
     pub membership: Membership,
+    /// The placement of each placed shard.
+    pub placements: Placements,
     /// The changes of every revision.
     pub past: RevisionHistory,
     /// The promised and actual lifetimes of leases.
@@ -234,15 +238,37 @@ impl Oracle {
         states.any(|(_, (_, known))| *known == state_hash)
     }
 
+    /// Returns the nodes that have ever run a replica of a group.
+    pub fn holders_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
+        self.seen.range((group, NodeId(0))..=(group, NodeId(u64::MAX))).map(|((_, node), _)| *node)
+    }
+
+    /// Returns the ID of the member of a group that a node ran last.
+    pub fn last_member(&self, group: GroupId, node: NodeId) -> Option<ReplicaId> {
+        self.seen.get(&(group, node)).map(|((_, member), _)| *member)
+    }
+
+    /// Returns the index and the term of a group's last committed entry.
+    pub fn last_committed(&self, group: GroupId) -> Option<(u64, u64)> {
+        let last = self.committed.range((group, 0)..=(group, u64::MAX)).next_back();
+        last.map(|((_, index), (term, _))| (*index, *term))
+    }
+
     /// Checks everything that a node's poll may have changed.
-    pub fn after_poll(&mut self, now_us: u64, hosts: &[Host], number: usize) -> Result<(), Violation> {
+    pub fn after_poll(
+        &mut self,
+        now_us: u64,
+        hosts: &[Host],
+        number: usize,
+        groups: &[GroupId],
+    ) -> Result<(), Violation> {
         let host = &hosts[number];
         let Some(process) = &host.process else { return Ok(()) };
         self.catalog.after_poll(now_us, host.id, &process.node).unless_left_out()?;
         self.briefs.after_poll(host, &process.node).unless_left_out()?;
         self.own_logs.extend(process.node.paxos_groups());
         self.own_logs.extend(process.node.leaderless_groups());
-        for group in process.node.groups() {
+        for group in groups.iter().copied() {
             let raft = process.node.raft(group).expect("a group that is listed runs");
             self.check_group(now_us, hosts, host, group, raft, &process.node)?;
             for (group, lease) in std::mem::take(&mut self.effects.expired) {
@@ -317,13 +343,10 @@ impl Oracle {
         raft: &RaftGroup,
         node: &Node,
     ) -> Result<(), Violation> {
-        let (boot, before) = self.seen.get(&(host.id, group)).copied().unwrap_or_default();
-        let before = if boot == host.boot {
-            before
-        } else {
-            ObservedState { term: before.term, ..ObservedState::default() }
-        };
-        let (state, jump) = (node.group_state(group), self.membership.begin(group));
+        let run = (host.boot, raft.own().id);
+        let last = self.seen.get(&(group, host.id)).filter(|(of, _)| *of == run).map(|(_, state)| *state);
+        let (before, placed) = (last.unwrap_or_default(), node.placement(group).map(|_| raft.members()));
+        let (state, jump) = (node.group_state(group), self.membership.begin(group, placed));
         if state.applied_index < jump {
             // A recovery has changed the replica's rows, and the replica waits for a snapshot.
             return Ok(());
@@ -336,27 +359,25 @@ impl Oracle {
             state: (state.applied_index, state.revision, state.state_hash),
         };
         let at = ReplicaLabel(host.id, group);
-        if boot == host.boot && before == now {
-            // Most groups do not change in most polls. The read lease must still be checked, since other nodes may
-            // have changed.
-            if now.leads && self.look_inside {
-                read_leases::check(now_us, hosts, group, host, raft).unless_left_out()?;
-            }
+        // The read lease must be checked in every poll, since other nodes may have changed.
+        let holders = self.holders_of(group).map(|holder| &hosts[holder.0 as usize]);
+        let lease =
+            (now.leads && self.look_inside).then(|| read_leases::check(now_us, holders, group, host, raft));
+        let lease = lease.unwrap_or(Ok(())).unless_left_out();
+        if last == Some(now) {
+            // Most groups do not change in most polls.
+            lease?;
             let (index, revision, _) = now.state;
             return self.effects.check_revision(&at, group, index, revision).unless_left_out();
         }
-        if boot == host.boot
-            && (now.term < before.term || now.commit < before.commit || now.applied < before.applied)
-        {
+        if now.term < before.term || now.commit < before.commit || now.applied < before.applied {
             let message = format!("{at}: {before:?} then {now:?}");
             Err(Violation::safety("monotonic", message)).unless_left_out()?;
         }
         if now.leads && !(before.leads && before.term == now.term) {
             self.check_leader(host.id, group, now.term, raft).unless_left_out()?;
         }
-        if now.leads && self.look_inside {
-            read_leases::check(now_us, hosts, group, host, raft).unless_left_out()?;
-        }
+        lease?;
         let from = node.group_revisions_from(group);
         self.past.begin(group, from);
         for index in before.commit.max(jump) + 1..=now.commit {
@@ -371,6 +392,9 @@ impl Oracle {
         }
         if self.look_inside && host.replica != ReplicaId::UNADMITTED && !raft.is_installing() {
             self.membership.check_applied(&at, group, now.applied, raft.members()).unless_left_out()?;
+        }
+        if self.look_inside {
+            self.check_member(group, raft.own()).unless_left_out()?;
         }
         // While a snapshot is installed, the store shows the state of its last checkpoint.
         let index = state.applied_index;
@@ -399,7 +423,7 @@ impl Oracle {
                 Err(Violation::safety("states_agree", message)).unless_left_out()?;
             }
         }
-        self.seen.insert((host.id, group), (host.boot, now));
+        self.seen.insert((group, host.id), (run, now));
         self.revisions.entry((group, state.revision)).or_insert(now_us);
         Ok(())
     }
@@ -425,8 +449,7 @@ impl Oracle {
             let message = format!("group {group} term {term}: nodes {leader} and {node} both lead");
             Err(Violation::safety("one_leader_per_term", message)).unless_left_out()?;
         }
-        let last = self.committed.range((group, 0)..=(group, u64::MAX)).next_back();
-        if let Some((&(_, index), &(committed_term, _))) = last
+        if let Some((index, committed_term)) = self.last_committed(group)
             && committed_term < term
             && index >= raft.status().first_index
             && raft.term_at(index) != Some(committed_term)

@@ -20,14 +20,14 @@ pub fn has_lease_reads(keyspace: usize) -> bool {
 ///
 /// # Errors
 /// If two leaders could answer reads.
-pub fn check(
+pub fn check<'a>(
     now_us: u64,
-    hosts: &[Host],
+    holders: impl Iterator<Item = &'a Host>,
     group: GroupId,
     host: &Host,
     raft: &RaftGroup,
 ) -> Result<(), Violation> {
-    for other in hosts.iter().filter(|other| other.id != host.id) {
+    for other in holders.filter(|other| other.id != host.id) {
         let Some(others) = other.process.as_ref().and_then(|process| process.node.raft(group)) else {
             continue;
         };

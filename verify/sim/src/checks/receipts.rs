@@ -5,7 +5,7 @@
 //! here.
 
 use node::{Op, Reply};
-use types::{Guarantee, NodeId, Receipt, Role, SessionToken};
+use types::{Guarantee, NodeId, Receipt, Role, SessionToken, Sharding};
 
 use crate::{
     checks::{oracle::Oracle, read_leases},
@@ -21,6 +21,8 @@ use crate::{
 struct ResponseFacts {
     /// The node that was asked.
     asked: NodeId,
+    /// Whether that node may lack a replica, and the node that answered has had one.
+    is_remote: bool,
     /// The group's leader in the receipt's term.
     leader: Option<NodeId>,
     /// The group's revision at the first known state that includes everything the session has seen.
@@ -40,13 +42,21 @@ struct ResponseFacts {
 ///
 /// # Errors
 /// If a claim is false.
-pub fn check(oracle: &Oracle, asked: NodeId, waiting: &PendingOp, reply: &Reply) -> Result<(), Violation> {
+pub fn check(
+    oracle: &Oracle,
+    sharding: Sharding,
+    asked: NodeId,
+    waiting: &PendingOp,
+    reply: &Reply,
+) -> Result<(), Violation> {
     let receipt = &reply.receipt;
     let shard = match &waiting.client_op {
         ClientOp::Create(_) | ClientOp::Brief { .. } => return Ok(()),
         ClientOp::Hold(_) | ClientOp::Tally(_) => 0,
-        ClientOp::One(action) => sessions::place(waiting.keyspace, action.key()).1,
-        ClientOp::Stale { key, .. } | ClientOp::Early { key, .. } => sessions::place(waiting.keyspace, key).1,
+        ClientOp::One(action) => sessions::place(sharding, waiting.keyspace, action.key()).1,
+        ClientOp::Stale { key, .. } | ClientOp::Early { key, .. } => {
+            sessions::place(sharding, waiting.keyspace, key).1
+        }
         ClientOp::Range(_) | ClientOp::Transfer(_) | ClientOp::Audit { .. }
             if waiting.keyspace == SHARDED =>
         {
@@ -60,6 +70,7 @@ pub fn check(oracle: &Oracle, asked: NodeId, waiting: &PendingOp, reply: &Reply)
         receipt.session.iter().map(|(group, index)| (group, oracle.committed_up_to(group, index)));
     let truth = ResponseFacts {
         asked,
+        is_remote: oracle.may_pass_on(group, asked, receipt.served_by),
         leader: oracle.leader_of(group, receipt.term),
         revision: oracle.revision_at(group, receipt.session.seen(group)),
         committed: committed.collect(),
@@ -74,9 +85,10 @@ pub fn check(oracle: &Oracle, asked: NodeId, waiting: &PendingOp, reply: &Reply)
 /// Returns the first false claim of a receipt as an error.
 fn check_against(receipt: &Receipt, keyspace: &str, truth: &ResponseFacts) -> Result<(), &'static str> {
     let by_leader = truth.leader == Some(receipt.served_by);
+    let by_replica = receipt.served_by == truth.asked || truth.is_remote;
     let asked_leader = !truth.write
         && receipt.role == Role::Follower
-        && receipt.served_by == truth.asked
+        && by_replica
         && truth.leader.is_some()
         && receipt.acks.got > 0;
     let claims = [
@@ -89,7 +101,7 @@ fn check_against(receipt: &Receipt, keyspace: &str, truth: &ResponseFacts) -> Re
             "linearizable, and neither by a leader nor by the replica that was asked, which asked one",
         ),
         (
-            truth.write || receipt.delivered == Guarantee::Linearizable || receipt.served_by == truth.asked,
+            truth.write || receipt.delivered == Guarantee::Linearizable || by_replica,
             "served_by: such reads are not passed on",
         ),
         (
@@ -191,6 +203,7 @@ mod tests {
         ResponseFacts {
             write: false,
             asked: NodeId(1),
+            is_remote: false,
             leader: Some(NodeId(2)),
             revision: Some(7),
             committed: "64:9,128:5".parse().expect("a token"),

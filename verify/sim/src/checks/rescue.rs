@@ -216,7 +216,7 @@ impl World {
         for (number, name) in KEYSPACES.into_iter().enumerate().take(PLAIN) {
             let Some(first) = self.oracle.catalog.group(name) else { continue };
             for key in self.clients.keys() {
-                let group = first.shard(place(number, &key).1);
+                let group = first.shard(place(self.plan.sharding(), number, &key).1);
                 let Some((planned, line)) = plan.raft_groups.get(&group).zip(self.oracle.past.of(group))
                 else {
                     continue;
@@ -251,6 +251,7 @@ impl World {
         self.operators.rescue =
             Some(Rescue { requests, attempt: None, by_us: self.now_us + 2 * PROGRESS_US });
         self.calm_all();
+        (self.operators.placer, self.operators.outages) = Default::default();
         self.queue = Queue::default();
         self.stage = Stage::Rescued;
     }
@@ -273,6 +274,7 @@ impl World {
         let groups: BTreeMap<_, _> =
             plan.raft_groups.iter().map(|(group, planned)| (*group, members(planned))).collect();
         self.oracle.membership.on_recovery(groups);
+        self.oracle.placements.on_recovery(revision);
         self.operators.cancel_orders();
         self.begin_rescue(requests);
         self.on_newer_topology(Arc::new(topology))?;
@@ -293,7 +295,7 @@ impl World {
             self.order(vec![add]);
         }
         let Some((request, expectation)) = next else {
-            if self.complete_moves(by_us)? {
+            if self.complete_moves(by_us)? && !self.awaits_placer(by_us)? {
                 self.stage = Stage::Done;
             }
             return Ok(());

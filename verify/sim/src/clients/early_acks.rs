@@ -75,7 +75,8 @@ impl EarlyWrites {
         self.acknowledged.push(value.to_owned());
         let places = oracle.places(value.as_bytes());
         let holders = |(group, index, term): &(GroupId, u64, u64)| {
-            hosts.iter().filter(|host| host.durable.holds(*group, *index, *term)).count()
+            let had = |host: &Host| host.held_before_erasure(*group, *index, *term);
+            hosts.iter().filter(|host| host.durable.holds(*group, *index, *term) || had(host)).count()
         };
         let held = places.iter().map(holders).max().unwrap_or(0);
         if oracle.look_inside && held < acks.durable.max(1) as usize {

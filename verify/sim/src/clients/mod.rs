@@ -221,7 +221,7 @@ impl Clients {
             wrote: vec![None; all],
             audited: vec![BTreeMap::new(); all],
             waiting: BTreeMap::new(),
-            sessions: Sessions::new(all),
+            sessions: Sessions::new(all, plan.sharding()),
             tokens: 0,
             holders: Holders::new(ordinary, plan),
             tallies: Tallies::new(holding, plan.talliers),

@@ -58,8 +58,10 @@ impl Clients {
         // A client that has read an effect often reads its cause.
         if let Some(cause) = self.sessions.take_learnt(client)
             && !self.idle.contains(&Kind::Sessions)
-            && let Some(key) =
-                self.keys().into_iter().find(|key| key != TOGETHER && place(cause.0, key) == cause)
+            && let Some(key) = self
+                .keys()
+                .into_iter()
+                .find(|key| key != TOGETHER && place(self.sessions.sharding, cause.0, key) == cause)
             && self.dice.chance(300)
         {
             let (client_op, timeout_ms) =

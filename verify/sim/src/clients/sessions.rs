@@ -13,10 +13,7 @@ use types::{Guarantee, Role, SessionToken, Sharding, contract::Read};
 use crate::{
     checks::invariants::CheckOutcome,
     clients::{ClientOp, Clients, PendingOp, typed_values::Tally},
-    world::{
-        failure::Violation,
-        plan::{SHARDED, SHARDS},
-    },
+    world::{failure::Violation, plan::SHARDED},
 };
 
 /// Index of a keyspace, and one of its shards.
@@ -53,8 +50,10 @@ impl Session {
 }
 
 /// The sessions of all clients.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Sessions {
+    /// The rule of the keyspace with several shards.
+    pub sharding: Sharding,
     clients: Vec<Session>,
     /// Revisions known to the writer of each value.
     causes: BTreeMap<Vec<u8>, BTreeMap<Place, u64>>,
@@ -64,14 +63,15 @@ pub struct Sessions {
 }
 
 /// Returns the shard of a key.
-pub fn place(keyspace: usize, key: &str) -> Place {
-    (keyspace, if keyspace == SHARDED { Sharding::xxh3(SHARDS).shard_of(key.as_bytes()) } else { 0 })
+pub fn place(sharding: Sharding, keyspace: usize, key: &str) -> Place {
+    (keyspace, if keyspace == SHARDED { sharding.shard_of(key.as_bytes()) } else { 0 })
 }
 
 impl Sessions {
     /// Creates empty sessions for this number of clients.
-    pub fn new(clients: usize) -> Sessions {
+    pub fn new(clients: usize, sharding: Sharding) -> Sessions {
         Sessions {
+            sharding,
             clients: vec![Session::default(); clients],
             causes: BTreeMap::new(),
             learnt: vec![None; clients],
@@ -121,7 +121,7 @@ impl Sessions {
         if let (Some(key), Some(revision)) = (key, reply.receipt.revision)
             && !reply.receipt.deduplicated
         {
-            let place = place(waiting.keyspace, key);
+            let place = place(self.sharding, waiting.keyspace, key);
             let known = asked.revision(place);
             if causal && revision < known {
                 let message = format!(

@@ -11,7 +11,7 @@ use keyspace::{
 use node::{Input, Op, Reply, ReplyBody, Request, WatchEvent, WatchRequest};
 use scenario::Kind;
 use storage::Row;
-use types::{ErrorCode, GroupId, NodeId, Problem, SessionToken, limits::WATCH_BUFFER_BYTES_MAX};
+use types::{ErrorCode, GroupId, NodeId, Problem, SessionToken, Sharding, limits::WATCH_BUFFER_BYTES_MAX};
 
 use crate::{
     checks::past::Line,
@@ -49,6 +49,7 @@ pub enum WatchInput {
 #[derive(Debug)]
 struct Watcher {
     keyspace: usize,
+    sharding: Sharding,
     shard: Option<u32>,
     keys: Keys,
     prev: bool,
@@ -113,8 +114,8 @@ impl Watchers {
     /// Returns the shard from which a watching client reads a past revision.
     pub fn shard_read(&self, token: u64) -> Option<u32> {
         self.all.iter().find_map(|watcher| match &watcher.asked {
-            Some((asked, HistoryRequest::Past(key, _))) if *asked == token && watcher.keyspace == SHARDED => {
-                Some(types::Sharding::xxh3(SHARDS).shard_of(key))
+            Some((asked, HistoryRequest::Past(key, _))) if *asked == token => {
+                Some(watcher.sharding.shard_of(key))
             }
             _ => None,
         })
@@ -144,7 +145,8 @@ impl Watcher {
         let shard = sharded.then(|| dice.below(u64::from(SHARDS)) as u32);
         let position = if dice.chance(500) { Some(1) } else { None };
         let (prev, lazy) = (dice.chance(500), dice.chance(300));
-        Watcher { keyspace, shard, keys, prev, position, stream: None, lazy, asked: None }
+        let sharding = if keyspace == SHARDED { plan.sharding() } else { Sharding::ONE };
+        Watcher { keyspace, sharding, shard, keys, prev, position, stream: None, lazy, asked: None }
     }
 
     fn request(&self, session: SessionToken) -> WatchRequest {
@@ -168,7 +170,7 @@ impl Watcher {
 
     fn shard(&self) -> u32 {
         match &self.keys {
-            Keys::One(key) if self.keyspace == SHARDED => types::Sharding::xxh3(SHARDS).shard_of(key),
+            Keys::One(key) => self.sharding.shard_of(key),
             _ => self.shard.unwrap_or(0),
         }
     }
@@ -185,15 +187,13 @@ impl Watcher {
 
     /// Returns those of these keys that the client watches.
     fn seen(&self, keys: Vec<String>) -> impl Iterator<Item = String> + use<> {
-        let (range, keyspace, shard) = (self.range(), self.keyspace, self.shard());
+        let (range, sharding, shard) = (self.range(), self.sharding, self.shard());
         keys.into_iter().filter(move |key| {
             let key = key.as_bytes();
             let inside =
                 range.start.as_slice() <= key && range.end.as_ref().is_none_or(|end| key < end.as_slice());
             // This key represents several keys that only transactions change.
-            inside
-                && key != TOGETHER.as_bytes()
-                && (keyspace != SHARDED || types::Sharding::xxh3(SHARDS).shard_of(key) == shard)
+            inside && key != TOGETHER.as_bytes() && sharding.shard_of(key) == shard
         })
     }
 
@@ -536,7 +536,7 @@ impl World {
                 Ok(())
             }
             (HistoryRequest::Past(key, revision), ReplyBody::Answer(answer)) => {
-                let shard = if keyspace == SHARDED { types::Sharding::xxh3(SHARDS).shard_of(key) } else { 0 };
+                let shard = watcher.sharding.shard_of(key);
                 let Some(past) = self.oracle.past.of(first.shard(shard)) else { return Ok(()) };
                 match answer {
                     QueryAnswer::Get { row, .. } if past.at(key, *revision) == row.as_ref() => {

@@ -16,7 +16,7 @@ use types::{GroupId, NodeId, limits::RESERVED_KEY_PREFIX};
 use super::End;
 use crate::world::{
     World,
-    plan::{KEYSPACES, PLAIN, SHARDED, SHARDS},
+    plan::{KEYSPACES, PLAIN, SHARDED},
 };
 
 /// Kind of the record. No record of the product has this kind.
@@ -57,7 +57,7 @@ impl World {
             return self.watchers.shard_read(token).unwrap_or(0);
         };
         match &waiting.request.op {
-            Op::Query(query) => match query.placement(types::Sharding::xxh3(SHARDS)) {
+            Op::Query(query) => match query.placement(self.plan.sharding()) {
                 Ok(Placement::One(shard)) => shard,
                 _ => 0,
             },

@@ -25,7 +25,11 @@ use types::{GroupId, NodeId, ReplicaId, Role};
 
 use super::End;
 use crate::{
-    machine::{durable::DurableLog, host::Host, rosters::Labels},
+    machine::{
+        durable::DurableLog,
+        host::{Host, disk_of},
+        rosters::Labels,
+    },
     world::{
         World,
         event::Recovery,
@@ -89,17 +93,26 @@ impl Host {
         self.held_as(None, (group, index, term))
     }
 
-    /// The same for the disk of one replica, or for any disk.
+    /// Whether a replica that was erased since had the entry.
+    pub(crate) fn held_before_erasure(&self, group: GroupId, index: u64, term: u64) -> bool {
+        self.retired.get(&group).is_some_and(|logs| logs.values().any(|log| log.holds(group, index, term)))
+    }
+
+    /// Whether one member of the group had the entry, or any member on this machine.
     pub(crate) fn held_as(
         &self,
         replica: Option<ReplicaId>,
         (group, index, term): (GroupId, u64, u64),
     ) -> bool {
-        let counts = |id: ReplicaId| replica.is_none_or(|replica| replica == id);
+        if let Some(log) = replica.and_then(|member| self.retired.get(&group)?.get(&member)) {
+            return log.holds(group, index, term);
+        }
+        let counts = |id: ReplicaId| replica.is_none_or(|replica| disk_of(replica) == id);
         let present = self.forgot.iter().map(|forgot| &forgot.had).chain([&self.durable]);
         let former = self.former.iter().zip(&self.lost_disks).filter(|(disk, _)| counts(disk.replica));
         let mut logs = present.filter(|_| counts(self.replica)).chain(former.map(|(_, log)| log));
         logs.any(|log| log.holds(group, index, term))
+            || replica.is_none() && self.held_before_erasure(group, index, term)
     }
 }
 

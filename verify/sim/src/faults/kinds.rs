@@ -20,6 +20,8 @@ pub enum Family {
     Load,
     /// The set of the cluster's nodes.
     Topology,
+    /// The replicas of placed shards.
+    Placement,
 }
 
 /// Related kinds of fault, and their effect in the simulator.
@@ -137,6 +139,7 @@ effects! {
         /// A segment of a stream gets a flipped bit, is truncated, or is overwritten with bytes from another position.
         /// Within one world, this fault always affects the same node. That node must repair the damaged blocks. In a
         /// world whose nodes change, the fault instead damages one block on all nodes but one, and removes that node.
+        /// With placed keyspaces, it moves that replica.
         SegmentDamage,
         /// While a node is down, its state store gets an extra row. The row has valid checksums, but no log entry wrote
         /// it. The other nodes must notice that this replica differs, and the replica must be rebuilt.
@@ -180,8 +183,8 @@ effects! {
     }
     Topology {
         /// An operator invites a spare machine, and starts it with the token. With `add_learner`, the node is promoted
-        /// by a further command.
-        AddNode | AddLearner,
+        /// by a further command. With `add_data_node`, it is a data node, and only sometimes promoted.
+        AddNode | AddLearner | AddDataNode,
         /// An operator removes a running node. In some cases fewer than three voters remain.
         RemoveNode,
         /// A machine is lost, and an operator removes its node as lost.
@@ -201,6 +204,20 @@ effects! {
         /// All nodes stop, and two of at least five voters lose their disks. An operator removes or replaces them, and
         /// accepts a loss or recovers the cluster only if a refusal says so. The run ends with this fault.
         TwoDisksLost,
+    }
+    Placement {
+        /// An operator moves a replica to another node, and back. The way back begins at once, or after the first
+        /// replica is erased.
+        MoveShard,
+        /// An operator converts a keyspace, or gives it three to five replicas.
+        PlaceKeyspace,
+        /// A node, or the target of a move, stays down until the placer has replaced its replicas. It returns earlier
+        /// if the other nodes or zones are too few.
+        DeadNode | DeadTarget,
+        /// The disk of a move's target is full, before or after the new replica starts.
+        FullTarget,
+        /// All nodes of a zone are down for longer than `repair_after_s`.
+        ZoneOutage,
     }
     ;
     // Only real processes have these faults.

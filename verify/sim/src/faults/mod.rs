@@ -11,6 +11,7 @@ pub mod kinds;
 pub(crate) mod load;
 mod long_cuts;
 mod network;
+pub(crate) mod placement;
 mod process;
 pub(crate) mod rot;
 pub(crate) mod topology;
@@ -121,6 +122,7 @@ impl World {
         let family = kinds::family(kind).expect("plans have only simulated faults");
         match family {
             _ if !self.may_hit(kind, node) => false,
+            _ if kind == Fault::SegmentDamage && self.plan.replicas().is_some() => self.move_last_copy(),
             _ if kind == Fault::SegmentDamage && self.changes_nodes() => self.remove_last_copy(node),
             Family::Network => self.harm_network(kind, node),
             Family::Process => self.harm_process(kind, node),
@@ -129,6 +131,7 @@ impl World {
             Family::Memory => self.harm_memory(kind, node),
             Family::Load => self.harm_by_load(kind, node),
             Family::Topology => self.change_nodes(kind),
+            Family::Placement => self.harm_placement(kind, node),
         }
     }
 
@@ -180,6 +183,8 @@ impl World {
                 host.files.set_capacity(None);
             }
             Recovery::Fast(node) => self.hosts[node.0 as usize].slowness = 1,
+            // The last phase of a growth heals the world.
+            Recovery::Heal if self.operators.growth.is_some() => {}
             Recovery::Heal => self.heal(),
         }
         Ok(())
@@ -188,7 +193,8 @@ impl World {
     fn heal(&mut self) {
         self.repair_everything();
         if self.changes_nodes() {
-            self.stage = Stage::Moving { by_us: self.now_us + PROGRESS_US };
+            let within_us = if self.plan.placement.is_some() { self.plan.progress_us } else { PROGRESS_US };
+            self.stage = Stage::Moving { by_us: self.now_us + within_us };
         } else {
             self.begin_finale();
         }
@@ -241,7 +247,10 @@ impl World {
 
     /// Returns the leader of some group, as the leader itself sees it.
     fn any_leader(&mut self) -> Option<NodeId> {
-        let group = GroupId(self.dice.between(1, 3));
+        let group = match GroupId(self.dice.between(1, 3)) {
+            GroupId::META => GroupId::META,
+            other => self.any_placed_group().unwrap_or(other),
+        };
         let leads = |host: &&crate::machine::host::Host| {
             let raft = host.process.as_ref().and_then(|process| process.node.raft(group));
             raft.is_some_and(|raft| raft.status().role == Role::Leader)

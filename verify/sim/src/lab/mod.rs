@@ -318,6 +318,7 @@ fn quiet(nodes: u64) -> Plan {
     Plan {
         nodes,
         threads: false,
+        placement: None,
         chaos_us: 0,
         faults: Vec::new(),
         fault_every_us: 0,

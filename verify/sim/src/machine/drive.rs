@@ -17,7 +17,7 @@ use crate::{
         paxos::PaxosClients, redis::RedisClients, streams::StreamClients,
     },
     machine::{
-        network::LostDirection,
+        network::{Frame, LostDirection},
         process::{JobDone, LogResult, StopReason, StoreJob, store_stop},
     },
     world::{
@@ -67,12 +67,13 @@ impl World {
     }
 
     /// Delivers messages from a peer.
-    pub(crate) fn deliver(
-        &mut self,
-        to: NodeId,
-        from: NodeId,
-        messages: Vec<PeerMessage>,
-    ) -> Result<(), Violation> {
+    pub(crate) fn deliver(&mut self, frame: &Frame, messages: Vec<PeerMessage>) -> Result<(), Violation> {
+        let (to, from) = (frame.to, frame.from);
+        for node in [to, from] {
+            let traffic = &mut self.hosts[node.0 as usize].traffic;
+            traffic.messages += messages.len() as u64;
+            traffic.bytes += frame.bytes.len() as u64;
+        }
         for message in messages {
             if self.hosts[to.0 as usize].process.is_none() {
                 return Ok(());
@@ -134,6 +135,7 @@ impl World {
             (self.degraders.with_named_level(waiting.request.clone()), waiting.timeout_ms);
         self.queue.push(self.overdue_us(node, timeout_ms), Event::Overdue { node, token });
         let deadline_ms = now.mono_ms + timeout_ms;
+        let request = self.plan.with_placement(request);
         if self.read_without_poll(node, token, &request)? {
             return Ok(());
         }
@@ -176,13 +178,17 @@ impl World {
         let silent = self.oracle.silent_group(now, node, &process.node);
         let mut outputs = std::mem::take(&mut self.spare_outputs);
         let lanes = self.plan.threads.then_some(&mut self.dice as &mut dyn Lanes);
+        let active = (self.plan.idle_shards() > 0).then(|| process.node.active_groups());
         process.node.poll_on(now, lanes, &mut outputs).map_err(fatal)?;
+        let groups = self.oracle.groups_to_check(&process.node, active, &outputs);
         // The checks must know the entries applied and committed in this poll before they see its responses.
         let troubles = self.hosts[node.0 as usize].troubles.clone();
         troubles.look(true);
         let seen = self.follow_topology(node).unless_left_out();
+        let seen = seen.and_then(|()| self.follow_placements(node, &outputs).unless_left_out());
         let seen = seen.and_then(|()| self.check_degradable(node, &outputs));
-        let seen = seen.and_then(|()| self.oracle.after_poll(self.now_us, &self.hosts, node.0 as usize));
+        let seen =
+            seen.and_then(|()| self.oracle.after_poll(self.now_us, &self.hosts, node.0 as usize, &groups));
         let seen = seen.and_then(|()| self.check_redis_replica(node));
         troubles.look(false);
         seen.unless_left_out().map_err(StopReason::Broken)?;
@@ -320,9 +326,16 @@ impl World {
                             self.on_elected(node);
                         }
                     }
+                    NodeEvent::RemoteLeader { group, leader, .. } => {
+                        let (boot, now_ms) = (self.hosts[node.0 as usize].boot, self.now(node).mono_ms);
+                        self.silence.on_role((node, group), boot, leader, now_ms);
+                    }
+                    NodeEvent::ReplicaAdded { .. } => self.on_replica_added(node),
+                    NodeEvent::ReplicaErased { .. } => self.counts.add("replicas_erased", 1),
                     NodeEvent::Topology(topology) => self.on_topology(node, &topology),
                     NodeEvent::MembersChanged { .. } => self.counts.add("members_changed", 1),
                     NodeEvent::GroupStarted { .. }
+                    | NodeEvent::ReplicaStopped { .. }
                     | NodeEvent::ValueTooLong { .. }
                     | NodeEvent::Degraded { .. }
                     | NodeEvent::Reconciled { .. } => {}

@@ -65,6 +65,20 @@ impl DurableLog {
         self.stored.insert(group, position);
     }
 
+    /// Returns a copy of one group's content.
+    pub fn only(&self, group: GroupId) -> DurableLog {
+        let mut copy = DurableLog::default();
+        copy.groups.extend(self.groups.get(&group).map(|log| (group, log.clone())));
+        copy.stored.extend(self.stored.get(&group).map(|position| (group, *position)));
+        copy
+    }
+
+    /// Records that a group's rows are erased. Returns whether the log has neither a vote nor an entry of the group.
+    pub fn erase_rows(&mut self, group: GroupId) -> bool {
+        self.stored.remove(&group);
+        self.groups.get(&group).is_none_or(|log| *log == DurableGroup::default())
+    }
+
     /// Records which entries the log may remove.
     pub fn retain(&mut self, first_needed: &BTreeMap<GroupId, u64>) {
         let forgotten = first_needed.iter().filter(|(_, needed)| **needed == u64::MAX);

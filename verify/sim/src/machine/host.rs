@@ -1,13 +1,13 @@
 //! One machine: its disk and clocks, which survive a crash, and the process on it, which does not.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use node::{Fatal, Node, NodeConfig, Roster, roster::Replacement};
 use storage::{
     Files, Identity, IdentityError, MemFiles, Store, StoreError, StoreOptions,
     wal::{OpenError, Wal, WalOptions},
 };
-use types::{LogPosition, NodeId, Replica, ReplicaId, WriteBatch, versions};
+use types::{GroupId, LogPosition, NodeId, Replica, ReplicaId, WriteBatch, versions};
 use wire::joining::InvitationClaim;
 
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
         clock::Clock,
         disk::{Disk, DiskFaults},
         durable::DurableLog,
+        network::Traffic,
         process::{LogResult, Process, StopReason, store_stop},
         releases::Release,
         rosters::Labels,
@@ -29,6 +30,11 @@ const ENTRY_RESERVE_BYTES: u64 = 4 * 1024;
 
 /// Longest time in which even a slow disk performs an operation.
 const DISK_US_MAX: u64 = SECOND;
+
+/// Returns the ID of the disk on which a group's member runs.
+pub(crate) fn disk_of(member: ReplicaId) -> ReplicaId {
+    ReplicaId(member.0 & u64::from(u32::MAX))
+}
 
 /// An earlier disk of a machine.
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +88,10 @@ pub struct Host {
     pub(crate) lost_disks: Vec<DurableLog>,
     /// The owners of those disks, in a world whose nodes change.
     pub(crate) former: Vec<FormerDisk>,
+    /// The log of each member of a placed shard, at the moment at which its erasure was decided.
+    pub(crate) retired: BTreeMap<GroupId, BTreeMap<ReplicaId, DurableLog>>,
+    /// The messages that the machine has sent and received.
+    pub(crate) traffic: Traffic,
     /// The replica ID under which the present disk runs.
     pub(crate) replica: ReplicaId,
     /// Whether the present disk was removed from the cluster after it had handed over its data.
@@ -142,6 +152,8 @@ impl Host {
             forgot: None,
             lost_disks: Vec::new(),
             former: Vec::new(),
+            retired: BTreeMap::new(),
+            traffic: Traffic::default(),
             replica: ReplicaId::of_founder(id),
             is_drained: false,
             join: None,

@@ -27,6 +27,15 @@ pub struct Frame {
     pub damaged: bool,
 }
 
+/// An amount of messages between nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// Number of messages.
+    pub messages: u64,
+    /// Length of their frames.
+    pub bytes: u64,
+}
+
 /// Number of bytes that can wait for a slow link. Further frames are dropped.
 const QUEUE_BYTES_MAX: u64 = 64 * 1024;
 

@@ -119,7 +119,7 @@ impl World {
             self.counts.add("audits", audit.into());
             let (client_op, waiting_keyspace) = (waiting.client_op.clone(), waiting.keyspace);
             let asked = waiting.request.options.ack;
-            receipts::check(&self.oracle, node, waiting, reply).unless_left_out()?;
+            receipts::check(&self.oracle, self.plan.sharding(), node, waiting, reply).unless_left_out()?;
             if !matches!(reply.body, ReplyBody::Catalog(_)) {
                 self.times
                     .on_reply(token, &waiting.request.options.session, &reply.receipt)
@@ -138,7 +138,7 @@ impl World {
             self.check_tally(token, reply).unless_left_out()?;
             if let ClientOp::Stale { key, read } = &client_op {
                 self.counts.add(read_name(*read), 1);
-                let place = sessions::place(waiting_keyspace, key);
+                let place = sessions::place(self.plan.sharding(), waiting_keyspace, key);
                 self.check_age(&client_op, place, reply).unless_left_out()?;
             }
             if let ReplyBody::Catalog(node::CatalogAnswer::Created { keyspace, created }) = &reply.body {
@@ -217,7 +217,7 @@ impl World {
         let Some(first) = self.oracle.catalog.group(KEYSPACES[keyspace]).filter(|_| is_checked) else {
             return Ok(());
         };
-        let group = first.shard(sessions::place(keyspace, action.key()).1);
+        let group = first.shard(sessions::place(self.plan.sharding(), keyspace, action.key()).1);
         let index = reply.receipt.session.seen(group);
         let Some(term) = self.oracle.committed_term(group, index) else { return Ok(()) };
         self.oracle.membership.check_counted(&self.hosts, (group, index, term), &reply.receipt)

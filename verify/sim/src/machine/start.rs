@@ -28,7 +28,7 @@ impl World {
         if self.hosts[number].process.is_some() || self.hosts[number].gone {
             return Ok(());
         }
-        if !self.may_start(node) {
+        if !self.may_start(node) || self.is_in_outage(node) {
             self.start_later(node, 100 * MS);
             return Ok(());
         }
@@ -52,6 +52,17 @@ impl World {
             } else {
                 releases::FINALIZE_AFTER_S
             },
+            repair_after_s: self
+                .plan
+                .placement
+                .map_or(node::api::config::REPAIR_AFTER_S, |placement| placement.repair_after_s),
+            zones: self
+                .plan
+                .founders()
+                .into_iter()
+                .chain([node])
+                .filter_map(|node| Some((node, self.plan.zone_of(node)?)))
+                .collect(),
             scripts: Some(node::ScriptsFactory::new(script_engine)),
             seed: self.dice.next(),
             #[cfg(feature = "planted")]

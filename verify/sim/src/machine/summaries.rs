@@ -1,19 +1,47 @@
 //! Topologies and members in a few words, for traces and failures. `3#7` is node 3 with the replica ID 7.
+//! `3#7+2` is the second member that a placed shard has added, on that disk.
 
 use std::fmt::{self, Display, Formatter};
 
 use node::NodeEvent;
-use types::{Members, Replica, Topology};
+use types::{Members, Replica, ReplicaId, Topology, topology::ShardPlacement};
 
-use crate::{machine::host::Host, world::World};
+use crate::{
+    machine::host::{Host, disk_of},
+    world::World,
+};
+
+fn name(Replica { node, id }: Replica) -> String {
+    match id.0 >> 32 {
+        added if added > 0 && id != ReplicaId::UNADMITTED => format!("{node}#{}+{added}", disk_of(id)),
+        _ => format!("{node}#{id}"),
+    }
+}
+
+/// Formats the placement of a shard.
+pub(crate) struct PlacementSummary<'a>(pub &'a ShardPlacement);
+
+impl Display for PlacementSummary<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} at revision {} on",
+            if self.0.is_pinned { "pinned" } else { "placed" },
+            self.0.revision
+        )?;
+        for replica in &self.0.replicas {
+            write!(f, " {} {:?},", name(replica.member), replica.state)?;
+        }
+        write!(f, " leader {}", self.0.preferred_leader)
+    }
+}
 
 /// Formats a list of replicas.
 struct ReplicasSummary<'a>(&'a [Replica]);
 
 impl Display for ReplicasSummary<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let names: Vec<String> =
-            self.0.iter().map(|replica| format!("{}#{}", replica.node, replica.id)).collect();
+        let names: Vec<String> = self.0.iter().map(|replica| name(*replica)).collect();
         write!(f, "[{}]", names.join(" "))
     }
 }
@@ -104,6 +132,9 @@ impl World {
             self.oracle.membership.topologies().map(|topology| TopologySummary(topology).to_string());
         let orders = self.operators.open_steps().map(|step| format!("open: {step:?}"));
         let hosts = self.hosts.iter().map(|host| HostSummary(host).to_string());
-        topologies.chain(orders).chain(hosts).flat_map(|line| ["\n".to_owned(), line]).collect()
+        let shards = self.oracle.placements.shards.iter();
+        let shards =
+            shards.map(|(group, shard)| format!("group {group} is {}", PlacementSummary(&shard.row)));
+        topologies.chain(orders).chain(shards).chain(hosts).flat_map(|line| ["\n".to_owned(), line]).collect()
     }
 }

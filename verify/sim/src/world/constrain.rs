@@ -13,6 +13,7 @@ use crate::{
     faults::kinds,
     world::{
         dice::Dice,
+        placement_plan::{self, PlacementPlan},
         plan::{CLOCK_DRIFT_PPM, MS, Plan, SECOND, WIDE_CLOCK_DRIFT_PPM},
     },
 };
@@ -69,6 +70,7 @@ impl Constraints {
         let left_out = OmittedInvariants::all_but(&scenario.checkers.names)
             .map_err(|error| wrong(format!("checkers.names: {error}")))?;
         fits(&scenario).and_then(|()| fits_changing_nodes(&scenario)).map_err(wrong)?;
+        placement_plan::fits(&scenario).map_err(wrong)?;
         Ok(Constraints { scenario, file: None, left_out })
     }
 
@@ -178,7 +180,8 @@ impl Constraints {
         if let Some(kib) = &disk.snapshot_chunk_kib {
             plan.limits.snapshot_chunk_bytes = (dice.pick(kib) * KIB) as usize;
         }
-        if plan.machines() > plan.nodes {
+        plan.placement = self.scenario.placement.as_ref().map(|wanted| PlacementPlan::draw(dice, wanted));
+        if plan.machines() > plan.nodes || plan.placement.is_some() {
             // At the lower rate, the copy of a stream outlasts the log cache.
             plan.limits.move_bytes_per_s = dice.pick(&[64, 4_096]) * KIB;
         }
@@ -263,7 +266,8 @@ fn within(dice: &mut Dice, span: Option<Span>, unit: u64, place: &mut u64) {
 /// Checks that a scenario whose nodes change has nothing that assumes fixed nodes.
 fn fits_changing_nodes(scenario: &Scenario) -> Result<(), String> {
     let faults = || scenario.faults.kinds.iter().flatten().copied();
-    let Some(change) = faults().find(|fault| kinds::changes_nodes(*fault)) else { return Ok(()) };
+    let change = faults().find(|fault| kinds::changes_nodes(*fault)).map(Fault::name);
+    let Some(change) = change.or(scenario.placement.as_ref().map(|_| "placement")) else { return Ok(()) };
     let needs_fixed_nodes = |fault: &Fault| {
         kinds::may_forget(*fault) || matches!(fault, Fault::Release | Fault::EditedList | Fault::ForeignRow)
     };

@@ -7,6 +7,7 @@ pub(crate) mod dice;
 pub(crate) mod event;
 pub mod failure;
 pub(crate) mod injection;
+pub mod placement_plan;
 pub mod plan;
 pub mod runner;
 pub mod shrink;
@@ -327,6 +328,7 @@ impl World {
         self.start_redis_clients();
         self.start_prober();
         self.start_operators();
+        self.start_placement();
         for watcher in 0..self.watchers.count() {
             self.wake_watcher(watcher);
         }
@@ -431,9 +433,9 @@ impl World {
         self.hosts.len() as u64
     }
 
-    /// Whether operators change the cluster's nodes in this world.
+    /// Whether operators change the cluster's nodes, or those of its shards, in this world.
     pub(crate) fn changes_nodes(&self) -> bool {
-        self.machines() > self.plan.nodes
+        self.machines() > self.plan.nodes || self.plan.placement.is_some()
     }
 
     /// Returns the nodes that clients know, and whose machines are not lost.
@@ -463,7 +465,7 @@ impl World {
         if !self.meet(frame.from, frame.to)? {
             return Ok(());
         }
-        self.deliver(frame.to, frame.from, messages)
+        self.deliver(frame, messages)
     }
 
     fn on_wake(&mut self, client: usize) {

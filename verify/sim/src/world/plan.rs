@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use node::Timing;
 use scenario::{Fault, Kind, Probe};
-use types::{Limits, NodeId, limits::SNAPSHOT_CHUNK_BYTES};
+use types::{Limits, NodeId, Sharding, contract::KeyHash, limits::SNAPSHOT_CHUNK_BYTES};
 
 use crate::{
     faults::kinds,
-    world::{constrain::Constraints, dice::Dice},
+    world::{constrain::Constraints, dice::Dice, placement_plan::PlacementPlan},
 };
 
 /// Keyspaces of every world: first those of the configuration, then those that clients create.
@@ -41,7 +41,7 @@ pub const PROGRESS_US: u64 = 20 * SECOND;
 /// Kinds of fault that were added after the first seeds were recorded: see [`Plan::draw`].
 const LATER: [Fault; 2] = [Fault::VoterCrash, Fault::SnapshotCut];
 /// Kinds of fault that occur only if a scenario names them.
-pub const NAMED_FAULTS: [Fault; 18] = [
+pub const NAMED_FAULTS: [Fault; 25] = [
     Fault::SegmentDamage,
     Fault::PowerLossInCheckpoint,
     Fault::SplitInThree,
@@ -60,6 +60,13 @@ pub const NAMED_FAULTS: [Fault; 18] = [
     Fault::RestartRemoved,
     Fault::MajorityLoss,
     Fault::TwoDisksLost,
+    Fault::AddDataNode,
+    Fault::MoveShard,
+    Fault::PlaceKeyspace,
+    Fault::DeadNode,
+    Fault::DeadTarget,
+    Fault::FullTarget,
+    Fault::ZoneOutage,
 ];
 /// Number of spare machines in a world whose nodes change, beyond the founders or three machines.
 const SPARES: u64 = 2;
@@ -117,6 +124,8 @@ pub struct Plan {
     pub nodes: u64,
     /// Whether nodes work as on several threads. Only a scenario can demand it.
     pub threads: bool,
+    /// Placed keyspaces, zones and data nodes. Only a scenario can demand them.
+    pub placement: Option<PlacementPlan>,
     /// Time during which faults occur, in microseconds.
     pub chaos_us: u64,
     /// Kinds of fault that occur. Empty in a quiet world.
@@ -211,7 +220,28 @@ impl Plan {
     /// Returns the number of machines. Only a world whose nodes change has spare machines.
     pub fn machines(&self) -> u64 {
         let has_spares = self.faults.iter().copied().any(kinds::changes_nodes);
-        if has_spares { self.nodes.max(3) + SPARES } else { self.nodes }
+        let usual = if has_spares { self.nodes.max(3) + SPARES } else { self.nodes };
+        self.placement.map_or(usual, |placement| placement.growth.unwrap_or(usual + placement.data_nodes))
+    }
+
+    /// Returns the number of replicas with which keyspaces are placed; `None` if no keyspace is.
+    pub fn replicas(&self) -> Option<u32> {
+        self.placement?.replicas
+    }
+
+    /// Returns the zone of a machine.
+    pub fn zone_of(&self, node: NodeId) -> Option<String> {
+        node.0.checked_rem(self.placement?.zones).map(|zone| format!("zone-{zone}"))
+    }
+
+    /// Returns the number of shards that no client uses.
+    pub fn idle_shards(&self) -> u64 {
+        self.placement.map_or(0, |placement| placement.idle_shards)
+    }
+
+    /// Returns the rule that maps the keys of the keyspace [`SHARDED`] to its shards.
+    pub fn sharding(&self) -> Sharding {
+        Sharding { shards: SHARDS, hash: self.placement.map_or(KeyHash::Xxh3, |placement| placement.hash) }
     }
 
     /// Whether the world has the [`KEYSPACES`]. It saves their cost if its only clients use streams, Redis or the
@@ -275,6 +305,7 @@ impl Plan {
         Plan {
             nodes: dice.pick(&[1, 3, 3, 3, 3, 3, 5, 5]),
             threads: false,
+            placement: None,
             chaos_us: dice.between(6, 24) * SECOND,
             faults,
             fault_every_us: dice.between(100, 1_200) * MS,

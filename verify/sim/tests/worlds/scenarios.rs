@@ -54,6 +54,11 @@ fn topology_scenarios_run() {
 }
 
 #[test]
+fn placement_scenarios_run() {
+    run_each("placement", 2_000);
+}
+
+#[test]
 fn slow_scenarios_run() {
     assert!(folder("slow").len() >= 6);
     run_each("slow", 1_000);
@@ -94,6 +99,9 @@ fn scenarios_that_cannot_be_simulated_are_refused() {
         ("[workload]\nkinds = [\"leaderless\"]\n[faults]\nkinds = [\"replace_disk\"]", "loses writes"),
         ("[[timeline]]\nstart_ms = 1\nfault = { kind = \"kill\", nodes = [0] }", "only draws faults"),
         ("[workload]\nside_by_side = true", "lacks these clients"),
+        ("[placement]", "requires cluster.nodes and faults.kinds"),
+        ("[faults]\nkinds = [\"move_shard\"]", "require placement.replicas"),
+        ("[cluster]\nnodes = [3]\n[placement]\nreplicas = [5]\n[faults]\nkinds = []", "exceeds the smallest"),
     ];
     for (text, said) in refused {
         let read = scenario::parse("bad", &format!("about = \"x\"\n{text}")).expect("it can be read");

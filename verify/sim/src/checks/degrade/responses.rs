@@ -20,7 +20,7 @@ pub(super) struct Response<'a> {
     pub shard: &'a Shard,
     /// Number of the shard.
     pub number: usize,
-    /// The machine that was asked.
+    /// The machine that was asked, or that answered for a data node.
     pub host: &'a Host,
     pub sent: &'a SentRequest,
     pub body: &'a ReplyBody,
@@ -50,7 +50,9 @@ impl World {
         require(is_explained, || Violation::safety("receipt_is_enough", message()))?;
         let mut has_provisional = false;
         for number in sent.shards(self.degradable.len()) {
-            let (shard, host) = (&self.degradable[number], &self.hosts[sent.node.0 as usize]);
+            let shard = &self.degradable[number];
+            let is_remote = self.oracle.may_pass_on(shard.group, sent.node, receipt.served_by);
+            let host = &self.hosts[if is_remote { receipt.served_by } else { sent.node }.0 as usize];
             let index = receipt.session.seen(shard.group);
             require(index < shard.replay.next_index(), || Violation::safety("receipt_is_true", message()))?;
             let response = Response { world: self, shard, number, host, sent, body, receipt, index };

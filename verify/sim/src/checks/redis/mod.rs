@@ -90,8 +90,8 @@ impl World {
     fn is_calm(&self, group: GroupId) -> bool {
         let term = self.oracle.last_term(group);
         let follows = |host: &Host| {
-            let raft = host.process.as_ref().and_then(|process| process.node.raft(group));
-            !host.paused && raft.is_some_and(|raft| raft.term() == term && raft.leader().is_some())
+            let leader = host.process.as_ref().and_then(|process| process.node.leader_of(group));
+            !host.paused && leader.is_some_and(|(_, known)| known == term)
         };
         self.injector.active(self.now_us).all(|fault| family(fault) == Some(Family::Clock))
             && self.hosts.iter().filter(|host| !host.gone).all(follows)

@@ -51,6 +51,8 @@ pub struct StreamClients {
     tasks: BTreeMap<usize, Procedure<Result<(), Violation>>>,
     pending: BTreeMap<u64, PendingCall>,
     next_token: u64,
+    /// Whether no record of a stream is ever removed.
+    pub keeps_all: bool,
 }
 
 impl StreamClients {
@@ -70,7 +72,13 @@ impl StreamClients {
             Procedure::new(consumers::member(client(), "bob")),
         ];
         let tasks = tasks.into_iter().filter(|_| plan.streams).enumerate().collect();
-        StreamClients { shared, tasks, pending: BTreeMap::new(), next_token: TOKENS_FROM }
+        StreamClients {
+            shared,
+            tasks,
+            pending: BTreeMap::new(),
+            next_token: TOKENS_FROM,
+            keeps_all: setup.keeps_all(),
+        }
     }
 
     /// Whether a request belongs to one of these clients.
@@ -178,6 +186,7 @@ impl World {
         };
         if let Some(Err(refusal)) = fetched.iter().find(|part| matches!(part, Err(Refusal::Damaged(_)))) {
             self.counts.add("damaged_blocks_refused", 1);
+            let node = result.as_ref().map_or(node, |reply| reply.receipt.served_by);
             let host = &self.hosts[node.0 as usize];
             if !host.has_damaged_segments && !host.troubles.failed() && host.forgot.is_none() {
                 Err(Violation::safety("segments_are_durable", format!("node {node}: {refusal}")))

@@ -9,16 +9,19 @@ use scenario::Fault;
 use storage::Files;
 use types::{
     GroupId, NodeId, Replica,
-    topology::{Departure, NodeAddresses, NodeState, TopologyChange},
+    topology::{Departure, NodeAddresses, NodeRecord, NodeState, TopologyChange},
 };
 use wire::joining::InvitationClaim;
 
 pub(crate) use orders::{Attempt, Operators};
 
 use super::End;
-use crate::world::{
-    World,
-    plan::{MS, SECOND},
+use crate::{
+    checks::placement::staying_nodes,
+    world::{
+        World,
+        plan::{MS, SECOND},
+    },
 };
 
 /// Largest number of orders that are open at once, apart from those of `two_operators`.
@@ -26,7 +29,8 @@ const ORDERS_MAX: usize = 2;
 /// Time after which every node knows that a destroyed node is silent.
 const SILENCE_KNOWN_US: u64 = 4 * SECOND;
 /// The statements about a node whose disk is destroyed.
-const LOST: Departure = Departure { is_lost: true, accepts_data_loss: true, allows_below_three: true };
+pub(super) const LOST: Departure =
+    Departure { is_lost: true, accepts_data_loss: true, allows_below_three: true };
 /// The claim of a machine that is configured to join, and has no token.
 const NO_TOKEN: InvitationClaim = InvitationClaim { id: 0, revision: 0 };
 
@@ -42,6 +46,10 @@ impl World {
             }
             _ if self.operators.count() >= ORDERS_MAX => None,
             Fault::AddNode => self.addition(false).map(|(_, add)| vec![add]),
+            Fault::AddDataNode => self.data_addition().map(|(node, add)| {
+                let promotion = self.dice.chance(200).then_some(TopologyChange::Promote(node));
+                [add].into_iter().chain(promotion).collect()
+            }),
             Fault::AddLearner => {
                 self.addition(true).map(|(node, add)| vec![add, TopologyChange::Promote(node)])
             }
@@ -64,7 +72,7 @@ impl World {
     }
 
     /// Returns the machines that are no part of the cluster, and of no order.
-    fn spares(&self) -> Vec<NodeId> {
+    pub(super) fn spares(&self) -> Vec<NodeId> {
         let topology = self.oracle.membership.newest();
         let is_free = |node: &NodeId| !topology.nodes.contains_key(node) && !self.operators.names(*node);
         self.hosts.iter().filter(|host| host.gone).map(|host| host.id).filter(is_free).collect()
@@ -75,7 +83,7 @@ impl World {
         let membership = &self.oracle.membership;
         let stays = |replica: Replica| match membership.newest().state_of(replica) {
             Some(NodeState::Active) => true,
-            Some(NodeState::Learner | NodeState::Leaving) => !only_active,
+            Some(NodeState::Learner | NodeState::Data | NodeState::Leaving) => !only_active,
             Some(NodeState::Lost) | None => false,
         };
         let replicas = self.hosts.iter().filter(|host| !host.gone).map(|host| host.own());
@@ -84,22 +92,65 @@ impl World {
         intact.map(|replica| replica.node).filter(|node| !self.operators.names(*node)).collect()
     }
 
-    fn any_of(&mut self, nodes: Vec<NodeId>) -> Option<NodeId> {
+    /// Returns the number of intact nodes that do not leave, including those that are about to join.
+    pub(super) fn lasting_nodes(&self) -> usize {
+        let membership = &self.oracle.membership;
+        let lasts = |record: &NodeRecord| {
+            !matches!(record.state, NodeState::Leaving | NodeState::Lost)
+                && !membership.is_destroyed(record.replica)
+        };
+        let joins = |step: &&TopologyChange| {
+            matches!(
+                step,
+                TopologyChange::Add { .. }
+                    | TopologyChange::AddData { .. }
+                    | TopologyChange::ReplaceDisk { .. }
+            )
+        };
+        membership.newest().nodes.values().filter(|record| lasts(record)).count()
+            + self.operators.open_steps().filter(joins).count()
+    }
+
+    /// Returns the voters and data nodes that no order names.
+    fn unclaimed_staying(&self) -> Vec<NodeId> {
+        let staying = staying_nodes(self.oracle.membership.newest());
+        self.unclaimed_members(false).into_iter().filter(|node| staying.contains(node)).collect()
+    }
+
+    pub(super) fn any_of(&mut self, nodes: Vec<NodeId>) -> Option<NodeId> {
         (!nodes.is_empty()).then(|| self.dice.pick(&nodes))
     }
 
     /// Gives a spare machine an empty disk. Returns the machine with the change that invites it.
     pub(crate) fn addition(&mut self, is_learner: bool) -> Option<(NodeId, TopologyChange)> {
         let node = self.any_of(self.spares())?;
+        Some((node, self.invitation(node, is_learner, false)))
+    }
+
+    /// The same for a data node.
+    pub(super) fn data_addition(&mut self) -> Option<(NodeId, TopologyChange)> {
+        let node = self.any_of(self.spares())?;
+        Some((node, self.invitation(node, false, true)))
+    }
+
+    /// Gives this spare machine an empty disk. Returns the change that invites it.
+    pub(super) fn invitation(&mut self, node: NodeId, is_learner: bool, is_data: bool) -> TopologyChange {
         self.install_new_disk(node);
         // A sole founder is prepared for peers, and restarts once.
         if self.plan.nodes == 1 && self.hosts[0].join.is_none() {
             self.hosts[0].join = Some(NO_TOKEN);
             self.end_and_restart(NodeId(0), End::Kill);
         }
-        let addresses =
-            NodeAddresses { peer: Some(format!("machine{node}:7500")), ..NodeAddresses::default() };
-        Some((node, TopologyChange::Add { node, addresses, is_learner, invitation: self.dice.next().max(1) }))
+        let addresses = NodeAddresses {
+            peer: Some(format!("machine{node}:7500")),
+            zone: self.plan.zone_of(node),
+            ..NodeAddresses::default()
+        };
+        let invitation = self.dice.next().max(1);
+        match is_data {
+            true => TopologyChange::AddData { node, addresses, invitation },
+            false => TopologyChange::Add { node, addresses, is_learner, invitation },
+        }
     }
 
     /// Starts a destroyed node on an empty disk. Returns the change that admits that disk.
@@ -127,7 +178,7 @@ impl World {
         let is_lost = self.plan.faults.contains(&Fault::RemoveLostNode) && self.dice.chance(300);
         let (node, departure) = match is_lost {
             true => (self.destroy(true)?, LOST),
-            false => (self.any_of(self.unclaimed_members(true))?, Departure::default()),
+            false => (self.any_of(self.unclaimed_staying())?, Departure::default()),
         };
         let (with, add) = self.addition(true)?;
         Some(vec![add, TopologyChange::Replace { node, with, departure }])
@@ -137,7 +188,7 @@ impl World {
     pub(crate) fn may_destroy(&self) -> bool {
         let membership = &self.oracle.membership;
         let topology = membership.newest();
-        let is_intact = |replica: &Replica| !membership.destroyed_us.contains_key(&replica.id);
+        let is_intact = |replica: &Replica| !membership.is_destroyed(replica.id);
         let is_robust = |set: &[Replica]| set.len() >= 3 && set.iter().all(is_intact);
         let running = self.hosts.iter().filter_map(|host| host.process.as_ref());
         let groups: Vec<_> = running.flat_map(|process| process.node.groups()).collect();
@@ -168,17 +219,22 @@ impl World {
         if !self.may_destroy() {
             return None;
         }
-        let nodes = self.unclaimed_members(only_active);
+        let nodes = if only_active { self.unclaimed_staying() } else { self.unclaimed_members(false) };
         // A leader may have writes of its own, and a sole founder might found the cluster again.
         let preferred = if self.plan.nodes == 1 { Some(NodeId(0)) } else { self.any_leader() };
         let node = match preferred.filter(|node| nodes.contains(node) && self.dice.chance(500)) {
             Some(node) => node,
             None => self.any_of(nodes)?,
         };
+        self.destroy_disk(node);
+        Some(node)
+    }
+
+    /// Takes a machine away, and records that its disk is lost.
+    pub(super) fn destroy_disk(&mut self, node: NodeId) {
         self.note(format_args!("the disk of node {node} is destroyed"));
         self.take_away(node);
         self.oracle.membership.destroyed_us.insert(self.hosts[node.0 as usize].replica, self.now_us);
-        Some(node)
     }
 
     /// Starts a removed node on its old disk. Returns whether there is such a node.
@@ -200,6 +256,21 @@ impl World {
     /// Damages a segment on all other nodes, and removes this node, which then has the last good copy of a block. This
     /// happens once in a world, and only if no disk can be destroyed. Returns whether it was possible.
     pub(super) fn remove_last_copy(&mut self, node: NodeId) -> bool {
+        if self.damage_other_copies(node, self.remaining_nodes(), "seg-").is_none() {
+            return false;
+        }
+        let departure = Departure { allows_below_three: true, ..Departure::default() };
+        self.order(vec![TopologyChange::Remove(node, departure)]);
+        true
+    }
+
+    /// Damages one byte of a file with this prefix, on all of these nodes but one. Returns the file and the offset.
+    pub(super) fn damage_other_copies(
+        &mut self,
+        node: NodeId,
+        members: Vec<NodeId>,
+        prefix: &str,
+    ) -> Option<(String, u64)> {
         let destroys = |kind: &Fault| {
             matches!(
                 kind,
@@ -210,13 +281,12 @@ impl World {
             || self.hosts.iter().any(|host| host.has_damaged_segments)
             || self.moves_have_ended().is_err()
         {
-            return false;
+            return None;
         }
         let files = &self.hosts[node.0 as usize].files;
-        let members = self.remaining_nodes();
         let length_if_equal = |name: String| {
             let bytes =
-                files.contents(&name).filter(|bytes| name.starts_with("seg-") && !bytes.is_empty())?;
+                files.contents(&name).filter(|bytes| name.starts_with(prefix) && !bytes.is_empty())?;
             let has_copy =
                 |other: &NodeId| self.hosts[other.0 as usize].files.contents(&name).as_ref() == Some(&bytes);
             members.iter().all(has_copy).then_some((name, bytes.len() as u64))
@@ -224,7 +294,7 @@ impl World {
         let segments: Vec<_> =
             files.list().unwrap_or_default().into_iter().filter_map(length_if_equal).collect();
         if segments.is_empty() || members.len() < 2 {
-            return false;
+            return None;
         }
         let (name, length) = &segments[self.dice.below(segments.len() as u64) as usize];
         let offset = self.dice.below(*length);
@@ -233,10 +303,6 @@ impl World {
             self.hosts[other.0 as usize].files.flip(name, offset, 1);
             self.hosts[other.0 as usize].has_damaged_segments = true;
         }
-        self.order(vec![TopologyChange::Remove(
-            node,
-            Departure { allows_below_three: true, ..Departure::default() },
-        )]);
-        true
+        Some((name.clone(), offset))
     }
 }

@@ -13,6 +13,7 @@ use wire::joining::InvitationClaim;
 
 use crate::{
     checks::{healed::Stage, invariants::CheckOutcome, rescue::Rescue},
+    faults::placement::{Growth, Outages, PlacerOrders},
     world::{World, dice::Dice, event::Event, failure::Violation, plan::MS},
 };
 
@@ -48,6 +49,12 @@ pub(crate) struct Operators {
     is_recovery_advised: bool,
     /// The checks after the loss of several disks.
     pub rescue: Option<Rescue>,
+    /// The open commands about placed keyspaces.
+    pub placer: PlacerOrders,
+    /// The nodes that stay down for a long time.
+    pub outages: Outages,
+    /// The state of a cluster's growth, until the cluster has shrunk again.
+    pub growth: Option<Growth>,
 }
 
 impl Operators {
@@ -59,6 +66,9 @@ impl Operators {
             has_accepted_loss: false,
             is_recovery_advised: false,
             rescue: None,
+            placer: PlacerOrders::default(),
+            outages: Outages::default(),
+            growth: None,
         }
     }
 
@@ -93,6 +103,7 @@ impl Operators {
         self.open_steps().any(|step| match step {
             TopologyChange::Replace { node, with, .. } => [*node, *with].contains(&asked),
             TopologyChange::Add { node, .. }
+            | TopologyChange::AddData { node, .. }
             | TopologyChange::Bind { node, .. }
             | TopologyChange::ReplaceDisk { node, .. }
             | TopologyChange::Promote(node)
@@ -155,9 +166,10 @@ impl World {
         }
         self.operators.orders.retain(|order| !order.steps.is_empty());
         continued?;
+        self.on_placement_turn()?;
         match self.stage {
             Stage::Moving { by_us } => {
-                if self.complete_moves(by_us)? {
+                if !self.awaits_repair(by_us)? && self.complete_moves(by_us)? {
                     self.begin_finale();
                 }
                 Ok(())
@@ -248,7 +260,7 @@ impl World {
     /// repeated until the disk is bound, which renews an expired invitation.
     fn on_accepted(&mut self, change: &TopologyChange, topology: &Topology) -> bool {
         match change {
-            TopologyChange::Add { node, .. } => {
+            TopologyChange::Add { node, .. } | TopologyChange::AddData { node, .. } => {
                 let host = &mut self.hosts[node.0 as usize];
                 if let Some(invitation) = topology.invitations.get(node) {
                     host.join = Some(InvitationClaim { id: invitation.id, revision: topology.revision });
@@ -269,13 +281,16 @@ impl World {
     pub(crate) fn complete_moves(&mut self, by_us: u64) -> Result<bool, Violation> {
         let topology = self.oracle.membership.newest().clone();
         if self.operators.orders.is_empty() {
-            for learner in topology.in_state(NodeState::Learner) {
+            for learner in
+                topology.in_state(NodeState::Learner).filter(|learner| !topology.is_data(learner.node))
+            {
                 self.order(vec![TopologyChange::Promote(learner.node)]);
             }
             for node in topology.invitations.keys().filter(|node| !topology.nodes.contains_key(node)) {
                 self.order(vec![TopologyChange::Remove(*node, Departure::default())]);
             }
         }
+        self.add_missing_node();
         // A removed node that knows none of the present nodes cannot learn of its removal.
         for node in (0..self.machines()).map(NodeId) {
             let is_stray = self.is_awake(node) && topology.is_removed(self.hosts[node.0 as usize].own());
