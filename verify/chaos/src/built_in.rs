@@ -2,7 +2,7 @@
 
 use scenario::{Problem, Scenario};
 
-const TEXTS: [(&str, &str); 12] = [
+const TEXTS: [(&str, &str); 13] = [
     ("quiet", include_str!("../scenarios/quiet.toml")),
     ("processes", include_str!("../scenarios/processes.toml")),
     ("partitions", include_str!("../scenarios/partitions.toml")),
@@ -10,6 +10,7 @@ const TEXTS: [(&str, &str); 12] = [
     ("machines", include_str!("../scenarios/machines.toml")),
     ("threads", include_str!("../scenarios/threads.toml")),
     ("topology", include_str!("../scenarios/topology.toml")),
+    ("moves", include_str!("../scenarios/moves.toml")),
     ("degrade", include_str!("../scenarios/degrade.toml")),
     ("leaderless", include_str!("../scenarios/leaderless.toml")),
     ("contracts", include_str!("../scenarios/contracts.toml")),

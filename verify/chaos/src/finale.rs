@@ -1,13 +1,18 @@
 //! Checks after the last fault: every node must make progress within a time limit. Then everything is read once
 //! more through every node, and all replicas must converge to one state.
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
 
 use http::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    client_pool::KEYSPACE,
     door::{Door, Etcd, Http, KeyState, OpOutcome, Quorate},
     record::Kind,
     work::{self, Client},
@@ -99,16 +104,21 @@ pub async fn read_lists(client: Client, node: SocketAddr, keys: Vec<String>) {
 }
 
 /// Checks that all replicas of each Quorate keyspace reach the same state within the time limit. Each replica verifies
-/// its state against its files.
+/// its state against its files. `holders` are the nodes of [`KEYSPACE`], if it is balanced.
 pub async fn converge(
     http: &Http,
     nodes: &BTreeMap<usize, SocketAddr>,
     keyspaces: &[&str],
+    holders: Option<BTreeSet<usize>>,
     within: Duration,
 ) -> Result<Duration, String> {
     let mut took = Duration::ZERO;
     for keyspace in keyspaces {
-        took += converge_keyspace(http, nodes, keyspace, within).await?;
+        let mut nodes = nodes.clone();
+        if let Some(holders) = holders.as_ref().filter(|_| *keyspace == KEYSPACE) {
+            nodes.retain(|node, _| holders.contains(node));
+        }
+        took += converge_keyspace(http, &nodes, keyspace, within).await?;
     }
     Ok(took)
 }

@@ -35,6 +35,8 @@ pub enum Change {
     },
     /// A node loses its disk, and joins with an empty disk.
     ReplaceDisk(usize),
+    /// A replica moves away and back. This node gives up its replica, or gets a replica if it has none.
+    Move(usize),
 }
 
 impl fmt::Display for Change {
@@ -47,6 +49,7 @@ impl fmt::Display for Change {
             Change::RestartRemoved(node) => write!(f, "node {node} starts again"),
             Change::Replace { node, with } => write!(f, "node {with} replaces node {node}"),
             Change::ReplaceDisk(node) => write!(f, "node {node} gets an empty disk"),
+            Change::Move(node) => write!(f, "a replica moves between node {node} and another node"),
         }
     }
 }
@@ -77,6 +80,7 @@ pub fn of(
         }
         Fault::ReplaceNode => (shrink(spare.is_none()), vec![Change::Replace { node: victim, with: new }]),
         Fault::ReplaceDisk => (None, vec![Change::ReplaceDisk(victim)]),
+        Fault::MoveShard => (before_removal, vec![Change::Move(victim)]),
         _ => unreachable!("{fault} changes no nodes"),
     };
     first.into_iter().chain(changes).collect()
@@ -106,6 +110,7 @@ mod tests {
                         Change::RestartRemoved(node) => !voters.contains(&node),
                         Change::Replace { node, with } => voters.insert(with) && voters.remove(&node),
                         Change::ReplaceDisk(node) => voters.contains(&node),
+                        Change::Move(node) => voters.contains(&node) && voters.len() > VOTERS_MIN,
                     };
                     assert!(is_possible, "{fault} of {listed:?}: {change}");
                     assert!(

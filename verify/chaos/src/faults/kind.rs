@@ -74,6 +74,7 @@ support! {
         ReplaceNode: "a node on a spare machine takes the place of a running node",
         ReplaceDisk: "a node loses its disk, and an empty disk takes its place",
         RestartRemoved: "a node is removed, starts again on its old data directory, and must exit",
+        MoveShard: "the keyspace becomes balanced, and a replica moves to another node and back",
     }
     PowerLoss | PowerLossInWrite | PowerLossInCheckpoint => Nearest(Fault::Kill, PAGE_CACHE),
     PowerLossInRecovery => Nearest(Fault::CrashLoop, PAGE_CACHE),
@@ -84,6 +85,9 @@ support! {
         | MisdirectedWrite | LostTail | StaleRestore | DiskLoss | ForeignRow | SegmentDamage
         => Never("needs a disk that fails on demand; the simulator has one"),
     EditedList => Never("needs an operator who removes members from a node's configuration; the simulator has one"),
+    PlaceKeyspace => Nearest(Fault::MoveShard, "done as a move, which first converts the keyspace"),
+    AddDataNode | DeadNode | DeadTarget | FullTarget | ZoneOutage
+        => Never("needs data nodes, zones, or a placer that repairs within seconds; the simulator has them"),
     TwoOperators => Never("one operator changes the nodes here; the simulator has several"),
     TwoDisksLost => Never("a shard may lose acknowledged writes; use verify/process/lost_disks.py"),
     MajorityLoss => Never("a recovery may lose acknowledged writes, which no checker of histories accepts"),
@@ -105,7 +109,7 @@ pub fn by_default() -> Vec<Fault> {
     injectable().into_iter().filter(|fault| !changes_nodes(*fault)).collect()
 }
 
-/// Whether the fault is a change of the cluster's nodes that can be injected.
+/// Whether the fault is a change of the cluster's nodes, or of a shard's nodes, that can be injected.
 pub fn changes_nodes(fault: Fault) -> bool {
     matches!(
         fault,
@@ -116,6 +120,7 @@ pub fn changes_nodes(fault: Fault) -> bool {
             | Fault::ReplaceNode
             | Fault::ReplaceDisk
             | Fault::RestartRemoved
+            | Fault::MoveShard
     )
 }
 

@@ -14,14 +14,18 @@ use std::{
 };
 
 use http::Method;
-use quorate::api::nodes::{self, NewNode, NodeChange, Nodes, Promotion, Removal, Replacement};
+use quorate::api::{
+    nodes::{self, NewNode, NodeChange, Nodes, Promotion, Removal, Replacement},
+    placer::{MoveRequest, PlacerStatus},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
 
-use super::changes::Change;
+use super::changes::{Change, VOTERS_MIN};
 use crate::{
     ChaosError,
     checkers::CHANGES,
+    client_pool::KEYSPACE,
     cluster::{Cluster, Machines, Membership, ProcessState},
     door::Http,
     verdict::{Validity, Verdict},
@@ -55,6 +59,8 @@ struct ChangeProgress {
     unfinished: Option<Change>,
     /// The reason why that change waits.
     obstacle: String,
+    /// The nodes of the balanced keyspace after the last change; `None` before the first move.
+    holders: Option<BTreeSet<usize>>,
 }
 
 impl ChangeProgress {
@@ -82,6 +88,11 @@ impl Operator {
         self.progress().verdict()
     }
 
+    /// Returns the nodes with a replica of the keyspace [`KEYSPACE`], once a move has made it balanced.
+    pub fn holders(&self) -> Option<BTreeSet<usize>> {
+        self.progress().holders.clone()
+    }
+
     /// Makes a change, and returns when it has ended. A change for which a file or a process cannot be created never
     /// ends, so no further change follows it.
     pub async fn carry_out(&self, change: Change) {
@@ -95,6 +106,9 @@ impl Operator {
         self.until(|| async { self.check_exits() }).await;
         for node in self.nodes_with(&[Membership::Joining]) {
             self.cluster.nodes[node].set_membership(Membership::Member);
+        }
+        if self.holders().is_some() {
+            self.until(|| self.settled_holders()).await;
         }
         let mut progress = self.progress();
         progress.unfinished = None;
@@ -125,6 +139,7 @@ impl Operator {
                 let removal = Removal { lost: true, accept_data_loss: true, ..Removal::default() };
                 self.request(node, "remove", removal).await;
             }
+            Change::Move(node) => self.move_away_and_back(node).await,
             Change::RestartRemoved(node) => self.start(node, Membership::Leaving).await?,
             Change::Replace { node, with } => {
                 self.invite(machines, with, true).await?;
@@ -142,6 +157,52 @@ impl Operator {
             }
         }
         Ok(())
+    }
+
+    async fn move_away_and_back(&self, node: usize) {
+        self.ask_placer(Method::POST, "place", "{}").await;
+        let holders = self.until(|| self.settled_holders()).await;
+        let is_source = holders.contains(&node);
+        let other = self.cluster.present().into_iter().find(|other| holders.contains(other) != is_source);
+        let other = other.expect("the cluster has more nodes than the shard has replicas");
+        let (source, target) = if is_source { (node, other) } else { (other, node) };
+        for (from, to) in [(source, target), (target, source)] {
+            self.ask_placer(
+                Method::POST,
+                "shards/0/move",
+                &json(MoveRequest { from: from as u64, to: to as u64 }),
+            )
+            .await;
+            self.until(|| async {
+                let found = self.settled_holders().await?;
+                let has_moved = found.contains(&to) && !found.contains(&from);
+                has_moved
+                    .then_some(())
+                    .ok_or_else(|| format!("the move from {from} to {to} has ended on {found:?}"))
+            })
+            .await;
+        }
+        self.ask_placer(Method::DELETE, "shards/0/pin", "").await;
+    }
+
+    async fn ask_placer(&self, method: Method, action: &str, body: &str) {
+        let path = format!("/v1/keyspaces/{KEYSPACE}/{action}");
+        let _: PlacerStatus = self.until(|| self.send(method.clone(), &path, body)).await;
+    }
+
+    /// Records and returns the nodes of the balanced keyspace, if nothing moves.
+    async fn settled_holders(&self) -> Result<BTreeSet<usize>, String> {
+        let status: PlacerStatus = self.send(Method::GET, "/v1/placer?read=strong", "").await?;
+        let replicas = status.shards.iter().flat_map(|shard| &shard.replicas);
+        let holders: BTreeSet<usize> = replicas.map(|replica| replica.node as usize).collect();
+        if !status.is_settled || holders.len() != VOTERS_MIN {
+            return Err(format!(
+                "the replicas are on {holders:?}: {:?} {:?}",
+                status.moves, status.obstacles
+            ));
+        }
+        self.progress().holders = Some(holders.clone());
+        Ok(holders)
     }
 
     /// Invites the node of a spare machine, and gives that machine the token.
@@ -261,7 +322,7 @@ mod tests {
     #[test]
     fn an_unfinished_change_is_invalid_and_a_run_without_a_change_is_undecided() {
         let verdict = |ended, unfinished| {
-            ChangeProgress { ended, unfinished, obstacle: "no quorum".to_owned() }.verdict()
+            ChangeProgress { ended, unfinished, obstacle: "no quorum".to_owned(), holders: None }.verdict()
         };
         assert_eq!(verdict(0, None).word, Validity::Unknown);
         assert_eq!(verdict(1, None).word, Validity::Valid);

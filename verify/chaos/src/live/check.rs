@@ -110,7 +110,8 @@ impl LiveRun {
                 if plan.kinds.is_empty() { Vec::new() } else { client_pool::keyspaces(plan.threads) };
             keyspaces.extend(round.loads.iter().map(|load| load.name()));
             let asks = "all replicas reach the same state, and the data on each disk matches its state hash";
-            (finale::converge(&Http::default(), &nodes, &keyspaces, within).await, asks)
+            let holders = self.injector.operator().holders();
+            (finale::converge(&Http::default(), &nodes, &keyspaces, holders, within).await, asks)
         } else {
             let (keys, asks) =
                 (round.pool.register_keys(), "all nodes reach the same values, as local reads show");

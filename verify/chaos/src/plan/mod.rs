@@ -241,6 +241,11 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
         let why = "lanes need several keyspaces, so several kinds of clients of the HTTP API".to_owned();
         skipped.push(SkippedPart { what: "cluster: threads".to_owned(), why, instead: None });
     }
+    if scenario.placement.is_some() {
+        let why =
+            "only the simulator has these settings; the fault move_shard places the keyspace".to_owned();
+        skipped.push(SkippedPart { what: "placement".to_owned(), why, instead: None });
+    }
     skipped.extend(not_of_links(scenario, request.links));
     let ms = |us: u64| Duration::from_micros(us);
     let delay = ms(one_of(&mut dice, &scenario.network.latency_us, 0));
