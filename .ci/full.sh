@@ -57,6 +57,10 @@ step_sim() {
     target/sim/sim --scenarios verify/sim/scenarios/threads --seeds 0..200 --require-marks verify/sim/marks/threads.txt
     target/sim/sim --scenarios verify/sim/scenarios/topology --seeds 0..2000 \
         --require-marks verify/sim/marks/topology.txt
+    target/sim/sim --scenarios verify/sim/scenarios/placement --seeds 0..2000 \
+        --require-marks verify/sim/marks/placement.txt
+    target/sim/sim --scenario verify/sim/scenarios/growth/nine_nodes.toml --seeds 0..20
+    target/sim/sim --scenario verify/sim/scenarios/growth/sixty_nodes.toml --seeds 0..1
 }
 
 step search "new simulated seeds; a failure is reported, but does not fail the run"
@@ -64,7 +68,7 @@ step_search() {
     sim_tests --test planted --no-run
     # The same commit always gets the same seeds.
     local first=$((2000 + 0x$(git rev-parse --short=7 HEAD)))
-    for scenarios in fast degrade streams redis threads topology; do
+    for scenarios in fast degrade streams redis threads topology placement; do
         timeout 300 target/sim/sim --scenarios "verify/sim/scenarios/$scenarios" --seeds "$first..$((first + 30))" \
             --known 0 || echo "the search in $scenarios from seed $first did not finish"
     done
@@ -203,6 +207,7 @@ step_more_chaos() {
     "$quorate" chaos run all --nodes 5 --minutes 0.4 --report target/chaos-5.html
     "$quorate" chaos run threads --minutes 0.4 --report target/chaos-threads.html
     "$quorate" chaos run topology --minutes 1 --report target/chaos-topology.html
+    "$quorate" chaos run moves --minutes 1 --report target/chaos-moves.html
     "$quorate" chaos run degrade --minutes 0.5 --report target/chaos-degrade.html
     "$quorate" chaos run leaderless --minutes 0.5 --report target/chaos-leaderless.html
 }

@@ -115,6 +115,7 @@ step_seeds() {
     target/ci/sim --scenarios verify/sim/scenarios/redis --seeds 0..26
     target/ci/sim --scenarios verify/sim/scenarios/threads --seeds 0..15
     target/ci/sim --scenarios verify/sim/scenarios/topology --seeds 0..20
+    target/ci/sim --scenarios verify/sim/scenarios/placement --seeds 0..27
 }
 
 step test "tests of all crates" faketime
