@@ -232,6 +232,10 @@ impl Contents {
                 }
                 shard.redis.finish()?;
                 shard.streams = open.streams.finish()?;
+                if shard.shard > 0 {
+                    // Streams and producers belong to shard 0, and this shard has only copies.
+                    (shard.streams.streams, shard.streams.producers) = (0, 0);
+                }
                 self.open = None;
             }
             Subject::Streams => {

@@ -152,7 +152,7 @@ impl Target<'_> {
         self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
     }
 
-    fn scope(&self) -> Scope {
+    pub(crate) fn scope(&self) -> Scope {
         Scope::new(&self.keyspace, self.time_left())
     }
 
@@ -161,7 +161,8 @@ impl Target<'_> {
     }
 
     pub(crate) async fn command(&self, command: Command) -> Result<Outcome, Problem> {
-        let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
+        let shard = matches!(command, Command::Stream(_)).then_some(self.shard);
+        let options = Options { ack: Some(Ack::Quorum), shard, ..Options::default() };
         Ok(self.node.command(self.scope().with(options), command).await?.0)
     }
 
@@ -283,7 +284,7 @@ impl Target<'_> {
                 let end = || self.command(Command::Restore { shard, restore: Restore::End });
                 while matches!(end().await?, Outcome::Conflict { current: 1.., .. }) {}
             }
-            streams::finish(self).await?;
+            streams::finish(self, info.contract.shards).await?;
         }
         self.mark(FactOp::Put { value: Vec::new(), revision: known.revision }).await.map(drop)
     }

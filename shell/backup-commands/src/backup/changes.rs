@@ -54,6 +54,12 @@ pub fn of_keyspace(name: &str, old: Option<Contract>, saved: &KeyspaceContent, n
     {
         lines.push(format!("keyspace {name} has fewer replicas than in the backup: {before} -> {after}"));
     }
+    if saved.contract.is_placed() && !new.is_placed() {
+        lines.push(format!(
+            "keyspace {name} is no longer balanced, since the cluster is too small; after adding nodes, run \
+             `quorate keyspace place {name}`"
+        ));
+    }
     lines
 }
 

@@ -58,7 +58,8 @@ impl VerifiedBackup {
         details.cluster_version = details.cluster_version.max(section.kind().cluster_version());
         details.bytes += bytes.len() as u64;
         match section.kind() {
-            Kind::Streams => {
+            // The other shards have only copies of contracts.
+            Kind::Streams if keyspace.shards.last().is_some_and(|last| last.shard == 0) => {
                 details.streams.extend(
                     section.records::<StreamRecord>().flatten().map(|stream| (stream.name, stream.contract)),
                 );

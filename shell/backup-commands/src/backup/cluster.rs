@@ -1,9 +1,6 @@
 //! A running cluster as the source of a backup: its nodes, and the data that is read before the first shard.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use backup::{FORMAT, Omission, Section, state_records::PendingWrites};
 use cli_support::{
@@ -20,16 +17,13 @@ use tokio::{task::JoinSet, time::timeout};
 use types::contract::{OnPartition, Replication, Values};
 
 use super::{
-    ExistingKeyspace,
+    ExistingKeyspace, PROBE_TIMEOUT,
     caveats::{self, CLUSTER_STATE, HIDDEN_KEYSPACE},
     keyspaces,
     output::Output,
     parts::{ShardCopier, ShardRequest, address_of, read_all},
     selected,
 };
-
-/// Time limit of a request without which the backup can continue.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The selected data of a running cluster.
 pub struct ClusterSource {
@@ -52,6 +46,8 @@ pub struct ClusterSource {
 struct Survey {
     /// The members; `None` if no node has listed them.
     members: Option<Vec<Node>>,
+    /// The members that are data nodes, and so accept no provisional writes.
+    data_nodes: Vec<u64>,
     /// The given endpoints, then the other nodes. Those that did not respond are last.
     endpoints: Vec<Endpoint>,
     /// Number of the endpoints that responded.
@@ -114,6 +110,7 @@ impl ClusterSource {
     pub async fn copy(&mut self, output: &mut Output<'_>) -> Result<(), Failure> {
         let none = PendingWrites::default();
         for ExistingKeyspace { name, contract } in &self.keyspaces {
+            // Shard 0 has the committed offsets. It is first, so that no offset is ahead of its records.
             for shard in 0..contract.shards {
                 let pending = self.pending.get(&(name.clone(), shard)).unwrap_or(&none);
                 let request = ShardRequest { keyspace: name, shard, pending };
@@ -142,7 +139,8 @@ impl ClusterSource {
         if !self.keyspaces.iter().any(|keyspace| degrades(&keyspace)) {
             return;
         }
-        let nodes = survey.identified(&self.client).await;
+        let mut nodes = survey.identified(&self.client).await;
+        nodes.retain(|node, _| !survey.data_nodes.contains(node));
         for ExistingKeyspace { name, contract } in self.keyspaces.iter().filter(degrades) {
             let (keyspace, mut read) = (self.client.keyspace(name), BTreeSet::new());
             'nodes: for (node, endpoint) in &nodes {
@@ -157,7 +155,8 @@ impl ClusterSource {
                 read.insert(*node);
             }
             let missed = survey.members.iter().flatten().filter(|member| !read.contains(&member.node));
-            let missed: Vec<u64> = missed.map(|member| member.node).collect();
+            let missed: Vec<u64> =
+                missed.map(|member| member.node).filter(|node| !survey.data_nodes.contains(node)).collect();
             self.omissions.extend(caveats::pending_writes(name, &missed, survey.members.is_none()));
         }
     }
@@ -203,10 +202,12 @@ impl ClusterSource {
 impl Survey {
     /// Finds the nodes, since a single node may have no replica of a keyspace. No request needs `monitor`.
     async fn of(client: &Client) -> Survey {
-        let listed = client.nodes().deadline(PROBE_TIMEOUT).send().await.ok();
+        let listed = client.nodes_in_detail(false).deadline(PROBE_TIMEOUT).send().await.ok();
+        let data_nodes = listed.as_ref().map(|listed| listed.data_nodes.clone()).unwrap_or_default();
         let members: Option<Vec<Node>> = listed.map(|listed| {
             listed
                 .into_result()
+                .cluster
                 .nodes
                 .into_iter()
                 .filter(|node| node.membership != Membership::Invited)
@@ -236,6 +237,7 @@ impl Survey {
         probed.sort_by_key(|(is_silent, place, ..)| (*is_silent, *place));
         Survey {
             members,
+            data_nodes,
             responding: probed.iter().filter(|(is_silent, ..)| !is_silent).count(),
             has_old_node: probed.iter().any(|(_, _, is_old, _)| *is_old),
             endpoints: probed.into_iter().map(|(.., endpoint)| endpoint).collect(),

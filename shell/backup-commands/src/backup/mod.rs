@@ -14,6 +14,7 @@ mod interruption;
 mod output;
 mod parts;
 mod paxos_floors;
+mod placement;
 mod prepare;
 mod reshard;
 mod restore;
@@ -36,6 +37,8 @@ pub use restore::run as restore;
 
 /// Time for which a shard may fail at every node before the backup is given up.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit of a request without which the backup can continue.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A keyspace of the cluster.
 #[derive(Clone, Debug)]

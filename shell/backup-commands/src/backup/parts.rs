@@ -12,22 +12,23 @@ use backup::{
 };
 use bytes::Bytes;
 use cli_support::{
-    client::{CallError, is_temporary, over, pause},
+    client::{Call, CallError, is_temporary, over, pause},
     failure::Failure,
 };
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use node::backup::holders_in;
 use quorate::{
     BackupOptions, Client,
     api::{backup::KNOWN_SEGMENTS_MAX, nodes::Node},
     wire::{AttemptError, Endpoint},
 };
 use tokio::time::{sleep, timeout};
-use types::contract::Replication;
+use types::{NodeId, contract::Replication};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    PATIENCE,
+    PATIENCE, PROBE_TIMEOUT,
     output::{Output, SectionFailure},
     voters::Voters,
 };
@@ -238,6 +239,20 @@ impl ShardCopier {
         Ok(voters)
     }
 
+    /// Moves these nodes to the front. They may have joined since the backup began.
+    async fn prefer(&mut self, holders: &[NodeId]) {
+        let Ok(listed) = self.client.nodes().deadline(PROBE_TIMEOUT).send().await else { return };
+        let nodes = listed.into_result().nodes;
+        let wanted = nodes.iter().filter(|node| holders.contains(&NodeId(node.node)));
+        let preferred: Vec<Endpoint> = wanted.filter_map(|node| address_of(&self.client, node)).collect();
+        for endpoint in &preferred {
+            if !self.endpoints.contains(endpoint) {
+                self.endpoints.push(endpoint.clone());
+            }
+        }
+        self.endpoints.sort_by_key(|endpoint| !preferred.contains(endpoint));
+    }
+
     /// Writes a shard from any node that has it, or from any of the `voters`. That node is asked first for the next
     /// shard.
     async fn of_any(
@@ -248,6 +263,8 @@ impl ShardCopier {
     ) -> Result<(), Failure> {
         let (mark, mut attempts) = (output.mark(), Attempts::new());
         let is_wanted = |node: u64| voters.is_none_or(|voters| voters.contains(node));
+        // The lists of holders that nodes without a replica have named.
+        let mut named: Vec<Vec<NodeId>> = Vec::new();
         loop {
             let error = match self.part(&self.endpoints[0], request, &is_wanted, None, output).await {
                 Ok(Some(_)) => return Ok(()),
@@ -259,12 +276,27 @@ impl ShardCopier {
             if output.is_spoiled() {
                 return Err(self.spoiled(0, &error));
             }
+            let holders = match &error {
+                AttemptError::Problem(problem) => holders_in(&problem.message),
+                _ => None,
+            };
             attempts.fail(&mut self.endpoints, error).await.map_err(|failure| {
                 let ShardRequest { keyspace, shard, .. } = request;
                 let message =
                     format!("no node sent shard {shard} of keyspace {keyspace}: {}", failure.message);
-                Failure { message, ..failure }
+                let failure = Failure { message, ..failure };
+                let Some(holders) = named.last() else { return failure };
+                let holders: Vec<String> = holders.iter().map(ToString::to_string).collect();
+                failure.next(format!(
+                    "check nodes {}, which have the shard, and name them with --endpoints",
+                    holders.join(", ")
+                ))
             })?;
+            // Each list is followed once, since the announced addresses may be unreachable from here.
+            if let Some(holders) = holders.filter(|holders| !named.contains(holders)) {
+                self.prefer(&holders).await;
+                named.push(holders);
+            }
         }
     }
 

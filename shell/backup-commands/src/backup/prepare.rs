@@ -24,7 +24,7 @@ use super::{
     changes::{self, Changes},
     check::KeyspaceDetails,
     interruption::Interruption,
-    keyspaces,
+    keyspaces, placement,
     restrictions::Restrictions,
     target::Target,
 };
@@ -48,6 +48,8 @@ struct KeyspacePlan<'a> {
     wanted: KeyspaceRestore<'a>,
     /// The contract for this cluster.
     contract: Contract,
+    /// That contract with the placement of the existing keyspace, since an alteration moves no replicas.
+    altered: Contract,
     exists: bool,
     /// Whether the keyspace exists with this contract.
     has_contract: bool,
@@ -76,15 +78,22 @@ pub async fn prepare(
     let (known, nodes) = keyspaces(client, false).await?;
     check_version(client, wanted, cluster_state_version).await?;
     check_shards(&known, wanted)?;
+    let is_any_placed = wanted.iter().any(|wanted| wanted.content.contract.is_placed());
+    let hosts = if is_any_placed { placement::hosts(client).await? } else { nodes };
     let mut plans = Vec::new();
     for wanted in wanted {
-        let contract = fitted(wanted.content, nodes);
         let old =
             known.iter().find(|keyspace| keyspace.name == wanted.name).map(|keyspace| keyspace.contract);
-        let fixed = old.and_then(|old| old.refuses_change(&contract.resolved(nodes)));
+        let contract = match wanted.content.contract.is_placed() {
+            true => placement::fitted(wanted.content.contract, hosts),
+            false => placement::of_existing(fitted(wanted.content, nodes), old.filter(Contract::is_placed)),
+        };
+        let altered = placement::of_existing(contract, old);
+        let fixed = old.and_then(|old| old.refuses_change(&altered.resolved(nodes)));
         let mut plan = KeyspacePlan {
             wanted: *wanted,
             contract,
+            altered,
             exists: old.is_some(),
             has_contract: old == Some(contract.resolved(nodes)),
             fixed_field: fixed.map(|(field, _)| field.to_string()),
@@ -223,7 +232,12 @@ impl<'a> KeyspacePlan<'a> {
         if stays && self.has_contract {
             return Ok(());
         }
-        target.create(name, &self.contract).await.map_err(|failure| {
+        let first = if stays { self.altered } else { self.contract };
+        let mut made = target.create(name, &first).await;
+        if made.is_ok() && first != self.contract {
+            made = target.place(name, self.contract.replicas).await;
+        }
+        made.map_err(|failure| {
             let state = state_of(prepared);
             let message =
                 format!("the keyspace {name} cannot be created with its contract: {failure}; {state}");
@@ -290,7 +304,9 @@ async fn check_version(
 ) -> Result<(), Failure> {
     let needs = wanted.iter().map(|KeyspaceRestore { content, details, name }| {
         let of_contract = content.contract.cluster_version().max(content.contract.restore_version());
-        (of_contract.max(details.cluster_version), format!("keyspace {name}"))
+        let has_sharded_streams = content.contract.shards > 1 && !details.streams.is_empty();
+        let of_streams = if has_sharded_streams { Feature::SpreadStreams.since() } else { versions::FIRST };
+        (of_contract.max(of_streams).max(details.cluster_version), format!("keyspace {name}"))
     });
     let of_cluster = cluster_state_version.map(|version| (version, "the restore of users".to_owned()));
     let Some((needed, subject)) = needs.chain(of_cluster).max() else { return Ok(()) };

@@ -104,6 +104,15 @@ impl Target {
         Ok(made?)
     }
 
+    /// Makes an existing keyspace balanced, with this number of replicas.
+    ///
+    /// # Errors
+    /// If the cluster rejects the request, or does not respond.
+    pub async fn place(&self, name: &str, replicas: Option<u32>) -> Result<(), Failure> {
+        self.writer.keyspace(name).place(replicas).send().await?;
+        Ok(())
+    }
+
     async fn put_contract(&self, name: &str, contract: &Contract) -> Result<(), CallError> {
         let put = || self.writer.keyspace(name).put_contract(contract).repeatable();
         match send_for_refusal(put).await {

@@ -9,8 +9,8 @@ use backup::{Kind, Section};
 use futures_util::future::join_all;
 use gateway::unexpected;
 use keyspace::{Command, Outcome};
-use node::{FactOp, backup::ShardView};
-use stream::{Answer, BlockRun, Change, ChangeResult, Refusal, RestoreStep};
+use node::{FactOp, Options, backup::ShardView};
+use stream::{Answer, BlockRun, Change, ChangeResult, Query, Refusal, RestoreStep};
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, Problem, contract::Read};
 
@@ -42,7 +42,16 @@ pub(crate) async fn restore(target: &Target<'_>, section: Section) -> Result<u64
     for step in steps {
         match step {
             RestoreStep::Blocks(run) => runs.push(run),
-            RestoreStep::Stream { stream, .. } => {
+            RestoreStep::Stream { mut stream, .. } => {
+                // The ID decides the shards of the partitions, and shard 0 may have assigned a new ID.
+                if target.shard > 0 {
+                    let Answer::RestoredId(id) =
+                        query(target, 0, Query::RestoredId { id: stream.id }).await?
+                    else {
+                        return Err(unexpected());
+                    };
+                    stream.id = id;
+                }
                 let step = |replaces| RestoreStep::Stream { stream: stream.clone(), replaces };
                 // Only the second command is checked against protections, and audited.
                 match apply(target, step(false)).await? {
@@ -59,10 +68,15 @@ pub(crate) async fn restore(target: &Target<'_>, section: Section) -> Result<u64
 }
 
 /// Makes the restored streams of a Raft keyspace visible, if the backup has any.
-pub(crate) async fn finish(target: &Target<'_>) -> Result<(), Problem> {
-    if target.info().await?.contract.shards > 1 {
-        return Ok(());
+/// Shard 0 lists the streams, so it is last.
+pub(crate) async fn finish(target: &Target<'_>, shards: u32) -> Result<(), Problem> {
+    for shard in (0..shards).rev() {
+        finish_shard(&Target { shard, ..target.clone() }).await?;
     }
+    Ok(())
+}
+
+async fn finish_shard(target: &Target<'_>) -> Result<(), Problem> {
     loop {
         match apply(target, RestoreStep::Finish).await {
             Ok(Ok(ChangeResult::Unfinished)) if Instant::now() < target.deadline => {}
@@ -115,11 +129,16 @@ async fn restore_blocks(target: &Target<'_>, runs: &[BlockRun]) -> Result<(), Pr
 }
 
 async fn restored_bytes(target: &Target<'_>, run: &BlockRun) -> Result<Option<u64>, Problem> {
-    let query = stream::Query::Restored { at: run.at.clone(), segment_end: run.segment_end };
-    match target.node.query_streams(target.reading(Read::Strong), query).await?.0? {
+    let progress = Query::Restored { at: run.at.clone(), segment_end: run.segment_end };
+    match query(target, target.shard, progress).await? {
         Answer::Restored(bytes) => Ok(bytes),
         _ => Err(unexpected()),
     }
+}
+
+async fn query(target: &Target<'_>, shard: u32, query: Query) -> Result<Answer, Problem> {
+    let options = Options { shard: Some(shard), read: Some(Read::Strong), ..Options::default() };
+    Ok(target.node.query_streams(target.scope().with(options), query).await?.0?)
 }
 
 /// The number of this restore: the revision of the record that marks it as running.

@@ -19,7 +19,10 @@ use super::{
     router::NO_SHARD,
     unmovable::{self, GrantedLeases},
 };
-use crate::{args::Restore, backup::check::VerifiedBackup};
+use crate::{
+    args::{Restore, Unmovable},
+    backup::check::VerifiedBackup,
+};
 
 /// The facts about one keyspace, for the part of the backup that was read.
 pub struct Census<'a> {
@@ -70,6 +73,10 @@ impl<'a> Census<'a> {
             self.end_collection(source)?;
         }
         match section.kind() {
+            Kind::StreamCounters if saved.shards.last().is_some_and(|last| last.shard == 0) => {
+                self.moves.streams_source =
+                    Some(source).filter(|_| !self.args.drop.contains(&Unmovable::Streams));
+            }
             Kind::Leases => self.add_leases(section)?,
             Kind::Rows => {
                 for row in section.records::<Row>().flatten() {
@@ -174,10 +181,12 @@ impl<'a> Census<'a> {
         }
         let dropped = unmovable::check(saved, details, &self.granted, &self.args.drop)?;
         changes.extend(dropped.iter().map(|data| format!("keyspace {name} is restored without {data}")));
-        details.streams.clear();
-        details.groups.clear();
-        if let Some(origin) = &mut content.origin {
-            origin.protected_streams.clear();
+        if self.moves.streams_source.is_none() {
+            details.streams.clear();
+            details.groups.clear();
+            if let Some(origin) = &mut content.origin {
+                origin.protected_streams.clear();
+            }
         }
         if self.moves.has_redis_keys {
             details.cluster_version = details.cluster_version.max(Kind::RedisKeys.cluster_version());

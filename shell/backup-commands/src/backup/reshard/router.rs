@@ -28,6 +28,8 @@ pub struct Moves {
     pub(super) expiries: FileIndex,
     pub(super) has_redis_keys: bool,
     pub(super) has_provisional_state: bool,
+    /// The source of the old shard 0, unless the streams are dropped. Its streams go to the new shard 0.
+    pub(super) streams_source: Option<u64>,
 }
 
 /// The records that one pass over the backup restores.
@@ -44,6 +46,7 @@ impl Moves {
             expiries: FileIndex::new()?,
             has_redis_keys: false,
             has_provisional_state: false,
+            streams_source: None,
         })
     }
 
@@ -108,6 +111,9 @@ impl<'a> Router<'a> {
                 for key in section.records::<RedisKey>() {
                     complete.extend(self.add_redis_key(source, key.map_err(unreadable)?)?);
                 }
+            }
+            Subject::Streams if is_first && self.moves.streams_source == Some(source) => {
+                complete.push((0, section.clone()))
             }
             // The other pass has these sections, or the new shards get their own.
             Subject::Redis | Subject::Frame | Subject::ShardEnd | Subject::Cluster => {}

@@ -40,6 +40,10 @@ pub fn check(
 ) -> Result<Vec<String>, Failure> {
     let (mut names, mut dropped, mut refused) = (Vec::new(), Vec::new(), Vec::new());
     for kind in Unmovable::value_variants() {
+        // Without a spread stream, all streams and groups are in shard 0, and can stay there.
+        if *kind == Unmovable::Streams && !allowed.contains(kind) && spread_streams(details).is_empty() {
+            continue;
+        }
         let Some(data) = described(*kind, saved, details, granted) else { continue };
         let value = kind.to_possible_value().expect("every kind has a name");
         let consequence = value.get_help().expect("every kind has a help text");
@@ -70,13 +74,19 @@ fn described(
 ) -> Option<String> {
     let total =
         |noun: &str, count: fn(&ShardContent) -> u64| listed(noun, saved.shards.iter().map(count).sum(), []);
+    let spread = spread_streams(details);
     let parts = match kind {
         Unmovable::IdempotencyKeys => vec![total("idempotency key", |shard| shard.once)],
         Unmovable::Leases => {
             vec![listed("lease", granted.leases, []), listed("leased key", granted.keys, &granted.first_keys)]
         }
         Unmovable::Streams => vec![
-            listed("stream", details.streams.len() as u64, details.streams.keys()),
+            listed("spread stream", spread.len() as u64, spread.iter().copied()),
+            listed(
+                "stream",
+                (details.streams.len() - spread.len()) as u64,
+                details.streams.keys().filter(|name| !spread.contains(name)),
+            ),
             listed("consumer group", details.groups.len() as u64, &details.groups),
             total("producer", |shard| shard.streams.producers),
         ],
@@ -89,6 +99,14 @@ fn described(
         Unmovable::SupersededWrites => vec![total("superseded write", |shard| shard.state.superseded_writes)],
     };
     parts.into_iter().flatten().reduce(|list, next| format!("{list} and {next}"))
+}
+
+fn spread_streams(details: &KeyspaceDetails) -> Vec<&String> {
+    let is_spread = |json: &str| {
+        serde_json::from_str::<stream::Contract>(json)
+            .is_ok_and(|contract| contract.hint(stream::SPREAD) == Some(true))
+    };
+    details.streams.iter().filter(|(_, contract)| is_spread(contract)).map(|(name, _)| name).collect()
 }
 
 fn listed<'a>(noun: &str, count: u64, names: impl IntoIterator<Item = &'a String>) -> Option<String> {
