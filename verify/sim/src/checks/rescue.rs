@@ -15,7 +15,10 @@ use node::{
     recovery::{self, GroupPlan, Plan, PlanRequest, RecoveryError, StoppedNode},
 };
 use storage::{Files, Identity, Row, Store, StoreOptions};
-use types::{GroupId, LogPosition, Members, NodeId};
+use types::{
+    GroupId, LogPosition, Members, NodeId, Replica,
+    topology::{NodeState, PlacedReplica, ReplicaState},
+};
 
 use crate::{
     checks::{healed::Stage, invariants::CheckOutcome},
@@ -90,7 +93,7 @@ impl World {
         self.note(format_args!("nodes {survivors:?} survive: {:?}", plan.raft_groups));
         self.counts.add("recoveries", 1);
         for (group, planned) in &plan.raft_groups {
-            self.check_plan(*group, planned, &survivors).unless_left_out()?;
+            self.check_plan(*group, planned, &self.sources(*group, &plan)).unless_left_out()?;
         }
         let requests = self.requests_after(&plan);
         for node in machines {
@@ -184,6 +187,18 @@ impl World {
         (1..=planned.last_index).rev().find(is_kept).unwrap_or(0)
     }
 
+    /// Returns the survivors, except those that rightly erase their replica of a group.
+    fn sources(&self, group: GroupId, plan: &Plan) -> Vec<NodeId> {
+        let is_erasing = |own: &PlacedReplica| {
+            let retired = self.hosts[own.member.node.0 as usize].retired.get(&group);
+            own.state == ReplicaState::Erasing
+                && retired.is_some_and(|logs| logs.contains_key(&own.member.id))
+        };
+        let kept =
+            plan.inspections.iter().filter(|found| !found.own_replicas.get(&group).is_some_and(is_erasing));
+        kept.map(|found| found.replica.node).collect()
+    }
+
     fn check_plan(&self, group: GroupId, planned: &GroupPlan, survivors: &[NodeId]) -> Result<(), Violation> {
         let logs = || survivors.iter().map(|node| &self.hosts[node.0 as usize].durable);
         let best = logs().map(|log| log.last_term_and_index(group)).max().unwrap_or_default();
@@ -264,17 +279,29 @@ impl World {
     ) -> Result<(), Violation> {
         let revision = plan.raft_groups[&GroupId::META].revision;
         let topology = plan.topology.clone().at_revision(revision).map_err(|reason| untrue(reason.into()))?;
-        let members = |planned: &GroupPlan| Members {
-            index: planned.index,
-            topology_revision: revision,
-            voters: vec![planned.source],
-            outgoing: Vec::new(),
-            learners: topology.goal_voters().into_iter().filter(|other| *other != planned.source).collect(),
+        let members = |group: GroupId, planned: &GroupPlan| {
+            let mut all: Vec<Replica> = match plan.placements.get(&group) {
+                Some(row) => {
+                    row.in_state(ReplicaState::Voter).chain(row.in_state(ReplicaState::Leaving)).collect()
+                }
+                None => topology.goal_voters(),
+            };
+            all.extend(topology.in_state(NodeState::Data).filter(|_| group == GroupId::META));
+            all.sort_unstable();
+            let (voters, learners) = all.into_iter().partition(|member| member.node == planned.source.node);
+            Members {
+                index: planned.index,
+                topology_revision: revision,
+                voters,
+                outgoing: Vec::new(),
+                learners,
+            }
         };
         let groups: BTreeMap<_, _> =
-            plan.raft_groups.iter().map(|(group, planned)| (*group, members(planned))).collect();
+            plan.raft_groups.iter().map(|(group, planned)| (*group, members(*group, planned))).collect();
         self.oracle.membership.on_recovery(groups);
         self.oracle.placements.on_recovery(revision);
+        self.hosts.iter_mut().for_each(|host| host.retired.clear());
         self.operators.cancel_orders();
         self.begin_rescue(requests);
         self.on_newer_topology(Arc::new(topology))?;
@@ -294,6 +321,7 @@ impl World {
         {
             self.order(vec![add]);
         }
+        self.add_missing_node();
         let Some((request, expectation)) = next else {
             if self.complete_moves(by_us)? && !self.awaits_placer(by_us)? {
                 self.stage = Stage::Done;

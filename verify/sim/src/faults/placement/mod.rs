@@ -137,7 +137,7 @@ impl World {
     }
 
     /// Adds a node after the faults, if a keyspace has more replicas than the cluster has nodes.
-    pub(super) fn add_missing_node(&mut self) {
+    pub(crate) fn add_missing_node(&mut self) {
         let Some(least) = self.plan.replicas() else { return };
         let shards = self.oracle.placements.shards.values();
         let needed = shards.map(|shard| shard.replicas).fold(least as usize, usize::max);
