@@ -154,6 +154,14 @@ impl Directory {
         nodes.map(|(node, _)| *node).collect()
     }
 
+    /// The preferred leader of a Raft group, if an operator has set it.
+    pub fn pinned_leader(&self, group: GroupId) -> Option<NodeId> {
+        match self.placement(group) {
+            Some(placement) => placement.is_leader_pinned.then_some(placement.preferred_leader),
+            None => self.placed.settings.leaders.get(&group).copied(),
+        }
+    }
+
     /// The node that should lead a Raft group. A keyspace on all voters prefers them in turn, if it has several shards.
     pub fn preferred_leader(&self, group: GroupId) -> Option<NodeId> {
         if let Some(placement) = self.placement(group) {

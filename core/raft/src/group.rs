@@ -64,13 +64,13 @@ pub struct RaftGroup {
     timeout: ElectionTimeout,
     reads_asked: u64,
     pub(crate) read_lease: ReadLease,
-    succession: Succession,
+    pub(crate) succession: Succession,
     /// Ticks between the campaigns of two followers that lost their leader.
     turn_ticks: usize,
     /// The last vote request of each peer that came too soon after the start, or after the leader was lost.
-    early_votes: BTreeMap<NodeId, RaftMessage>,
+    pub(crate) early_votes: BTreeMap<NodeId, RaftMessage>,
     /// A `TimeoutNow` that came before this replica had applied the change that allows its campaign.
-    postponed_transfer: Option<(NodeId, RaftMessage)>,
+    pub(crate) postponed_transfer: Option<(NodeId, RaftMessage)>,
     pub(crate) vote_asked_term: u64,
     /// Whether this replica leaves leadership to others (`aside`).
     pub(crate) aside: bool,

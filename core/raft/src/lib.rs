@@ -31,6 +31,7 @@ mod planted;
 mod propose;
 mod read_lease;
 mod ready;
+mod sleep;
 mod status;
 mod succession;
 mod timeout;

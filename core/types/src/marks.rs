@@ -13,6 +13,9 @@ use std::{cell::Cell, collections::BTreeMap};
 pub const MARKS: &[(&str, &str)] = &[
     ("early_vote_counted", "A vote request that came too soon was looked at once it might be granted"),
     ("no_campaign_while_installing", "A tick began no campaign, for a snapshot was installed"),
+    ("leader_slept", "The leader of an idle group sent no heartbeats and got no ticks"),
+    ("sleeper_lost_leader", "A follower woke because its leader's node no longer listed the group"),
+    ("lead_returned", "A leader transferred the lead to the preferred leader"),
     ("vote_request_kept", "A request for a vote came too soon after a start and was kept"),
     ("campaign_for_lost_leader", "A follower that lost the connection to its leader campaigned at once"),
     ("proposal_too_large_for_now", "A proposal was refused: too much is not applied yet"),

@@ -125,6 +125,12 @@ pub fn search(bug: Planted) -> Search {
         Planted::AgeByArrival => Directed("core/leaderless/tests/leaderless/ages.rs"),
         Planted::DotReused => Directed("core/leaderless/tests/leaderless/properties.rs"),
         Planted::AskTakenTwice => Directed("core/node/tests/scenarios/elsewhere.rs"),
+        Planted::SleepsAfterLeaderRestart => Breach(Promise::Liveness, "sleeping_groups"),
+        Planted::SleepsThroughDeadline | Planted::SleepCountsAsOutage => {
+            Directed("core/node/tests/scenarios/sleep.rs")
+        }
+        Planted::LeaderReturnsToSlowDisk => Directed("core/node/tests/scenarios/preferred_leaders.rs"),
+        Planted::RemotePositionDropped => Directed("core/node/tests/scenarios/foreign_sessions.rs"),
         Planted::UnknownIsNotFound => Outcomes("restarts"),
         Planted::NoLeaderUnsaid => Breach(Promise::Liveness, "restarts"),
         Planted::StopsAsLeader | Planted::StopsUnreleased | Planted::CommitWrittenLate => {

@@ -139,7 +139,7 @@ impl LeaderLists {
     }
 
     /// Whether this node sends a list.
-    pub(super) fn has_own(&self) -> bool {
+    pub fn has_own(&self) -> bool {
         self.own.is_some()
     }
 

@@ -106,7 +106,11 @@ impl Node {
         });
         self.disk.on_tick();
         let log_sync_us = self.disk.log_sync_us(now, &self.config);
-        self.with_engines(now, |engines, context| engines.maintain(context, log_sync_us))?;
+        let changed = self.peers.take_changed_peers();
+        self.with_engines(now, |engines, context| {
+            engines.raft.wake_due(context, &changed);
+            engines.maintain(context, log_sync_us)
+        })?;
         let upgrade =
             self.catalog.tick_upgrade(now, &self.config, self.directory.topology(), &self.engines.raft);
         self.submit_all(upgrade);
@@ -121,7 +125,13 @@ impl Node {
         let keep_alives = self.router.due_keep_alives(now);
         self.submit_all(keep_alives);
         let takes_part = self.standing == Participation::Member;
-        self.with_engines(now, |engines, context| engines.raft.tick(context, takes_part))
+        self.with_engines(now, |engines, context| engines.raft.tick(context, takes_part, log_sync_us))?;
+        if let Some(list) =
+            self.with_engines(now, |engines, context| engines.raft.due_leader_list(context, takes_part))
+        {
+            self.peers.list_leaderships(list);
+        }
+        Ok(())
     }
 
     /// Takes a peer's message. A message that breaks the protocol closes the connection, and never stops this node.

@@ -214,6 +214,11 @@ impl Node {
         raft.chain(self.engines.due_fallbacks()).chain(self.engines.paxos.due()).collect()
     }
 
+    /// Whether this node's replica of a Raft group relies on leader lists instead of the group's heartbeats.
+    pub fn is_asleep(&self, group: GroupId) -> bool {
+        self.engines.raft.get(group).is_some_and(Group::is_asleep)
+    }
+
     /// Groups of leaderless keyspaces with a replica on this node.
     pub fn leaderless_groups(&self) -> Vec<GroupId> {
         self.engines.leaderless.groups()

@@ -25,6 +25,7 @@ impl Node {
             config: &self.config,
             directory: &self.directory,
             raft: &self.engines.raft,
+            lists: self.peers.leader_lists(),
             followed: self.catalog.followed_revision(self.disk.store()),
             keyspaces_proof: self.unknown.proof(),
         }
@@ -86,7 +87,7 @@ impl Node {
         let mut to_ask = self.watches.take_groups_behind();
         if now.mono_ms >= self.checks.audit_at_ms {
             self.checks.audit_at_ms = now.mono_ms + AUDIT_EVERY_MS;
-            for group in self.engines.raft.ids() {
+            for group in self.engines.raft.awake().map(|group| group.id()).collect::<Vec<_>>() {
                 self.audit_frontier(now, group, &mut to_ask);
             }
         }

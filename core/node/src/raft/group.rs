@@ -9,8 +9,9 @@ use wire::message::{Forward, RaftMessage};
 use super::{
     RaftGroups, compare::ComparisonState, early_acks::EarlyWrites, history_retention::HistoryRetention,
     idempotency::IdempotencyTimers, lag::AppendTimes, large_entries::Backlog, leases::Leases,
-    lost_writes::LostOfGroup, members::Membership, pending_acks::PendingAcks, positions::Frontier,
-    programs::Programs, propose::Proposals, roles::LeaderState, shard_clock::ShardClock,
+    logged_positions::LoggedPositions, lost_writes::LostOfGroup, members::Membership,
+    pending_acks::PendingAcks, positions::Frontier, preferred::Preference, programs::Programs,
+    propose::Proposals, roles::LeaderState, shard_clock::ShardClock, sleep::Sleep,
     snapshots::SnapshotReceiver, staleness::Staleness, streams::Streams, streams::pace::Pace,
     strong_reads::StrongReads, time_marks::LastMark,
 };
@@ -37,6 +38,9 @@ pub(crate) struct Group {
     pub(super) raft: RaftGroup,
     pub(super) membership: Membership,
     pub(super) leadership: LeaderState,
+    pub(super) preference: Preference,
+    pub(super) sleep: Sleep,
+    pub(super) logged: LoggedPositions,
     pub(super) proposals: Proposals,
     pub(super) backlog: Backlog,
     pub(super) pending_acks: PendingAcks,
@@ -83,6 +87,9 @@ impl Group {
             raft,
             membership,
             leadership: LeaderState::new(now_ms),
+            preference: Preference::default(),
+            sleep: Sleep::default(),
+            logged: LoggedPositions::default(),
             proposals: Proposals::default(),
             pending_acks: PendingAcks::default(),
             early: EarlyWrites::default(),
@@ -127,7 +134,7 @@ impl Group {
 
     /// Advances the group's timers, and requests a check of its history and its streams.
     pub(super) fn tick(&mut self, context: &EngineContext<'_>) -> Result<(), StoreError> {
-        self.raft.tick(context.now.mono_ms);
+        self.tick_consensus(context);
         self.follow_catch_up(context);
         self.move_members(context);
         self.pace.tick(context);
@@ -181,6 +188,12 @@ impl Group {
         }
     }
 
+    /// Handles a heartbeat of the leader's node that stands for a heartbeat of the group.
+    pub(super) fn on_leader_reachable(&mut self) {
+        self.leader_down = false;
+        self.raft.report_leader_reachable();
+    }
+
     /// Handles the loss of the connection to a peer.
     pub(super) fn on_peer_down(&mut self, peer: NodeId) {
         self.raft.report_unreachable(peer);
@@ -204,8 +217,7 @@ impl Group {
         if index <= self.raft.last_index().max(self.passed_on) {
             return Some(index);
         }
-        let (proved, asked_ms) = self.staleness.newest()?;
-        (index <= proved || asked_ms > since_ms).then_some(index.min(proved))
+        self.staleness.real_position(index, since_ms)
     }
 
     /// The engine's view of the group, for status and checks.
@@ -291,7 +303,14 @@ impl RaftGroups {
     /// Learns from a leader's answer to a forwarded request, which was served from this state. If the request was a
     /// strong read sent at `read_sent_ms`, the answer proves this replica's age.
     pub fn learn(&mut self, rows: &Store, group: GroupId, read_sent_ms: Option<u64>, state: &SessionToken) {
-        let Some(group) = self.groups.get_mut(group) else { return };
+        let Some(group) = self.groups.get_mut(group) else {
+            if let Some((proofs, sent_ms)) =
+                self.remote_ends.get_mut(&group).zip(read_sent_ms).filter(|_| state.seen(group) > 0)
+            {
+                proofs.prove(state.seen(group), sent_ms, u64::MAX);
+            }
+            return;
+        };
         let index = state.seen(group.id);
         if let Some(sent_ms) = read_sent_ms.filter(|_| index > 0) {
             let applied = rows.state(group.id).applied_index;

@@ -1,15 +1,15 @@
 //! The Raft groups of a node, by their number.
 //!
-//! A poll gives a turn only to the *active* groups, so that idle shards add little to the cost of a request. Mutable
-//! access makes a group active, so no caller can forget to. The exception is [`Groups::tick_all`]. Only
-//! [`Groups::put_to_rest`] makes a group inactive.
+//! A poll gives a turn only to the *active* groups, and only the *awake* groups get ticks, so that idle shards cost
+//! little. Mutable access makes a group active and awake, so no caller can forget to. Only [`Groups::put_to_rest`] makes
+//! a group inactive, and only [`Groups::tick_awake`] ends its ticks.
 
 use std::ops::Index;
 
 use fixedbitset::FixedBitSet;
 use types::GroupId;
 
-use super::group::Group;
+use super::{group::Group, sleep::Needs};
 
 /// Groups in the order of their numbers. A turn takes its group out and puts it back, so a group that is taken out
 /// keeps its slot. All other methods ignore such a group.
@@ -18,6 +18,7 @@ pub(super) struct Groups {
     slots: Vec<(GroupId, Option<Box<Group>>)>,
     /// One bit for each slot.
     active: FixedBitSet,
+    awake: FixedBitSet,
 }
 
 impl Groups {
@@ -29,6 +30,7 @@ impl Groups {
     fn slot_mut(&mut self, id: GroupId) -> Option<&mut Option<Box<Group>>> {
         let at = self.slot(id).ok()?;
         self.active.insert(at);
+        self.awake.insert(at);
         Some(&mut self.slots[at].1)
     }
 
@@ -37,6 +39,7 @@ impl Groups {
         self.active.grow(self.slots.len());
         self.active.clear();
         self.active.insert_range(..self.slots.len());
+        self.awake.clone_from(&self.active);
     }
 
     /// Adds a group, or puts it back.
@@ -44,6 +47,7 @@ impl Groups {
         match self.slot(group.id()) {
             Ok(at) => {
                 self.slots[at].1 = Some(group);
+                self.awake.insert(at);
                 self.active.insert(at);
             }
             Err(at) => {
@@ -102,16 +106,32 @@ impl Groups {
         self.slots.iter_mut().filter_map(|(_, group)| group.as_deref_mut())
     }
 
-    /// Changes every group. `tick` returns whether the group needs a turn.
-    pub fn tick_all<E>(&mut self, mut tick: impl FnMut(&mut Group) -> Result<bool, E>) -> Result<(), E> {
-        for (at, (_, group)) in self.slots.iter_mut().enumerate() {
-            if let Some(group) = group
-                && tick(group)?
-            {
+    /// Gives a group the next tick.
+    pub fn wake(&mut self, id: GroupId) {
+        if let Ok(at) = self.slot(id) {
+            self.awake.insert(at);
+        }
+    }
+
+    pub fn wake_if(&mut self, picks: impl Fn(&Group) -> bool) {
+        self.awake
+            .extend((0..self.slots.len()).filter(|at| self.slots[*at].1.as_deref().is_some_and(&picks)));
+    }
+
+    pub fn tick_awake<E>(&mut self, mut tick: impl FnMut(&mut Group) -> Result<Needs, E>) -> Result<(), E> {
+        for at in self.awake.clone().ones() {
+            let Some(group) = &mut self.slots[at].1 else { continue };
+            let needs = tick(group)?;
+            self.awake.set(at, needs.ticks);
+            if needs.turn {
                 self.active.insert(at);
             }
         }
         Ok(())
+    }
+
+    pub fn awake(&self) -> impl Iterator<Item = &Group> {
+        self.awake.ones().filter_map(|at| self.slots[at].1.as_deref())
     }
 
     pub fn active(&self) -> impl Iterator<Item = &Group> {
@@ -121,7 +141,8 @@ impl Groups {
     /// The first active group whose number is above `after`.
     pub fn next_active(&self, after: Option<GroupId>) -> Option<GroupId> {
         let first = self.slots.partition_point(|(id, _)| Some(*id) <= after);
-        let mut later = (first..self.slots.len()).filter(|at| self.active[*at]);
+        let mut later =
+            (first.max(self.active.minimum()?)..=self.active.maximum()?).filter(|at| self.active[*at]);
         later.find_map(|at| self.slots[at].1.is_some().then_some(self.slots[at].0))
     }
 }

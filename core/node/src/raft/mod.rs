@@ -16,6 +16,7 @@ mod lag;
 mod large_entries;
 mod leases;
 mod lend;
+mod logged_positions;
 pub mod lost_writes;
 mod members;
 mod no_leader;
@@ -23,6 +24,7 @@ mod pending_acks;
 #[cfg(feature = "planted")]
 pub mod planted;
 mod positions;
+mod preferred;
 mod programs;
 mod propose;
 pub mod read_proof;
@@ -32,6 +34,7 @@ mod requests;
 mod roles;
 mod shard_clock;
 pub mod shared_keep_alives;
+mod sleep;
 pub mod slow_log;
 mod snapshots;
 mod staleness;
@@ -75,6 +78,9 @@ use strong_reads::ReadIndexAnswer;
 #[derive(Debug)]
 pub(crate) struct RaftGroups {
     groups: Groups,
+    led: sleep::Leaderships,
+    /// Proofs of the ends of the logs that this node has asked about, and of which it has no replica.
+    remote_ends: BTreeMap<GroupId, staleness::Staleness>,
     requests: Requests,
     lost: LostSummary,
     sending: OutgoingSnapshots,
@@ -136,6 +142,8 @@ impl RaftGroups {
     pub fn new(now: Now, differing: BTreeMap<GroupId, u64>) -> RaftGroups {
         RaftGroups {
             groups: Groups::default(),
+            led: sleep::Leaderships::default(),
+            remote_ends: BTreeMap::new(),
             requests: Requests::default(),
             lost: LostSummary { dirty: true, ..LostSummary::default() },
             sending: OutgoingSnapshots::new(now.wall_ms << 16),
@@ -214,6 +222,7 @@ impl RaftGroups {
     pub fn stop(&mut self, store: &Store, id: GroupId) -> Result<bool, Fatal> {
         self.forget_differing(store, id)?;
         let Some(mut group) = self.groups.remove(id) else { return Ok(false) };
+        self.led.set(id, false);
         group.snapshot.abandon()?;
         self.read_index_answers.retain(|answered| answered.group != id);
         // Drop the group's transfers without a report, since its consensus engine is gone.
@@ -317,6 +326,10 @@ impl RaftGroups {
             return;
         }
         let group = self.groups.get_mut(id).expect("the caller found it");
+        group.follow_sleep(context, from, &raft);
+        if raft.is_manual && raft.term >= group.raft.term() {
+            group.preference.choose(context.config.node, raft.term.saturating_add(1));
+        }
         if matches!(raft.kind(), RaftKind::Append | RaftKind::Heartbeat) {
             group.on_leader_heard(context.now, &raft);
         }
@@ -367,18 +380,24 @@ impl RaftGroups {
     }
 
     /// Handles a tick. Unless `takes_part` is set, this node neither campaigns nor answers.
-    pub fn tick(&mut self, context: &mut EngineContext<'_>, takes_part: bool) -> Result<(), Fatal> {
+    pub fn tick(
+        &mut self,
+        context: &mut EngineContext<'_>,
+        takes_part: bool,
+        log_sync_us: Option<u64>,
+    ) -> Result<(), Fatal> {
         self.tick_comparisons(context)?;
         self.find_damage(context)?;
-        self.groups.tick_all(|group| {
+        self.groups.tick_awake(|group| {
             group.forget_applied(context.store);
             if takes_part {
+                group.tick_preference(context, log_sync_us);
                 group.tick(context)?;
             }
-            // A leader's turn checks the timers of leases, history and streams.
-            Ok::<_, Fatal>(
-                group.raft.role() == Role::Leader || group.raft.has_output() || group.has_new_role(),
-            )
+            if group.follow_led_term() {
+                self.led.set(group.id(), group.raft.role() == Role::Leader);
+            }
+            group.needs_after_tick(context)
         })?;
         self.tick_programs(context);
         self.tick_snapshots(context);
@@ -446,6 +465,11 @@ impl RaftGroups {
     /// The groups that [need a turn](groups), the meta group first.
     pub fn active(&self) -> impl Iterator<Item = &Group> {
         self.groups.active()
+    }
+
+    /// The groups that get the next tick.
+    pub fn awake(&self) -> impl Iterator<Item = &Group> {
+        self.groups.awake()
     }
 
     /// The first group above `after` that needs a turn.

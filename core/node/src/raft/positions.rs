@@ -7,7 +7,7 @@
 use storage::{Store, StoreError};
 use types::{GroupId, SessionToken};
 
-use super::{RaftGroups, group::Group};
+use super::{RaftGroups, group::Group, logged_positions::AUDIT_DELAY_MS, reads::request_proof};
 use crate::{
     api::Fatal,
     directory::Directory,
@@ -26,7 +26,7 @@ pub(crate) struct FrontierAudit {
     /// Positions that this node could not confirm. They still count as part of the frontier, but are kept apart, so
     /// that they hide no position of a later entry.
     pub doubted: SessionToken,
-    /// Time at which these positions were set apart.
+    /// Time after which a proof must be requested to decide these positions.
     pub since_ms: u64,
 }
 
@@ -55,7 +55,7 @@ impl Frontier {
     /// Keeps a changed frontier within the limit of a session token, and schedules its audit.
     pub fn shorten(&mut self, directory: &Directory) {
         self.is_partial |= directory.shorten(&mut self.token);
-        self.audit.is_due = true;
+        self.audit.is_due = !self.token.is_empty();
     }
 }
 
@@ -81,6 +81,7 @@ impl Group {
 impl RaftGroups {
     /// Adapts the frontiers to a changed list of keyspaces.
     pub fn follow_directory(&mut self, store: &Store, directory: &Directory) -> Result<(), Fatal> {
+        self.remote_ends.retain(|group, _| directory.placement(*group).is_some());
         for group in self.groups.values_mut() {
             if std::mem::take(&mut group.frontier.is_partial) {
                 group.frontier.token.join(&keyspace::frontier(store, group.id())?);
@@ -92,14 +93,30 @@ impl RaftGroups {
 
     /// Requests a proof that decides the positions which are in doubt.
     pub fn ask_for_end(&mut self, context: &mut EngineContext<'_>, group: GroupId) {
-        self.ask_for_proof(context, group, ASK_EVERY_MS);
+        if self.groups.get(group).is_some() {
+            return self.ask_for_proof(context, group, ASK_EVERY_MS);
+        }
+        let (directory, proofs) = (context.directory, self.remote_ends.entry(group).or_default());
+        if proofs.is_due(context.now.mono_ms, ASK_EVERY_MS)
+            && context.peers.leader_lists().leader(group).is_some()
+            && context.pending_requests < context.config.limits.pending_requests_max
+            && let Some((name, _)) = directory.iter().find(|(_, own)| own.groups().any(|id| id == group))
+        {
+            proofs.asked(context.now.mono_ms);
+            request_proof(context, name, group);
+        }
+    }
+
+    /// As [`Group::real_position`], for a group of which this node has no replica.
+    pub fn real_remote_position(&self, group: GroupId, index: u64, since_ms: u64) -> Option<u64> {
+        self.remote_ends.get(&group)?.real_position(index, since_ms)
     }
 
     /// Begins the audit of these positions of a group's frontier.
-    pub fn begin_audit(&mut self, id: GroupId, doubted: SessionToken, since_ms: u64) {
+    pub fn begin_audit(&mut self, id: GroupId, doubted: SessionToken, now_ms: u64) {
         let Some(group) = self.groups.get_mut(id) else { return };
         doubted.iter().for_each(|(other, _)| group.frontier.token.lower(other, 0));
-        group.frontier.audit = FrontierAudit { is_due: false, doubted, since_ms };
+        group.frontier.audit = FrontierAudit { is_due: false, doubted, since_ms: now_ms + AUDIT_DELAY_MS };
     }
 
     /// Ends the audit of a group's frontier. `real` replaces the doubted positions.

@@ -14,7 +14,7 @@ use super::{
     streams::appends,
 };
 use crate::{
-    api::{Op, Request},
+    api::Op,
     disk::pacing::{COMMAND_BYTES_MIN, PACED_WRITES_MAX, PacedBacklog},
     engine::EngineContext,
     problems,
@@ -112,6 +112,7 @@ impl RaftGroups {
         // Whether a command of this proposal has a time mark.
         let mut is_marked = false;
         let memtable_full = context.is_memory_full();
+        let mut seen = SessionToken::default();
         let mut awaits_clock = false;
         while let Some(&id) = group.proposals.queue.front() {
             // A request that was answered meanwhile, or is about to be refused since its deadline passed, must no
@@ -167,7 +168,7 @@ impl RaftGroups {
             let typed = typed_contract(context.directory, group.name(), command);
             let terms = Terms {
                 once: key.map(|key| group.idempotency_terms(context, key, !stamped)),
-                seen: seen_elsewhere(group, request),
+                seen: group.positions_to_log(context, request, &seen),
                 quota_bytes: quota_of(context, group),
                 early: early_acks::early(context, request),
                 fence: request.options.fence.clone(),
@@ -193,6 +194,7 @@ impl RaftGroups {
             if !is_bulk && bytes > 0 && bytes + command.len() > PROPOSE_BYTES_MAX {
                 break;
             }
+            seen.join(&terms.seen);
             is_marked |= terms.mark_ms.is_some();
             bytes += command.len();
             bulk_bytes += if is_bulk { command.len() } else { 0 };
@@ -207,6 +209,7 @@ impl RaftGroups {
         }
         match group.raft.propose(commands) {
             Ok(proposed) => {
+                group.note_logged(context, &seen);
                 group.pace.proposed_keys(bytes - bulk_bytes);
                 if bulk_bytes > 0 {
                     group.pace.proposed((proposed.term, group.raft.last_index()), bulk_bytes);
@@ -263,11 +266,6 @@ impl RaftGroups {
             }
         }
     }
-}
-
-/// The positions in other shards that a write depends on.
-pub(super) fn seen_elsewhere(group: &Group, request: &Request) -> SessionToken {
-    request.options.session.iter().filter(|(seen, _)| ![group.id(), GroupId::META].contains(seen)).collect()
 }
 
 /// The group's part of its keyspace's quota.

@@ -232,14 +232,19 @@ impl RaftGroups {
         }
         let group = self.groups.get_mut(id).expect("it was just there");
         group.staleness.asked(context.now.mono_ms);
-        context.effects.push(Effect::ProbeLeader {
-            origin: Origin::Probe { group: id },
-            keyspace: group.name().to_owned(),
-            group: id,
-            deadline_ms: context.now.mono_ms + PROOF_TIMEOUT_MS,
-            leader: None,
-        });
+        request_proof(context, group.name(), id);
     }
+}
+
+/// Asks a group's leader for its position.
+pub(super) fn request_proof(context: &mut EngineContext<'_>, keyspace: &str, group: GroupId) {
+    context.effects.push(Effect::ProbeLeader {
+        origin: Origin::Probe { group },
+        keyspace: keyspace.to_owned(),
+        group,
+        deadline_ms: context.now.mono_ms + PROOF_TIMEOUT_MS,
+        leader: None,
+    });
 }
 
 /// Timeout of a request for a proof, in milliseconds.

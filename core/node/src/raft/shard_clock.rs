@@ -174,6 +174,18 @@ impl Group {
         Ok(is_proposed)
     }
 
+    /// Whether this leader has to record the clock before it shows `clock_ms`.
+    pub(super) fn needs_stamp_by(
+        &self,
+        context: &EngineContext<'_>,
+        clock_ms: u64,
+    ) -> Result<bool, StoreError> {
+        let since_ms = self.clock.led.as_ref().map_or(0, |led| led.since_ms);
+        let every_ms = self.stamp_interval_ms(context, self.clock.at(context.now.mono_ms) - since_ms)?;
+        let stamped_ms = self.clock.stamp.map_or(0, |stamp| stamp.now_ms);
+        Ok(every_ms.is_some_and(|every_ms| clock_ms >= stamped_ms + every_ms))
+    }
+
     /// Whether a key is about to expire, and the last stamp is not recent. A busy shard thus needs no scan.
     fn lacks_stamp_for_deadline(&self, context: &EngineContext<'_>) -> Result<bool, StoreError> {
         let (now_ms, cleanup) = (self.clock.at(context.now.mono_ms), &self.programs.cleanup);

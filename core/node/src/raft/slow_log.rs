@@ -14,11 +14,11 @@
 
 use std::collections::BTreeMap;
 
-use raft_group::{RaftGroup, ReplicationState};
+use raft_group::Progress;
 use serde::Serialize;
-use types::{GroupId, NodeId, Role};
+use types::{NodeId, Role};
 
-use super::{RaftGroups, transfer::keeps_vote};
+use super::RaftGroups;
 use crate::{
     api::{NodeEvent, space_level::SpaceLevel},
     engine::EngineContext,
@@ -72,10 +72,13 @@ impl RaftGroups {
         types::planted!(let logs = logs.map(|(node, sync_us)| (node, super::planted::speed(context.config, sync_us))));
         let fast: BTreeMap<NodeId, u64> =
             logs.filter(|(_, sync_us)| sync_us.saturating_mul(TIMES) <= own_us).collect();
-        let led = self.groups.values().filter(|group| group.raft.role() == Role::Leader);
+        let led = self.groups.awake().filter(|group| group.raft.role() == Role::Leader);
         let settled = led.filter(|group| group.leadership.is_settled(context.now));
-        let moves =
-            settled.filter_map(|group| Some((group.id(), successor(group.id(), &group.raft, &fast)?)));
+        let moves = settled.filter_map(|group| {
+            let is_ready =
+                |at: &Progress| fast.contains_key(&at.node) && at.matched >= group.raft.commit_index();
+            Some((group.id(), group.successor(context.now, context.config, context.peers, is_ready)?))
+        });
         for (id, to) in moves.collect::<Vec<_>>() {
             let group = self.groups.get_mut(id).expect("its id was just listed");
             group.leadership.unsettle(context.now);
@@ -90,22 +93,4 @@ impl RaftGroups {
             });
         }
     }
-}
-
-/// The next leader: a node with a fast log that holds all committed entries. The choice varies by group, so that not
-/// all groups move to one node.
-fn successor(group: GroupId, raft: &RaftGroup, fast: &BTreeMap<NodeId, u64>) -> Option<NodeId> {
-    if fast.is_empty() {
-        return None;
-    }
-    let status = raft.status();
-    let ready = status.progress.iter().filter(|replica| {
-        let up_to_date = replica.state == ReplicationState::Replicate && replica.matched >= status.commit;
-        replica.recent_active
-            && up_to_date
-            && fast.contains_key(&replica.node)
-            && keeps_vote(raft, replica.node)
-    });
-    let ready: Vec<NodeId> = ready.map(|replica| replica.node).collect();
-    ready.get(group.0 as usize % ready.len().max(1)).copied()
 }

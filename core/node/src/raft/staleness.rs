@@ -57,9 +57,10 @@ impl Staleness {
         Some(elapsed_ms + elapsed_ms.div_ceil(DRIFT) + 1)
     }
 
-    /// The index of the newest proof, and the time at which that proof was requested.
-    pub fn newest(&self) -> Option<(u64, u64)> {
-        self.proofs.back().copied()
+    /// The greatest real position up to `index`, which this node first saw at `since_ms`. `None` until a proof decides.
+    pub fn real_position(&self, index: u64, since_ms: u64) -> Option<u64> {
+        let &(proved, asked_ms) = self.proofs.back()?;
+        (index <= proved || asked_ms > since_ms).then_some(index.min(proved))
     }
 
     /// Whether to ask for a proof now: none was received or requested within `every_ms`.

@@ -3,10 +3,11 @@
 //! - on an operator's request
 //! - before a node stops, so that writes do not wait for an election (G-PROMPT)
 //! - before the leader loses its vote (`members`)
+//! - to the `preferred` leader, or away from a `slow_log` or a state that differs
 //! - when the leader's disk is full, since other nodes may have room, and the leader cannot even apply the entries that
 //!   they commit until its own log has them
 
-use raft_group::RaftGroup;
+use raft_group::{Progress, ReplicationState};
 use types::{GroupId, NodeId, Now, Problem, Role};
 
 use super::{RaftGroups, group::Group};
@@ -36,6 +37,7 @@ impl RaftGroups {
             leader = group.raft.leader();
             if group.raft.role() == Role::Leader {
                 led = true;
+                group.preference.choose(to, group.raft.term() + u64::from(leader != Some(to)));
                 group.raft.transfer_leader(to);
             }
         }
@@ -46,7 +48,7 @@ impl RaftGroups {
     /// can, and the writes that this node accepted as a leader are answered.
     pub fn may_stop(&self, now: Now, config: &NodeConfig, peers: &Peers) -> bool {
         let is_left = |group: &Group| match group.raft.role() {
-            Role::Leader => heir(now, config, peers, &group.raft).is_none(),
+            Role::Leader => group.successor(now, config, peers, |_| true).is_none(),
             _ => group.no_leader_ms(now).is_none_or(|silent_ms| silent_ms >= SUCCESSION_MS),
         };
         self.groups.values().all(is_left) && !self.requests.has_open_writes()
@@ -64,7 +66,7 @@ impl RaftGroups {
         });
         let leads = |group: &Group| group.raft.role() == Role::Leader && !group.raft.is_transferring();
         for group in self.groups.values_mut().filter(|group| leads(group)) {
-            if let Some(to) = heir(context.now, context.config, context.peers, &group.raft) {
+            if let Some(to) = group.successor(context.now, context.config, context.peers, |_| true) {
                 group.raft.transfer_leader(to);
             }
         }
@@ -83,29 +85,42 @@ impl RaftGroups {
             return;
         }
         self.transfer_not_before_ms = context.now.mono_ms + TRANSFER_EVERY_MS;
-        let has_room = |to: NodeId| context.peer_room(to) == SpaceLevel::Everything;
+        let has_room = |to: &Progress| context.peer_room(to.node) == SpaceLevel::Everything;
         for group in self.groups.values_mut().filter(|group| group.raft.role() == Role::Leader) {
-            if let Some(to) = successor(&group.raft, context.config.node, has_room) {
+            if let Some(to) = group.successor(context.now, context.config, context.peers, has_room) {
                 group.raft.transfer_leader(to);
             }
         }
     }
 }
 
-/// The node that takes over a group when this node stops; `None` if all other nodes are unreachable or stopping.
-fn heir(now: Now, config: &NodeConfig, peers: &Peers, raft: &RaftGroup) -> Option<NodeId> {
-    successor(raft, config.node, |to| peers.keeps_running(now, to))
-}
-
-/// Whether a node votes, and still does after the joint change that may be under way. Only such a node takes over.
-pub(super) fn keeps_vote(raft: &RaftGroup, node: NodeId) -> bool {
-    raft.members().voters.iter().any(|voter| voter.node == node)
-}
-
-/// The live voter that holds most of the log, among those that may take over.
-fn successor(raft: &RaftGroup, leader: NodeId, may: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    let replicas = raft.status().progress.into_iter().filter(|replica| keeps_vote(raft, replica.node));
-    let live =
-        replicas.filter(|replica| replica.node != leader && replica.recent_active && may(replica.node));
-    live.max_by_key(|replica| replica.matched).map(|replica| replica.node)
+impl Group {
+    /// The next leader among the replicas that `may` accepts: the running voter that holds most of the log. It keeps its
+    /// vote in a joint change, and is not known to differ. The choice among equal logs varies by group, so that not all
+    /// groups move to one node.
+    pub(super) fn successor(
+        &self,
+        now: Now,
+        config: &NodeConfig,
+        peers: &Peers,
+        may: impl Fn(&Progress) -> bool,
+    ) -> Option<NodeId> {
+        let is_fit = |at: &Progress| {
+            // The engine forgets which members responded each time it checks its quorum, and sleepers do not respond.
+            let follows = at.recent_active
+                || at.state == ReplicationState::Replicate
+                || at.matched == self.raft.last_index();
+            follows
+                && peers.keeps_running(now, at.node)
+                && peers.has_heard_within(now, at.node, config.timing.election_min_ms())
+                && self.comparing.is_sound(at.node)
+                && may(at)
+        };
+        let others = self.raft.members().voters.iter().filter(|voter| voter.node != config.node);
+        let mut fit: Vec<Progress> =
+            others.filter_map(|voter| self.raft.progress(voter.node)).filter(is_fit).collect();
+        let most = fit.iter().map(|at| at.matched).max()?;
+        fit.retain(|at| at.matched == most);
+        Some(fit[self.id().0 as usize % fit.len()].node)
+    }
 }

@@ -3,7 +3,7 @@
 
 use raft_group::GroupOutput;
 use types::{GroupId, Phase};
-use wire::PeerBody;
+use wire::{PeerBody, message::RaftKind};
 
 use super::{RaftGroups, group::Group, members};
 use crate::{
@@ -97,7 +97,10 @@ impl RaftGroups {
         output: &mut GroupOutput,
     ) -> Result<bool, Fatal> {
         let mut progressed = false;
-        for (to, message) in output.messages.drain(..) {
+        for (to, mut message) in output.messages.drain(..) {
+            message.is_idle = group.signals_sleep(context, message.kind());
+            message.is_manual =
+                message.kind() == RaftKind::TimeoutNow && group.preference.is_chosen(to, message.term + 1);
             if !context.keeps_back((group.id(), &group.raft), to, &message) {
                 context.send(group.id(), to, PeerBody::Raft(message));
             }

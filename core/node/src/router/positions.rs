@@ -7,6 +7,9 @@
 //! A write stores its session's positions in other groups as dependencies, and every later reader inherits them. A
 //! write therefore waits while this node cannot tell whether such a position exists. Usually the node's own log has the
 //! position, or receives it within milliseconds. Otherwise the group's leader decides.
+//!
+//! A write does not wait for a placed shard that has no serving replica here, since that would cost a round trip. The
+//! audit of the frontier checks such a position against the leader lists, or asks the shard's leader.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +19,7 @@ use super::routing::only_group_of;
 use crate::{
     api::{NodeConfig, Op, Request},
     directory::Directory,
+    members::leader_lists::LeaderLists,
     raft::RaftGroups,
 };
 
@@ -43,6 +47,7 @@ pub(crate) struct KnownPositions<'a> {
     pub config: &'a NodeConfig,
     pub directory: &'a Directory,
     pub raft: &'a RaftGroups,
+    pub lists: &'a LeaderLists,
     /// The meta group's revision, if the directory reflects it.
     pub followed: Option<u64>,
     /// The revision that the leader of the meta group had, and when it was asked.
@@ -59,12 +64,27 @@ impl KnownPositions<'_> {
         if let Some(group) = self.raft.get(group) {
             return if group.id() == GroupId::META { Some(0) } else { group.real_position(index, since_ms) };
         }
+        if self.is_elsewhere(group) {
+            let is_listed = index <= self.lists.commit_index(group);
+            return if is_listed {
+                Some(index)
+            } else {
+                self.raft.real_remote_position(group, index, since_ms)
+            };
+        }
         let created = group.create_revision();
         let is_known = self.followed.is_some_and(|followed| created <= followed);
         let is_disproved = self
             .keyspaces_proof
             .is_some_and(|(revision, asked_ms)| revision < created && asked_ms > since_ms);
         (is_known || is_disproved).then_some(0)
+    }
+
+    /// Whether a group is a placed shard without a serving replica on this node.
+    fn is_elsewhere(&self, group: GroupId) -> bool {
+        self.raft.get(group).is_none_or(|group| group.is_new())
+            && self.directory.placement(group).is_some()
+            && !types::has_bug!(self.config.has_bug(types::Planted::RemotePositionDropped))
     }
 
     /// Lowers the impossible positions of a session, among those of the groups that `matters` picks. Returns whether
@@ -84,7 +104,8 @@ impl KnownPositions<'_> {
                     is_decided = false;
                     // A proof from the same millisecond may be older than the position.
                     if self.now.mono_ms > since_ms {
-                        to_ask.insert(if self.raft.get(group).is_some() { group } else { GroupId::META });
+                        let exists = self.raft.get(group).is_some() || self.is_elsewhere(group);
+                        to_ask.insert(if exists { group } else { GroupId::META });
                     }
                 }
             }
@@ -113,7 +134,12 @@ impl KnownPositions<'_> {
             return true;
         };
         let own = if stores { only_group_of(self.directory, request) } else { Some(keyspace.group) };
-        self.correct(&mut request.options.session, came_ms, |group| (Some(group) == own) == waits, to_ask)
+        self.correct(
+            &mut request.options.session,
+            came_ms,
+            |group| (Some(group) == own) == waits && !self.is_elsewhere(group),
+            to_ask,
+        )
     }
 
     /// Whether a group has had no leader for so long that requests are refused.

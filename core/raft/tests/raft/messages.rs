@@ -81,6 +81,7 @@ prop_compose! {
             from_replica: replicas.0,
             to_replica: replicas.1,
             snapshot_members,
+..RaftMessage::default()
         }
     }
 }

@@ -222,6 +222,16 @@ catalogue! {
     StopsAsLeader,
     /// A node stops while a peer still waits for the response to a forwarded write.
     StopsUnreleased,
+    /// The heartbeats of a restarted node still confirm its former leaderships.
+    SleepsAfterLeaderRestart,
+    /// A leader sleeps although a lease, deadline or timer is about to end.
+    SleepsThroughDeadline,
+    /// A new leader counts the time in which it slept as an outage, and prolongs leases by it.
+    SleepCountsAsOutage,
+    /// The preferred leader gets the lead although its log is slow.
+    LeaderReturnsToSlowDisk,
+    /// A node drops a session's position in a shard of which it has no replica.
+    RemotePositionDropped,
     /// The commit index is written to disk only with entries. So a node that restarts alone lacks the last writes
     /// and keyspaces.
     CommitWrittenLate,

@@ -119,6 +119,10 @@ impl ComparisonState {
         self.anew = true;
     }
 
+    pub fn is_requested(&self) -> bool {
+        self.anew
+    }
+
     /// Follows a change of the members. Hashes from before the change count for other voters.
     pub fn members_changed(&mut self, members: &Members) {
         self.collected = None;
@@ -215,7 +219,7 @@ impl RaftGroups {
                     && !group.raft.has_pending_members())
         };
         let due: Vec<GroupId> =
-            self.groups.values().filter(|group| due(group)).map(|group| group.id()).collect();
+            self.groups.awake().filter(|group| due(group)).map(|group| group.id()).collect();
         for id in due {
             let mut group = self.groups.take(id).expect("its number was just listed");
             let done = if leads(&group) && !group.comparing.is_replaced() {

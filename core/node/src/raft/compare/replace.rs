@@ -9,7 +9,7 @@ use crate::{
     api::Fatal,
     engine::{Effect, EngineContext},
     problems,
-    raft::{NextStep, RaftGroups, RoutedRequest, group::Group, transfer::keeps_vote},
+    raft::{NextStep, RaftGroups, RoutedRequest, group::Group},
 };
 
 impl RaftGroups {
@@ -110,7 +110,7 @@ impl RaftGroups {
     /// replica acknowledges no writes until the snapshot arrives.
     pub(super) fn replace_state(&mut self, context: &mut EngineContext<'_>, group: &mut Group) {
         if group.raft.role() == Role::Leader {
-            if let Some(to) = self.good_successor(context, group) {
+            if let Some(to) = group.successor(context.now, context.config, context.peers, |_| true) {
                 group.raft.transfer_leader(to);
             }
             return;
@@ -125,15 +125,6 @@ impl RaftGroups {
         } else if safe && group.raft.leader().is_some() {
             group.raft.request_snapshot();
         }
-    }
-
-    /// The live voter with the longest log, of those that do not differ.
-    fn good_successor(&self, context: &EngineContext<'_>, group: &Group) -> Option<NodeId> {
-        let good = |node: NodeId| keeps_vote(&group.raft, node) && group.comparing.is_sound(node);
-        let others =
-            group.raft.status().progress.into_iter().filter(|replica| replica.node != context.config.node);
-        let live = others.filter(|replica| replica.recent_active && good(replica.node));
-        live.max_by_key(|replica| replica.matched).map(|replica| replica.node)
     }
 
     /// Forwards a request for an out-of-service replica to the leader, refuses it, or lets it wait.

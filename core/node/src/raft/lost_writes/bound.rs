@@ -87,7 +87,7 @@ impl RaftGroups {
             (is_late && group.id() != GroupId::META && group.lost.reporting.is_none())
                 .then_some((group.id(), led))
         };
-        for (id, led) in self.groups.values().filter_map(due).collect::<Vec<_>>() {
+        for (id, led) in self.groups.awake().filter_map(due).collect::<Vec<_>>() {
             let group = self.groups.get_mut(id).expect("its id was just listed");
             let (topology, goal) = (context.directory.topology(), context.goal(id));
             let missing = missing(group, goal, led.after_index + 1);

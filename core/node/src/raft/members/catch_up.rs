@@ -101,7 +101,7 @@ impl Group {
     fn is_current(&self, context: &EngineContext<'_>) -> bool {
         let is_recent = |at_ms: u64| context.now.mono_ms < at_ms + lag_ms_max(context);
         let follows = self.raft.leader().is_some()
-            && self.membership.catch_up.reached_ms.is_some_and(is_recent)
+            && (self.is_asleep() || self.membership.catch_up.reached_ms.is_some_and(is_recent))
             && self.snapshot.is_idle();
         self.raft.is_member() && (follows || self.raft.role() == Role::Leader)
     }

@@ -32,7 +32,7 @@ impl Group {
         let Some(next) = groups::next_members(self.raft.members(), self.goal(context), &view) else {
             return self.hasten_comparison(context);
         };
-        if !next.voters.contains(&self.own()) && self.transfer_before_demotion(context, &next, &progress) {
+        if !next.voters.contains(&self.own()) && self.transfer_before_demotion(context, &next) {
             return;
         }
         types::planted!(
@@ -92,30 +92,19 @@ impl Group {
 
     /// Begins to transfer the leadership to a voter that stays. Returns whether it did. A leader tries that once before
     /// each of the two steps of its demotion, since writes wait during a transfer. After the second step it steps down.
-    fn transfer_before_demotion(
-        &mut self,
-        context: &EngineContext<'_>,
-        next: &Members,
-        progress: &[Progress],
-    ) -> bool {
+    fn transfer_before_demotion(&mut self, context: &EngineContext<'_>, next: &Members) -> bool {
         let attempt = Some((self.raft.term(), self.raft.members().index));
         if self.membership.transfer_tried == attempt {
             return false;
         }
-        let stays = |node: NodeId| next.voters.iter().any(|voter| voter.node == node);
-        let successors = progress.iter().filter(|at| {
-            !at.is_learner
-                && stays(at.node)
-                && self.is_replicating(at)
-                && context.peers.keeps_running(context.now, at.node)
-                && self.comparing.is_sound(at.node)
-        });
-        // The choice among equal logs varies by group, so that not all groups move to one node.
-        let turn = |node: NodeId| node.0.wrapping_add(self.id().0) % progress.len() as u64;
-        let Some(to) = successors.max_by_key(|at| (at.matched, turn(at.node))) else { return false };
+        let stays =
+            |at: &Progress| next.voters.iter().any(|voter| voter.node == at.node) && self.is_replicating(at);
+        let Some(to) = self.successor(context.now, context.config, context.peers, stays) else {
+            return false;
+        };
         types::mark!("departing_leader_transfers");
         self.membership.transfer_tried = attempt;
-        self.raft.transfer_leader(to.node);
+        self.raft.transfer_leader(to);
         true
     }
 }

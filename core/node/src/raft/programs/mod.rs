@@ -89,6 +89,10 @@ impl Programs {
         self.queue.len()
     }
 
+    pub(super) fn has_waiters(&self) -> bool {
+        self.waiters.len() > 0
+    }
+
     /// Forgets the state of a leadership that has ended. Returns its requests, none of which has had an effect.
     pub(super) fn take_unstarted(&mut self, last_index: u64) -> impl Iterator<Item = u64> + use<> {
         let ended = std::mem::take(self);

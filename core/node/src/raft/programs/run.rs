@@ -12,7 +12,7 @@ use raft_group::ProposeError;
 use redis::{Context, Program, ProgramLimits, ProgramOutcome, ProgramResult};
 use storage::{ReadRows, StoreError};
 use types::{
-    ClusterVersion, Feature, LogPosition, Phase, Problem,
+    ClusterVersion, Feature, LogPosition, Phase, Problem, SessionToken,
     limits::{OLD_PROGRAM_CHANGES_MAX, PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX},
 };
 
@@ -28,7 +28,7 @@ use crate::{
         RaftGroups,
         apply::fatal,
         group::Group,
-        propose::{PROPOSE_BYTES_MAX, quota_of, seen_elsewhere},
+        propose::{PROPOSE_BYTES_MAX, quota_of},
         requests::{ActiveRequest, Stage},
     },
     request::{ForwardId, value_kinds::refuse_command},
@@ -52,6 +52,8 @@ pub(super) struct Batch {
     unchanged: Vec<u64>,
     /// Whether an entry has a time mark.
     is_marked: bool,
+    /// The positions in other shards that the entries name.
+    seen: SessionToken,
     /// Whether the last entry is too large for the pending rows.
     is_large: bool,
     /// The program after the others, whose trial was too short.
@@ -257,6 +259,7 @@ impl RaftGroups {
         match (!batch.entries.is_empty()).then(|| group.raft.propose(batch.entries)) {
             None => {}
             Some(Ok(proposed)) => {
+                group.note_logged(context, &batch.seen);
                 group.pace.proposed_keys(batch.bytes);
                 if batch.is_marked {
                     group.last_mark.proposed(proposed.term, context.now);
@@ -306,7 +309,11 @@ impl Batch {
     ) -> Result<(), Fatal> {
         let group_id = group.id();
         let terms = Terms {
-            seen: if request.op.is_query() { Default::default() } else { seen_elsewhere(group, request) },
+            seen: if request.op.is_query() {
+                Default::default()
+            } else {
+                group.positions_to_log(context, request, &self.seen)
+            },
             quota_bytes: quota_of(context, group),
             fence: request.options.fence.clone(),
             clock_ms: group.stamp_ms(context),
@@ -319,6 +326,7 @@ impl Batch {
             keyspace::apply(&mut group.programs.pending.over(context.store), group_id, position, &entry)
                 .map_err(|error| fatal(group_id, position.index, error))?;
         }
+        self.seen.join(&terms.seen);
         self.is_marked |= terms.mark_ms.is_some();
         self.bytes += entry.len();
         self.entries.push(entry);
