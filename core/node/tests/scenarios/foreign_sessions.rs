@@ -1,10 +1,12 @@
 //! Session tokens of another cluster: their positions are dropped, and their requests are served.
 
 use keyspace::{Command, Expect, Keys, Terms, entry::encode_entry};
-use node::{Input, Options, WatchEvent, WatchRequest};
+use node::{CatalogOp, Input, Op, Options, WatchEvent, WatchRequest};
 use types::{
-    Applied, Entry, ErrorCode, GroupId, GroupWrite, Hlc, Limits, NodeId, SessionToken, WriteBatch, WriteSeq,
-    contract::Read, limits::WATCH_BUFFER_BYTES_MAX,
+    Applied, Contract, Entry, ErrorCode, GroupId, GroupWrite, Hlc, Limits, NodeId, SessionToken, WriteBatch,
+    WriteSeq,
+    contract::{Placement, Read},
+    limits::WATCH_BUFFER_BYTES_MAX,
 };
 
 use super::{
@@ -144,4 +146,83 @@ fn a_leaderless_keyspace_drops_changes_that_no_replica_has() {
     let reply = call_with(&mut cluster, NodeId(1), "l", get("k"), with(&foreign)).expect("it is read");
     assert_eq!(&reply.receipt.session.vector(group), vector);
     call_with(&mut cluster, NodeId(1), "l", put("k", "w"), with(&foreign)).expect("it is written");
+}
+
+/// Creates a keyspace on three of the four nodes. Returns its group, and the node without a replica.
+fn place(cluster: &mut Cluster) -> (GroupId, NodeId) {
+    let (at, contract) =
+        (cluster.elect(), Contract { placement: Placement::Balanced, ..Contract::default() });
+    call(cluster, at, "placed", Op::Catalog(CatalogOp::Create(contract))).expect("it is created");
+    cluster.run_ms(2_000);
+    let group = cluster.machines[&at].node.keyspace_group("placed").expect("it exists");
+    let outsider = cluster.machines.iter().find(|(_, machine)| machine.node.raft(group).is_none());
+    (group, *outsider.expect("one node has no replica").0)
+}
+
+/// The position in a group that a reader of each node's replica of `default` gets.
+fn frontiers(cluster: &mut Cluster, group: GroupId) -> [u64; 4] {
+    [0, 1, 2, 3]
+        .map(|node| cluster.call(NodeId(node), get("k")).expect("it is read").receipt.session.seen(group))
+}
+
+fn keeps_position_without_replica(mut cluster: Cluster) -> bool {
+    let (group, outsider) = place(&mut cluster);
+    let cause =
+        call(&mut cluster, outsider, "placed", put("cause", "v")).expect("it is written").receipt.session;
+    let sent_ms = cluster.now.mono_ms;
+    call_with(&mut cluster, outsider, "default", put("effect", "v"), with(&cause)).expect("it is written");
+    assert_eq!(cluster.now.mono_ms, sent_ms, "the write waits for no check");
+    cluster.run_ms(2_000);
+    frontiers(&mut cluster, group) == [cause.seen(group); 4]
+}
+
+#[test]
+fn a_node_without_a_replica_keeps_a_real_position() {
+    assert!(keeps_position_without_replica(Cluster::new(4, Limits::default())));
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn a_dropped_position_is_noticed() {
+    assert!(!keeps_position_without_replica(Cluster::planted(
+        4,
+        Limits::default(),
+        types::Planted::RemotePositionDropped
+    )));
+}
+
+#[test]
+fn the_audit_lowers_an_unchecked_position_and_keeps_the_real_positions_below_it() {
+    let mut cluster = Cluster::new(4, Limits::default());
+    let (group, outsider) = place(&mut cluster);
+    let foreign = [(group, FOREIGN)].into_iter().collect();
+    call_with(&mut cluster, outsider, "default", put("k", "v"), with(&foreign)).expect("it is written");
+    for _ in 0..2 {
+        let cause =
+            call(&mut cluster, outsider, "placed", put("cause", "v")).expect("it is written").receipt.session;
+        call_with(&mut cluster, outsider, "default", put("effect", "v"), with(&cause))
+            .expect("it is written");
+        cluster.run_ms(2_000);
+        assert_eq!(frontiers(&mut cluster, group), [cause.seen(group); 4]);
+    }
+}
+
+#[test]
+fn an_entry_omits_the_positions_that_an_earlier_entry_covers() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    prepare(&mut cluster);
+    let (at, group) = (NodeId(0), cluster.group());
+    let cause = call(&mut cluster, at, "orders", put("cause", "v")).expect("it is written").receipt.session;
+    // The second write follows at once, and the third logs the position as committed.
+    let are_logged = [0, 0, 2_000, 2_000].map(|pause_ms| {
+        cluster.run_ms(pause_ms);
+        let reply =
+            call_with(&mut cluster, at, "default", put("k", "v"), with(&cause)).expect("it is written");
+        let entry = cluster.machines[&at]
+            .node
+            .raft(group)
+            .and_then(|raft| raft.entry(reply.receipt.session.seen(group)));
+        keyspace::entry::seen(&entry.expect("it is cached").data).is_some()
+    });
+    assert_eq!(are_logged, [true, false, true, false]);
 }

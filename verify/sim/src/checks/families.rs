@@ -373,6 +373,8 @@ families! {
         /// If a node has had no known leader for a keyspace for 2.5 s, the node notifies the clients that are watching
         /// that keyspace (`silence.rs`).
         no_watch_waits_in_silence,
+        /// A replica that has slept gives up a lost leader, or a lost quorum, within the longest election timeout.
+        sleep_delays_nothing,
         /// Nodes reserve some disk space for operations that free space: deletions, compactions and lease revocations.
         /// As long as every disk still has its reserve, these operations are never rejected for lack of space.
         what_frees_space_gets_through,

@@ -21,6 +21,7 @@ pub(crate) mod read_leases;
 pub(crate) mod receipts;
 pub(crate) mod redis;
 pub(crate) mod rescue;
+pub(crate) mod sleep;
 pub(crate) mod streams;
 pub(crate) mod times;
 pub(crate) mod verdict;

@@ -23,6 +23,7 @@ use crate::{
         past::{Compaction, RevisionHistory},
         placement::Placements,
         read_leases,
+        sleep::SleepTimeouts,
     },
     clients::{keyspaces::TransientKeyspaces, transactions, typed_values},
     faults::foreign::ForeignRow,
@@ -96,6 +97,7 @@ pub struct Oracle {
     /// The promised and actual lifetimes of leases.
     pub lifetimes: Lifetimes,
     expiry: LeaseExpiry,
+    pub(crate) sleep: SleepTimeouts,
     /// The row that a fault has written into a replica's state, until that state is replaced.
     pub(crate) foreign: Option<ForeignRow>,
     /// Number of elections won.

@@ -160,7 +160,14 @@ impl World {
         if let Input::Client { token, .. } = &input {
             process.arrivals_ms.insert(*token, now.mono_ms);
         }
+        let is_tick = matches!(input, Input::Tick);
+        self.oracle.sleep.on_input((node, host.boot), &input);
         process.node.handle(now, input).map_err(fatal)?;
+        if is_tick {
+            let checked =
+                self.oracle.sleep.after_tick((node, host.boot), now, &process.node, &self.plan.timing);
+            checked.unless_left_out().map_err(StopReason::Broken)?;
+        }
         if !process.poll_due {
             process.poll_due = true;
             let delay = self.dice.below(TURN_US_MAX);
@@ -216,6 +223,7 @@ impl World {
                         kept.unless_left_out().map_err(StopReason::Broken)?;
                     }
                     self.oracle.on_send(&message).map_err(StopReason::Broken)?;
+                    self.oracle.sleep.on_send((node, self.hosts[node.0 as usize].boot), &message);
                     self.count_message(&message);
                     sends.entry(to).or_default().push(message);
                 }
