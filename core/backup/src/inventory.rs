@@ -149,7 +149,7 @@ fn of_stream(row: StreamRow) -> Treatment {
     match row {
         Head | Stream | Partition | Segment | Block | Delayed => BackedUp,
         Producer | Sequence | Aborted | Group | Progress => BackedUp,
-        Epoch | Name | Timer | Transactional => Rebuilt,
+        Epoch | Name | Timer | Transactional | Shard | Spread | Uncopied | Start => Rebuilt,
         Restore | Hidden | HiddenPartition | HiddenDelayed => OfOldCluster("its restore was not finished"),
         Membership => OfOldCluster("consumers join their groups again"),
         Deleted => OfOldCluster("the backup lacks the deleted streams"),

@@ -55,7 +55,6 @@ pub use prefix::prefix_range;
 pub use query::answer;
 pub use restore::Restore;
 pub use shown::with_whole_value;
-pub use streams::shard_of_streams;
 pub use term_table::{TERMS_MAX, TermLookup, acknowledges_early, term_of};
 pub use txn::{
     Compare, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult,

@@ -4,7 +4,6 @@ use types::{Problem, Sharding, shard::has_tag};
 
 use crate::command::{Command, KeyRange, Query};
 use crate::lease::same_shard;
-use crate::streams::shard_of_streams;
 use crate::txn::{Keys, PutLease, Txn, TxnOp};
 use crate::validate::invalid;
 
@@ -20,7 +19,7 @@ pub enum Placement {
 }
 
 impl Command {
-    /// The shard that applies the command.
+    /// The shard that applies the command. A request about streams may name another shard than shard 0.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a transaction whose keys are in several shards, or that has ranges.
@@ -42,7 +41,11 @@ impl Command {
                 checked_shard(shard, shards)
             }
             Command::Provisional(command) => command.shard(sharding),
-            Command::Stream(_) | Command::StreamTxn { .. } => shard_of_streams(shards),
+            Command::Stream(_) => Ok(0),
+            Command::StreamTxn { txn, .. } => match txn.shard(sharding)? {
+                None | Some(0) => Ok(0),
+                Some(shard) => Err(apart_from_streams(shard, sharding)),
+            },
             Command::Reclaim { .. } | Command::Program(_) | Command::ReclaimPages { .. } => Ok(0),
             Command::Rewind(rewind) => rewind.checked_shard(sharding),
             &Command::Restore { shard, .. } => checked_shard(Some(shard), shards),
@@ -79,7 +82,7 @@ impl Query {
             Query::Range { .. } => Ok(Placement::All),
             Query::Count { .. } if shards == 1 => Ok(Placement::One(0)),
             Query::Count { range, .. } => Err(not_of_one(range, shards, "a count")),
-            Query::Stream(_) => shard_of_streams(shards).map(Placement::One),
+            Query::Stream(_) => Ok(Placement::One(0)),
             Query::Lease(query) => query.placement(sharding),
             Query::Rewind(query) => query.checked_shard(shards).map(Placement::One),
             Query::Txn(txn) => Ok(txn.shard(sharding)?.map_or(Placement::Any, Placement::One)),
@@ -184,6 +187,15 @@ impl<'a> ShardFinder<'a> {
         }
         Err(not_of_one(range, self.sharding.shards, "a transaction"))
     }
+}
+
+fn apart_from_streams(shard: u32, sharding: Sharding) -> Problem {
+    let mut tags = (0..u32::MAX).map(|number| format!("{{{number}}}"));
+    let tag = tags.find(|tag| sharding.shard_of(tag.as_bytes()) == 0).unwrap_or_default();
+    invalid(
+        format!("a transaction with streams runs in shard 0, but its keys are in shard {shard}; the tag {tag} selects shard 0"),
+        "begin the keys with that tag, or use a keyspace with one shard",
+    )
 }
 
 fn not_of_one(range: &KeyRange, shards: u32, what: &str) -> Problem {

@@ -105,7 +105,7 @@ fn apply_unproven(
         // Compacted batches have their original offsets, so the compaction is left unfinished.
         let data: &[u8] = if matches!(change, Some(Change::EndRewrite { .. })) { &[] } else { &entry.data };
         let effect = crate::apply(rows, group, LogPosition { index: entry.index, term: entry.term }, data)?;
-        if matches!(change, Some(Change::Create { .. } | Change::Alter { .. })) {
+        if matches!(change, Some(Change::Create { .. } | Change::Alter { .. } | Change::Copy { .. })) {
             open_gaps(rows, group, gaps)?;
         }
         if matches!(command, Some(Command::Lease(LeaseCommand::Grant { id: None, .. })))

@@ -4,14 +4,13 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
 use stream::{Machine, RecordPosition, TxnEffects, TxnPart, Writes};
-use types::{GroupId, Problem};
+use types::GroupId;
 
 use crate::{
     DecodeError, Outcome, Txn, TxnOutcome,
     apply::Bounds,
     codec::{COMMAND, FORMAT_VERSION, OUTCOME, kind},
     records, txn,
-    validate::invalid,
 };
 
 /// Bytes that the length of a transaction's results adds to its encoded outcome.
@@ -39,7 +38,7 @@ pub(crate) fn run(
 fn begin<'a>(rows: &'a dyn ReadRows, group: GroupId, bounds: Bounds<'_>) -> Result<Machine<'a>, StoreError> {
     let now = stream::by_shard_clock(bounds.now, bounds.clock_ms);
     let machine = Machine::begin(rows, group, bounds.position.term, now)?;
-    Ok(machine.with_ids_from(bounds.ids_from).with_rules(bounds.stream_rules))
+    machine.with_ids_from(bounds.ids_from).with_rules(bounds.stream_rules).with_shards(bounds.sharding.shards)
 }
 
 fn exceeds(outcome: &impl Serialize, bounds: Bounds<'_>) -> bool {
@@ -93,18 +92,6 @@ pub(crate) fn write(
     }
     writes.segments.into_iter().for_each(|change| rows.change_segments(group, change));
     Ok(())
-}
-
-/// The shard of a keyspace's streams.
-///
-/// # Errors
-/// `INVALID_ARGUMENT` if the keyspace has several.
-pub fn shard_of_streams(shards: u32) -> Result<u32, Problem> {
-    if shards == 1 {
-        return Ok(0);
-    }
-    let message = format!("streams need a keyspace with one shard, and this keyspace has {shards}");
-    Err(invalid(message, "create a keyspace for the streams: quorate keyspace create NAME"))
 }
 
 pub(crate) fn encode(kind: u8, body: &impl Serialize) -> Vec<u8> {

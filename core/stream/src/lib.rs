@@ -25,8 +25,8 @@ mod versions;
 pub use api::*;
 pub use codec::{decode, encode, encoded_bytes};
 pub use machine::{
-    EMPTIED_MEMBERSHIP, Gaps, LocatedBlocks, Machine, TxnEffects, Writes, answer, by_shard_clock,
-    create_revision, export, locate, needs_all_replicas, needs_clock, wants_tick,
+    EMPTIED_MEMBERSHIP, Gaps, ListState, LocatedBlocks, Machine, TxnEffects, Writes, answer, by_shard_clock,
+    create_revision, export, list_state, locate, new_starts, next_copy, needs_all_replicas, needs_clock, wants_tick,
 };
 pub use validate::validate_name;
 pub use versions::RuleSet;

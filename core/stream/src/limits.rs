@@ -8,6 +8,8 @@ pub const STREAM_NAME_BYTES_MAX: usize = 249;
 pub const NAME_BYTES_MAX: usize = 1_024;
 /// Most streams of a keyspace.
 pub const STREAMS_MAX: u64 = 4_096;
+/// Most spread streams of a keyspace whose last change a shard lacks. At the limit, no stream can be created.
+pub const UNCOPIED_MAX: u64 = 4_096;
 /// Most partitions of a stream.
 pub const STREAM_PARTITIONS_MAX: u32 = 1_024;
 /// Most partitions of a keyspace, and of one request.

@@ -65,6 +65,10 @@ pub fn validate_name(name: &str) -> Validation {
 }
 
 impl Contract {
+    pub(crate) fn validate_hints(&self) -> Validation {
+        range("the size of hints", encoded_bytes(&self.hints), 0..=HINTS_BYTES_MAX)
+    }
+
     /// Checks limits and combinations. A refusal names the nearest valid contract.
     pub fn validate(&self) -> Validation {
         range("partitions", self.partitions, 1..=STREAM_PARTITIONS_MAX)?;
@@ -75,7 +79,7 @@ impl Contract {
         range("segment_bytes", self.segment_bytes, 1_024..=1 << 30)?;
         range("segment_s", self.segment_s, 1..=10 * YEAR_S)?;
         range("the number of groups", self.groups.len(), 0..=64)?;
-        range("the size of hints", encoded_bytes(&self.hints), 0..=HINTS_BYTES_MAX)?;
+        self.validate_hints()?;
         self.validate_compaction_lags()?;
         self.groups.iter().try_for_each(|name| group_name(name))?;
         self.dead_letter.as_deref().map_or(Ok(()), validate_name)?;
@@ -112,7 +116,7 @@ impl Command {
             Change::Create { stream, contract } | Change::Alter { stream, contract, .. } => {
                 validate_name(stream).and(contract.validate())
             }
-            Change::Append { records, .. } => {
+            Change::Append { records, .. } | Change::AppendRouted { records, .. } => {
                 range("the number of records", records.len(), 1..=APPEND_RECORDS_MAX)
             }
             Change::Produce { batches, .. } => parts(batches),
@@ -142,7 +146,10 @@ impl Command {
             Change::EndRewrite { replaces, .. } => {
                 range("the number of segments", replaces.len(), 1..=REWRITE_SEGMENTS_MAX)
             }
+            Change::Copy { changed, .. } => changed.iter().try_for_each(|copy| validate_name(&copy.stream.name).and(copy.stream.contract.validate())),
             Change::Tick
+            | Change::Copied { .. }
+            | Change::NoteStarts { .. }
             | Change::Expire
             | Change::Delete { .. }
             | Change::Trim { .. }
@@ -177,6 +184,9 @@ impl Query {
         }
         if let Query::Producers { partitions, .. } = self {
             return parts(partitions).and(check(partitions.is_sorted(), "the partitions must ascend"));
+        }
+        if let Query::Names { .. } | Query::Backlogs { .. } | Query::OfferWithin { .. } = self {
+            return size(encoded_bytes(self), PAGE_BYTES_MAX);
         }
         if let Query::Offer { group, member, .. } = self {
             group_name(group).and(member_name(member))?;

@@ -56,6 +56,7 @@ impl Command {
                 Feature::SecondStreamRules.since()
             }
             Change::CommitAhead { .. } | Change::StageAhead { .. } => Feature::OffsetsAhead.since(),
+            Change::AppendRouted { .. } | Change::Copy { .. } | Change::Copied { .. } | Change::NoteStarts { .. } => Feature::SpreadStreams.since(),
             Change::Restore { .. } => Feature::CompleteRestores.since(),
             _ => Feature::Streams.since(),
         }
@@ -79,6 +80,7 @@ impl Query {
             | Query::Transactions { .. }
             | Query::Transaction { .. }
             | Query::Producers { .. } => Feature::StreamInspection.since(),
+            Query::Bounds { .. } | Query::Names { .. } | Query::Backlogs { .. } | Query::OfferWithin { .. } | Query::Copies { .. } | Query::RestoredId { .. } => Feature::SpreadStreams.since(),
             Query::Restored { .. } => Feature::CompleteRestores.since(),
             _ => Feature::Streams.since(),
         }

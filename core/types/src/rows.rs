@@ -138,6 +138,8 @@ letters! {
         Delayed = b'd',
         /// A leader epoch.
         Epoch = b'e',
+        /// One of several shards.
+        Shard = b'f',
         /// A consumer group.
         Group = b'g',
         /// The clock and the counters of all streams.
@@ -146,6 +148,8 @@ letters! {
         Hidden = b'i',
         /// A delayed record of an unfinished restore.
         HiddenDelayed = b'j',
+        /// The history of a spread stream.
+        Spread = b'k',
         /// A partition.
         Partition = b'l',
         /// The members of a Kafka group.
@@ -166,10 +170,14 @@ letters! {
         Timer = b't',
         /// The progress of a restore.
         Restore = b'u',
+        /// A change of a spread stream that another shard may lack.
+        Uncopied = b'v',
         /// A partition of an unfinished restore.
         HiddenPartition = b'w',
         /// A producer, by its transactional ID.
         Transactional = b'x',
+        /// The start of a partition of another shard.
+        Start = b'y',
     }
 
     /// Rows of a Paxos group, after the reserved prefix.

@@ -1,6 +1,7 @@
 //! The record of one idempotency key: its command's fingerprint, and the outcome in as many rows as it needs.
 
 use storage::{GroupState, ReadRows, StoreError, WriteRows, rows::RECORD_BYTES_MAX};
+use stream::Change;
 use types::{GroupId, rows::RaftRow};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -22,6 +23,11 @@ pub(super) fn fingerprint(command: &Command) -> Fingerprint {
     // The ranges are not a part of the client's request, and its grants may change before a retry.
     if let Command::Lease(LeaseCommand::RevokeWithin { id, .. }) = *command {
         return fingerprint(&Command::Lease(LeaseCommand::Revoke { id }));
+    }
+    // Neither is the route, which changes when the stream gets more partitions.
+    if let Command::Stream(stream::Command { change: Change::AppendRouted { stream, records, .. }, .. }) = command {
+        let append = Change::Append { stream: stream.clone(), records: records.clone() };
+        return fingerprint(&Command::Stream(append.into()));
     }
     xxh3_128(&encode_command(command)).to_le_bytes()
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Contract, Refusal, RestoreStep, Stream};
+use super::{Contract, LogStart, Refusal, RestoreStep, Stream, StreamCopy};
 
 /// A change of a keyspace's streams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,6 +169,31 @@ pub enum Change {
     Restore {
         backup: String,
         step: RestoreStep,
+    },
+    /// An `Append` to a spread stream, and the same request for an idempotency key. Refused with `OtherShard` unless the
+    /// shard knows the stream with this ID and number of partitions. Records without a key go to the partition `any`.
+    /// Without `any`, the command only finds the outcome of its idempotency key, and is otherwise refused with `Taken`.
+    AppendRouted {
+        stream: String,
+        id: u64,
+        partitions: u32,
+        any: Option<u32>,
+        records: Vec<NewRecord>,
+    },
+    /// Brings a shard's copies of spread streams nearer to this version of shard 0's list. Refused with `Taken` if the
+    /// shard has received a later version.
+    Copy {
+        version: u64,
+        removed: Vec<u64>,
+        changed: Vec<StreamCopy>,
+    },
+    /// Notes in shard 0 that all shards have its list up to this version.
+    Copied {
+        version: u64,
+    },
+    /// Notes in shard 0 where partitions of another shard start.
+    NoteStarts {
+        starts: Vec<((u64, u32), LogStart)>,
     },
 }
 

@@ -12,6 +12,7 @@ mod hints;
 mod query;
 mod refusal;
 mod restore;
+mod spread;
 
 pub use command::*;
 pub use contract::*;
@@ -20,3 +21,4 @@ pub use hints::*;
 pub use query::*;
 pub use refusal::*;
 pub use restore::*;
+pub use spread::*;

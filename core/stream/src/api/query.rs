@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{CommittedOffset, Contract, GroupSummary, Partition, Producer};
+use super::{Backlog, CommittedOffset, Contract, Copies, GroupSummary, NameState, Partition, Producer};
 
 /// The queries. Each is answered by the variant of [`Answer`] with its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +81,34 @@ pub enum Query {
         at: Partition,
         segment_end: u64,
     },
+    Bounds {
+        at: Partition,
+    },
+    /// The state of each name in shard 0.
+    Names {
+        streams: Vec<String>,
+    },
+    /// The backlog from an offset in each of some partitions of one shard, which are given as in `Producers`.
+    Backlogs {
+        offsets: Vec<((u64, u32), u64)>,
+    },
+    /// An `Offer`, with the same answer, for the spread stream with this ID. `bounds` has partitions of the other
+    /// shards. A partition without bounds is neither offered nor idle.
+    OfferWithin {
+        group: String,
+        stream: String,
+        member: String,
+        id: u64,
+        bounds: Vec<(u32, Bounds)>,
+    },
+    Copies {
+        with_starts: bool,
+    },
+    /// The ID under which other shards restore the stream that has this ID in the backup. Shard 0 answers it before
+    /// its restore ends.
+    RestoredId {
+        id: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,6 +163,11 @@ pub enum Answer {
     },
     /// The segment's bytes so far: `None` before the segment is created, and `u64::MAX` once all streams are complete.
     Restored(Option<u64>),
+    Bounds(Bounds),
+    Names(Vec<NameState>),
+    Backlogs(Vec<Backlog>),
+    Copies(Copies),
+    RestoredId(u64),
 }
 
 /// A stream with its contract.

@@ -60,9 +60,21 @@ pub enum Refusal {
     Inconsistent(String),
     #[error("stream {0:?} was replaced by another stream of that name since the poll")]
     Recreated(String),
+    #[error("the partition is in another shard, or a shard has not received the stream's last change")]
+    OtherShard,
+    #[error(
+        "{what} needs a stream in one shard, but {stream:?} is spread; create the stream with spread = false (for \
+         Kafka: quorate.spread=false)"
+    )]
+    Spread { stream: String, what: String },
 }
 
 impl Refusal {
+    /// The refusal of a use that needs one shard.
+    pub fn spread(stream: &str, what: &str) -> Refusal {
+        Refusal::Spread { stream: stream.to_owned(), what: what.to_owned() }
+    }
+
     pub(crate) fn inconsistent(problem: impl ToString) -> Refusal {
         Refusal::Inconsistent(problem.to_string())
     }
@@ -115,6 +127,8 @@ impl From<Refusal> for Problem {
                 Conflict,
                 "wait for quorate restore, run it again if it was interrupted, or delete the stream",
             ),
+            Refusal::OtherShard => (ErrorCode::Unavailable, "send the request again; quorate status shows a shard without a leader"),
+            Refusal::Spread { .. } => (InvalidArgument, "use such a stream, or a keyspace with one shard"),
             Refusal::NoRestore => (Conflict, "send the shard's sections in the order of the backup"),
             Refusal::Inconsistent(_) => (
                 InvalidArgument,

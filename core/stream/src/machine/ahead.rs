@@ -28,7 +28,7 @@ impl Contract {
 }
 
 impl Rows<'_> {
-    /// The partition, if a group can commit an offset in it.
+    /// The partition, if a group can commit an offset in it. The end of another shard's partition is unknown here.
     pub fn committable(
         &self,
         group: &str,
@@ -36,10 +36,10 @@ impl Rows<'_> {
         offset: u64,
         limit: OffsetLimit,
     ) -> Step<(Stream, Log)> {
-        let (stream, log) = self.partition(at)?;
+        let (stream, log) = self.any_partition(at)?;
         let is_free = limit == OffsetLimit::ByContract && !stream.contract.relies_on_offsets(group);
         require(
-            is_free || offset <= log.end,
+            is_free || offset <= log.end || !self.owns(&stream, at.partition)?,
             Refusal::OutOfRange { offset, start: log.start, end: log.end },
         )?;
         Ok((stream, log))

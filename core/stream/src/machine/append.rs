@@ -6,6 +6,7 @@ use super::{
     Machine, Step,
     catalog::place_of,
     log::check_size,
+    require,
     schema::{DelayedBatch, Place, key},
     within,
 };
@@ -20,6 +21,26 @@ const RELEASED_PER_TICK: (usize, usize) = (1_024, 2 * 1024 * 1024);
 impl Machine<'_> {
     pub(super) fn append(&mut self, name: &str, records: &[NewRecord]) -> Step<Vec<RecordPosition>> {
         let stream = self.rows.stream(name)?;
+        require(!self.rows.is_spread(&stream)?, Refusal::OtherShard)?;
+        self.append_to(&stream, records, None)
+    }
+
+    /// Appends to a spread stream, if it has the ID and the number of partitions by which the sender chose this shard.
+    pub(super) fn append_routed(&mut self, name: &str, expected: (u64, u32), any: Option<u32>, records: &[NewRecord]) -> Step<Vec<RecordPosition>> {
+        let stream = self.rows.stream(name)?;
+        let partitions = stream.contract.partitions;
+        require((stream.id, partitions) == expected, Refusal::OtherShard)?;
+        let any = any.ok_or(Refusal::Taken)?;
+        for record in records {
+            let (_, partition) = place_of(&stream, record.partition_among(partitions).unwrap_or(any))?;
+            if !self.rows.owns(&stream, partition)? {
+                return Err(Refusal::spread(name, "an atomic append to partitions in several shards").into());
+            }
+        }
+        self.append_to(&stream, records, Some(any))
+    }
+
+    pub(super) fn append_to(&mut self, stream: &Stream, records: &[NewRecord], any: Option<u32>) -> Step<Vec<RecordPosition>> {
         if stream.contract.cleanup.contains(&Cleanup::Compact)
             && let Some(index) = records.iter().position(|record| record.key.is_none())
         {
@@ -29,23 +50,23 @@ impl Machine<'_> {
             }
             return Err(Refusal::Invalid(message).into());
         }
-        self.append_records(&stream, records, stream.contract.batch_bytes_max)
+        self.append_records(stream, records, any, stream.contract.batch_bytes_max)
     }
 
-    /// Appends one batch to each partition that gets records.
+    /// Appends one batch to each partition that gets records. `any` is the partition for records without a key.
     pub(super) fn append_records(
         &mut self,
         stream: &Stream,
         records: &[NewRecord],
+        any: Option<u32>,
         bytes_max: u64,
     ) -> Step<Vec<RecordPosition>> {
         let partitions = stream.contract.partitions;
-        let any = batch::partition_of(&self.next_id().to_be_bytes(), partitions);
+        let any = any.unwrap_or_else(|| batch::partition_of(&self.next_id().to_be_bytes(), partitions));
         let mut appended = Vec::with_capacity(records.len());
         let mut batches = BTreeMap::<Place, Vec<usize>>::new();
         for (number, record) in records.iter().enumerate() {
-            let by_key = || record.key.as_ref().map_or(any, |key| batch::partition_of(key, partitions));
-            let partition = record.partition.unwrap_or_else(by_key);
+            let partition = record.partition_among(partitions).unwrap_or(any);
             let place = place_of(stream, partition)?;
             appended.push(RecordPosition { partition, offset: None });
             match record.deliver_at_ms.filter(|due_wall_ms| *due_wall_ms > self.wall_ms) {

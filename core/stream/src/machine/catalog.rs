@@ -19,6 +19,7 @@ impl Rows<'_> {
         if let Some(stream) = self.get(&key::stream(name))? {
             return Ok(stream);
         }
+        require(self.shard() == 0, Refusal::OtherShard)?;
         self.check_not_hidden(name)?;
         Err(Refusal::NoStream(name.to_owned()).into())
     }
@@ -37,9 +38,10 @@ impl Rows<'_> {
         Ok(self.get(&key::log(place))?.unwrap_or(Log { place, ..Log::default() }))
     }
 
+    /// A partition of this shard.
     pub fn partition(&self, at: &Partition) -> Step<(Stream, Log)> {
         let stream = self.stream(&at.stream)?;
-        let log = self.log(place_of(&stream, at.partition)?)?;
+        let log = self.log(self.own_place(&stream, at.partition)?)?;
         Ok((stream, log))
     }
 }
@@ -51,9 +53,11 @@ pub(super) fn place_of(stream: &Stream, partition: u32) -> Step<Place> {
 }
 
 impl Machine<'_> {
-    pub(super) fn create(&mut self, name: String, contract: Contract) -> Step<ChangeResult> {
+    pub(super) fn create(&mut self, name: String, mut contract: Contract) -> Step<ChangeResult> {
         require(self.rows.get(&key::stream(&name))?.is_none(), Refusal::Exists(name.clone()))?;
         self.rows.check_not_hidden(&name)?;
+        self.check_name_is_free(&name)?;
+        self.rows.settle_spread(&mut contract, None)?;
         self.head.streams += 1;
         within(self.head.streams, STREAMS_MAX, "streams of a keyspace")?;
         let id = self.next_id();
@@ -65,7 +69,7 @@ impl Machine<'_> {
         &mut self,
         name: &str,
         expected: (u64, u64),
-        contract: Contract,
+        mut contract: Contract,
     ) -> Step<ChangeResult> {
         let old = self.rows.stream(name)?;
         require((old.id, old.version) == expected, Refusal::OtherVersion(old.version))?;
@@ -73,27 +77,41 @@ impl Machine<'_> {
         let shrinks =
             Refusal::Invalid(format!("the stream has {partitions} partitions, and their number only grows"));
         require(contract.partitions >= partitions, shrinks)?;
-        self.rows.check_reliance(&old, &contract)?;
-        for (_, mut log) in self.rows.take(key::log((old.id, 0)).onwards(1), usize::MAX)? {
-            self.review_in(&mut log, 0);
-            self.save_log(&log);
+        self.rows.settle_spread(&mut contract, Some(&old))?;
+        if !self.rows.is_spread(&old)? {
+            self.rows.check_reliance(&old, &contract)?;
+        } else if contract.partitions > partitions {
+            self.note_growth(&old)?;
         }
+        self.review_partitions(old.id)?;
         self.record(Stream { version: old.version + 1, contract, ..old }, partitions)
     }
 
+    /// Schedules a review of a stream's partitions under its new contract.
+    pub(super) fn review_partitions(&mut self, id: u64) -> Step {
+        for (_, mut log) in self.rows.take(key::log((id, 0)).onwards(1), usize::MAX)? {
+            self.review_in(&mut log, 0);
+            self.save_log(&log);
+        }
+        Ok(())
+    }
+
     fn record(&mut self, stream: Stream, partitions_before: u32) -> Step<ChangeResult> {
+        if let Some(setting) = stream.contract.setting_of_one_shard() {
+            self.rows.check_unspread(&stream, setting)?;
+        }
         if let Some(name) = &stream.contract.dead_letter {
             require(
                 *name != stream.name,
                 Refusal::Invalid("dead_letter must name another stream".to_owned()),
             )?;
-            let exists = self.rows.get(&key::stream(name))?.is_some();
             let missing = format!("dead_letter must name a stream of the keyspace; create {name:?} first");
-            require(exists, Refusal::Invalid(missing))?;
+            let target = self.rows.get(&key::stream(name))?.ok_or(Refusal::Invalid(missing))?;
+            self.rows.check_unspread(&target, "dead_letter")?;
         }
         self.head.partitions += u64::from(stream.contract.partitions - partitions_before);
         within(self.head.partitions, PARTITIONS_MAX, "partitions of a keyspace")?;
-        self.head.version += 1;
+        self.count_change(&stream)?;
         self.rows.put(key::stream(&stream.name), &stream);
         Ok(ChangeResult::Stream(Box::new(stream)))
     }
@@ -121,7 +139,11 @@ impl Machine<'_> {
         self.rows.delete(key::stream_name(stream.id));
         self.head.streams -= 1;
         self.head.partitions -= u64::from(stream.contract.partitions);
-        self.head.version += 1;
+        self.count_change(stream)?;
+        if self.rows.is_spread(stream)? {
+            self.rows.delete(key::spread(stream.id));
+            self.purge(key::start((stream.id, 0)).onwards(1))?;
+        }
         let deleted_at = self.next_id();
         self.rows.put(key::deleted(&stream.name), &deleted_at);
         self.touched.extend((0..stream.contract.partitions).map(|partition| (stream.id, partition)));

@@ -4,26 +4,28 @@
 //! Guarantee G-DELIVERY: a group's offset moves past a record only after the record was delivered. With `at_most_once`,
 //! a group instead never receives a record twice.
 
+use std::collections::BTreeMap;
+
 use super::{
     Machine, Step, require,
     rows::Rows,
-    schema::{Lease, Log, Place, Progress, Timer, key},
+    schema::{Lease, Place, Progress, Timer, key},
 };
 use crate::{
-    Answer, ChangeResult, Delivery, NewRecord, Offer, Partition, Purpose, Refusal, batch,
+    Answer, Bounds, ChangeResult, Delivery, NewRecord, Offer, Partition, Purpose, Refusal, batch,
     limits::COMMAND_BYTES_MAX,
 };
 
 /// Most ranges with different numbers of deliveries in a partition. Beyond it, the furthest records count as new.
 pub(super) const DELIVERY_RANGES_MAX: usize = 64;
 
-fn offer_of(log: &Log, progress: &Progress) -> Offer {
-    let from = progress.next().max(log.start);
+fn offer_of(bounds: Bounds, progress: &Progress) -> Offer {
+    let from = progress.next().max(bounds.start);
     let (end, attempts) = progress.delivered(from);
-    let (partition, until) = (log.place.1, end.min(log.stable()));
+    let (partition, until) = (progress.place.1, end.min(bounds.stable));
     // Before the first claim, the token is the stream's ID, which differs from that of a deleted stream with the same
     // name.
-    let token = progress.stamp.max(log.place.0);
+    let token = progress.stamp.max(progress.place.0);
     Offer { partition, token, committed: progress.next(), from, until, attempts }
 }
 
@@ -34,14 +36,21 @@ fn is_untried(progress: &Progress, offset: u64) -> bool {
 }
 
 impl Rows<'_> {
-    pub fn offer(&self, group: &str, stream: &str, member: &str) -> Step<Answer> {
+    /// A spread stream needs its `id`, and the bounds of the partitions that are `elsewhere`.
+    pub fn offer(&self, group: &str, stream: &str, member: &str, id: Option<u64>, elsewhere: &[(u32, Bounds)]) -> Step<Answer> {
         let stream = self.stream(stream)?;
+        require(id == self.is_spread(&stream)?.then_some(stream.id), Refusal::OtherShard)?;
+        let elsewhere: BTreeMap<u32, Bounds> = elsewhere.iter().copied().collect();
         let group = self.native_group(group)?.map_or(0, |group| group.id);
         let (mut offers, mut idle) = (Vec::new(), Vec::new());
         for partition in 0..stream.contract.partitions {
             let progress = self.progress(group, (stream.id, partition))?;
-            let log = self.log(progress.place)?;
-            let mut offer = offer_of(&log, &progress);
+            let bounds = match elsewhere.get(&partition) {
+                Some(bounds) => *bounds,
+                None if self.owns(&stream, partition)? => self.log(progress.place)?.bounds(),
+                None => continue,
+            };
+            let mut offer = offer_of(bounds, &progress);
             // A batch may have used up the attempts before the limit was set or lowered. Each record keeps one.
             if let Some(max) = stream.contract.attempts_max.filter(|_| is_untried(&progress, offer.from)) {
                 offer.attempts = offer.attempts.min(max.saturating_sub(1));
@@ -49,7 +58,7 @@ impl Rows<'_> {
             match progress.lease {
                 Some(lease) if lease.member.as_deref() != Some(member) => {}
                 // A fetch beyond the end would be refused instead of waiting.
-                _ if offer.from >= offer.until => idle.push((partition, offer.from.min(log.end))),
+                _ if offer.from >= offer.until => idle.push((partition, offer.from.min(bounds.end))),
                 None => offers.push(offer),
                 Some(_) => {
                     offers = vec![offer];
@@ -80,10 +89,15 @@ impl Machine<'_> {
         until: u64,
         purpose: Purpose,
     ) -> Step<ChangeResult> {
-        let (stream, log) = self.rows.partition(at)?;
+        let (stream, log) = self.rows.any_partition(at)?;
         self.rows.native_group(group)?;
         let mut progress = self.use_group(group, &stream, log.place)?;
-        let offer = offer_of(&log, &progress);
+        let bounds = match self.rows.owns(&stream, at.partition)? {
+            true => log.bounds(),
+            // The poll has read the records from their shard. All were delivered as often as the last one.
+            false => Bounds { start: until.saturating_sub(1), stable: until, end: until, bytes: 0 },
+        };
+        let offer = offer_of(bounds, &progress);
         require(offer.token == stamp && offer.from < until && until <= offer.until, Refusal::Taken)?;
         let token = self.next_id();
         progress.claim = Some((token, until));
@@ -103,7 +117,7 @@ impl Machine<'_> {
                 let target = self.rows.stream(stream.contract.dead_letter.as_ref().ok_or(Refusal::Taken)?)?;
                 // The target's limits do not apply: a refusal would block the partition.
                 let record = NewRecord { partition: None, deliver_at_ms: None, ..*record };
-                self.append_records(&target, &[record], 2 * COMMAND_BYTES_MAX as u64)?;
+                self.append_records(&target, &[record], None, 2 * COMMAND_BYTES_MAX as u64)?;
                 self.set_next(&stream, &mut progress, until)?;
             }
         }
@@ -119,7 +133,7 @@ impl Machine<'_> {
         next: Option<u64>,
         retry_in_ms: Option<u64>,
     ) -> Step {
-        let (stream, log) = self.rows.partition(at)?;
+        let (stream, log) = self.rows.any_partition(at)?;
         let mut progress = self.rows.progress(self.rows.group(group)?.id, log.place)?;
         let committed = progress.next();
         let Some((_, until)) = progress.claim.filter(|(current, _)| *current == token) else {

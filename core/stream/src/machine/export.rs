@@ -354,6 +354,6 @@ fn send_blocks<E>(
 }
 
 /// The number with which a key ends.
-fn last_number(key: &[u8]) -> u64 {
+pub(super) fn last_number(key: &[u8]) -> u64 {
     u64::from_be_bytes(*key.last_chunk().expect("the key ends with a number"))
 }

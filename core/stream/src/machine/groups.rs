@@ -37,6 +37,18 @@ impl Rows<'_> {
         }))
     }
 
+    /// Whether the partition may still have records at or below the committed offset.
+    fn is_in_data(&self, progress: &Progress) -> Step<bool> {
+        let (place, next) = (progress.place, progress.next());
+        if let Some(log) = self.get(&key::log(place))? {
+            return Ok(log.start <= next && log.start < log.end);
+        }
+        let Some(stream) = self.stream_by_id(place.0)? else { return Ok(false) };
+        // The noted start may be old, so an offset above it counts even if the partition was empty then.
+        let start = self.get(&key::start(place))?.unwrap_or_default();
+        Ok(!self.owns(&stream, place.1)? && (start.offset < next || start.offset == next && start.has_records))
+    }
+
     /// A group's committed offset, or 0.
     pub fn committed(&self, name: &str, place: Place) -> Step<u64> {
         self.get(&key::group(name))?.map_or(Ok(0), |group| Ok(self.progress(group.id, place)?.next()))
@@ -144,7 +156,7 @@ impl Machine<'_> {
     }
 
     pub(super) fn offset_holds(&self, compare: &OffsetCompare) -> Step<bool> {
-        let (_, log) = self.rows.partition(&compare.at)?;
+        let (_, log) = self.rows.any_partition(&compare.at)?;
         let order = self.rows.committed(&compare.group, log.place)?.cmp(&compare.value);
         Ok(match compare.relation {
             Relation::Equal => order.is_eq(),
@@ -203,7 +215,7 @@ impl Machine<'_> {
         let mut group = self.rows.group(name)?;
         let mut streams = std::collections::BTreeSet::new();
         let results = self.each(partitions, |machine, at| {
-            let (stream, log) = machine.rows.partition(&at)?;
+            let (stream, log) = machine.rows.any_partition(&at)?;
             let mut progress = machine.rows.progress(group.id, log.place)?;
             require(progress.staged.is_empty(), Refusal::GroupBusy)?;
             machine.end_lease(&mut progress);
@@ -265,11 +277,7 @@ impl Machine<'_> {
 
     fn has_offsets_in_data(&self, group: &Group) -> Step<bool> {
         for (_, progress) in self.rows.take(key::progress(group.id, (0, 0)).onwards(1), usize::MAX)? {
-            if self
-                .rows
-                .get(&key::log(progress.place))?
-                .is_some_and(|log| log.start <= progress.next() && log.start < log.end)
-            {
+            if self.rows.is_in_data(&progress)? {
                 return Ok(true);
             }
         }

@@ -1,12 +1,13 @@
 //! A fetch in two steps: the node finds the blocks, and any thread reads them.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use storage::{Store, StoreError, segments::BlockRead};
 use types::GroupId;
 
 use super::{
     Step,
-    catalog::place_of,
     log::blocks_from,
     require,
     rows::Rows,
@@ -54,9 +55,7 @@ enum Source {
 
 /// Finds the blocks of a fetch, without reading segments.
 pub fn locate(store: &Store, group: GroupId, fetch: &Fetch) -> Result<LocatedBlocks, StoreError> {
-    let max_bytes = fetch.max_bytes.min(FETCH_BYTES_MAX);
-    let located =
-        LocatedBlocks { parts: Vec::new(), max_bytes, bytes: 0, useful_bytes: 0, blocks: 0, is_cut: false };
+    let located = LocatedBlocks::empty(fetch.max_bytes);
     let (mut search, rows) = (Search { store, group, located, stream: None }, Rows::new(store, group));
     for part in &fetch.parts {
         let part = split(search.part(&rows, part, fetch.committed))?;
@@ -78,7 +77,7 @@ impl Search<'_> {
         let &FetchPart { ref at, offset, max_bytes } = asked;
         let stream = self.stream.take().filter(|stream| stream.name == at.stream);
         let stream = self.stream.insert(stream.map_or_else(|| rows.stream(&at.stream), Ok)?);
-        let log = rows.log(place_of(stream, at.partition)?)?;
+        let log = rows.log(rows.own_place(stream, at.partition)?)?;
         let (id, bounds) = (stream.id, log.bounds());
         require(
             (log.start..=log.end).contains(&offset),
@@ -156,6 +155,28 @@ fn aborted(rows: &Rows<'_>, log: &Log, from: u64, until: u64) -> Step<Vec<(i64, 
 }
 
 impl LocatedBlocks {
+    /// Joins the results of a fetch that was split by shard. `shards` has the shard of each part of the whole fetch.
+    /// Returns `None` if a part is missing, or was refused with `OtherShard`.
+    pub fn join(results: BTreeMap<u32, LocatedBlocks>, shards: &[u32], max_bytes: u64) -> Option<LocatedBlocks> {
+        let (mut whole, mut parts) = (LocatedBlocks::empty(max_bytes), BTreeMap::new());
+        for (shard, located) in results {
+            whole.bytes += located.bytes;
+            whole.useful_bytes += located.useful_bytes;
+            whole.blocks += located.blocks;
+            whole.is_cut |= located.is_cut;
+            parts.insert(shard, located.parts.into_iter());
+        }
+        for shard in shards {
+            whole.parts.push(parts.get_mut(shard)?.next().filter(|part| !matches!(part, Err(Refusal::OtherShard)))?);
+        }
+        Some(whole)
+    }
+
+    fn empty(max_bytes: u64) -> LocatedBlocks {
+        let max_bytes = max_bytes.min(FETCH_BYTES_MAX);
+        LocatedBlocks { parts: Vec::new(), max_bytes, bytes: 0, useful_bytes: 0, blocks: 0, is_cut: false }
+    }
+
     /// The memory that the loaded batches take, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes

@@ -9,6 +9,7 @@ mod ahead;
 mod append;
 mod catalog;
 mod claims;
+mod copies;
 mod export;
 mod groups;
 mod inspection;
@@ -22,6 +23,7 @@ mod retention;
 mod rewrite;
 mod rows;
 mod schema;
+mod shards;
 mod timers;
 mod transactions;
 
@@ -30,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::{ReadRows, StoreError, segments::SegmentChange};
 use types::{GroupId, Now};
 
+pub use copies::{ListState, list_state, new_starts, next_copy};
 pub use export::export;
 pub use locate::{LocatedBlocks, locate};
 pub use queries::answer;
@@ -39,7 +42,7 @@ pub use timers::{by_shard_clock, needs_clock, wants_tick};
 use crate::{Change, ChangeResult, Command, OffsetCompare, Refusal, Relation, RuleSet, TxnPart, TxnStep};
 use ahead::OffsetLimit;
 use rows::Rows;
-use schema::{Head, key};
+use schema::{Head, ShardRow, key};
 
 /// The end of a command or query before its result.
 #[derive(Debug, thiserror::Error)]
@@ -127,6 +130,14 @@ impl<'a> Machine<'a> {
         Machine { rules, ..self }
     }
 
+    /// Applies the entry in a keyspace with this number of shards. The rows keep the number for ticks and queries.
+    pub fn with_shards(mut self, shards: u32) -> Result<Machine<'a>, StoreError> {
+        if shards > 1 && self.rows.get(&key::shard())?.is_none() {
+            self.rows.put(key::shard(), &ShardRow::new(shards));
+        }
+        Ok(self)
+    }
+
     /// Runs a command.
     pub fn run(mut self, command: Command) -> Result<Result<(ChangeResult, Writes), Refusal>, StoreError> {
         if command.term.is_some_and(|term| term != self.head.term) {
@@ -148,7 +159,11 @@ impl<'a> Machine<'a> {
             }
             for step in if succeeded { part.then } else { part.otherwise } {
                 match step {
-                    TxnStep::Append { stream, record } => appended.extend(self.append(&stream, &[record])?),
+                    TxnStep::Append { stream, record } => {
+let stream = self.rows.stream(&stream)?;
+self.rows.check_unspread(&stream, "an append in a transaction")?;
+appended.extend(self.append_to(&stream, &[record], None)?);
+}
                     TxnStep::CommitPolled { at, stream_id, .. }
                         if self.rows.stream(&at.stream)?.id != stream_id =>
                     {
@@ -174,6 +189,7 @@ impl<'a> Machine<'a> {
     }
 
     fn change(&mut self, change: Change) -> Step<ChangeResult> {
+        require(self.rows.shard() == 0 || change.suits_every_shard(), Refusal::OtherShard)?;
         let done = |()| ChangeResult::Done;
         match change {
             Change::Tick => self.run_timers().and_then(|()| self.release_delayed()).map(done),
@@ -228,6 +244,10 @@ impl<'a> Machine<'a> {
                 self.end_rewrite(&at, file, &replaces, purged).map(done)
             }
             Change::Restore { backup, step } => self.restore(backup, step),
+Change::AppendRouted { stream, id, partitions, any, records } => self.append_routed(&stream, (id, partitions), any, &records).map(ChangeResult::Appended),
+Change::Copy { version, removed, changed } => self.copy(version, &removed, changed).map(done),
+Change::Copied { version } => self.confirm_copies(version).map(done),
+Change::NoteStarts { starts } => self.note_starts(&starts).map(done),
         }
     }
 

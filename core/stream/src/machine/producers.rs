@@ -8,11 +8,11 @@ use super::{
     Machine, Step,
     log::{check_size, header_of},
     require,
-    schema::{ProducedBatch, ProducerRow, RECENT_BATCHES, Sequence, Timer, USE_NOTED_MS, key},
+    schema::{ProducedBatch, ProducerRow, RECENT_BATCHES, Sequence, ShardRow, Timer, USE_NOTED_MS, key},
     within,
 };
 use crate::{
-    BatchPosition, Partition, Producer, Refusal,
+    BatchPosition, Partition, Producer, Refusal, Stream,
     limits::{PRODUCER_EVICTED_MS, PRODUCER_IDLE_MS, PRODUCERS_MAX, TRANSACTIONAL_IDLE_MS},
 };
 
@@ -58,7 +58,7 @@ impl Machine<'_> {
 
     pub(super) fn register(&mut self, row: &mut ProducerRow) -> Step {
         if self.head.producers >= PRODUCERS_MAX {
-            self.evict_producer()?;
+            self.evict_producer(row.producer.id)?;
         }
         within(self.head.producers + 1, PRODUCERS_MAX, "producers of a keyspace")?;
         self.head.producers += 1;
@@ -92,8 +92,30 @@ impl Machine<'_> {
         }
         let known = self.rows.get(&key::producer(id))?;
         let is_registered = known.is_some();
-        let row = known.unwrap_or_else(|| ProducerRow::new(id, true));
+        let row = match known {
+Some(row) => row,
+None => ProducerRow::new(id, self.may_have_forgotten(id)?),
+};
         Ok(last.insert(Sender { row, is_registered, is_unsaved: false }))
+    }
+
+    /// Whether a producer without a row may have had one. Shard 0 registers a producer when it assigns the ID. Other
+    /// shards do so at the first batch, which must have sequence number 0 because it could have overtaken another.
+    fn may_have_forgotten(&self, id: i64) -> Step<bool> {
+        Ok(self.rows.shard() == 0 || id <= self.rows.shard_row()?.forgotten || has_bug!(NewProducerStartsAnywhere))
+    }
+
+    /// Whether a producer may continue the sequence numbers that it used in a deleted stream with the same name.
+    fn is_older_than(&self, id: i64, stream: &Stream) -> Step<bool> {
+        if self.rows.shard() > 0 {
+            return Ok(self.rows.get(&key::spread(stream.id))?.is_some_and(|row| id < row.continues_below));
+        }
+        Ok(self.number_of(id) < self.rows.get(&key::deleted(&stream.name))?.unwrap_or(0).min(stream.id))
+    }
+
+    /// The number from which shard 0 made a producer's ID.
+    fn number_of(&self, id: i64) -> u64 {
+        (id as u64).saturating_sub(self.head.producer_base)
     }
 
     fn save_sender(&mut self, sender: Option<Sender>) {
@@ -115,17 +137,20 @@ impl Machine<'_> {
         if header.is_control() {
             return Err(Refusal::Invalid("a producer cannot send a control batch".to_owned()).into());
         }
+        if header.is_transactional() {
+            self.rows.check_unspread(&stream, "a transaction")?;
+        }
         let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
         if producer.id < 0 && !header.is_transactional() {
             return self.append_batch(&stream.contract, &mut log, batch.into());
         }
         let Sender { row, is_registered, is_unsaved } = self.sender_of_batch(producer.id, last)?;
-        let number = (producer.id as u64).saturating_sub(self.head.producer_base);
         if row.transactional_id.is_some() {
             row.check(producer)?;
             require(header.is_transactional() || row.open.is_none(), Refusal::TransactionState)?;
         } else {
-            require(number <= self.head.last_id && !header.is_transactional(), Refusal::UnknownProducer)?;
+            let may_exist = self.rows.shard() > 0 || self.number_of(producer.id) <= self.head.last_id;
+require(may_exist && !header.is_transactional(), Refusal::UnknownProducer)?;
         }
 
         // Sequence numbers wrap to 0 after the highest i32.
@@ -138,9 +163,8 @@ impl Machine<'_> {
                 let expected = recent.last().map_or(0, |last| last.next);
                 (recent, expected)
             }
-            // The producer may continue the sequence numbers that it used in a deleted stream with the same name.
             None if row.returned
-                || number < self.rows.get(&key::deleted(&at.stream))?.unwrap_or(0).min(stream.id) =>
+                || self.is_older_than(producer.id, &stream)? =>
             {
                 (Vec::new(), first)
             }
@@ -186,14 +210,17 @@ impl Machine<'_> {
     }
 
     /// Makes room for a new producer, so that short-lived clients do not lock out all others for a day.
-    fn evict_producer(&mut self) -> Step {
+    fn evict_producer(&mut self, new_id: i64) -> Step {
         let is_idle = |row: &ProducerRow| {
             row.open.is_none() && self.head.clock_ms >= row.used_ms + USE_NOTED_MS + PRODUCER_EVICTED_MS
         };
         // Search the oldest producers first. They may all be in use, so a second search starts at a pseudo-random ID.
-        let used = (self.head.last_id - self.ids_from).max(1);
-        let anywhere = self.ids_from + self.head.clock_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) % used;
-        for from in [0, (self.head.producer_base + anywhere) as i64] {
+        let (lowest, used) = match self.rows.first(key::producer(0).onwards(0))? {
+            Some(first) if self.rows.shard() > 0 => (first.producer.id as u64, new_id.abs_diff(first.producer.id)),
+            _ => (self.head.producer_base + self.ids_from, self.head.last_id - self.ids_from),
+        };
+        let anywhere = lowest + self.head.clock_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) % used.max(1);
+        for from in [0, anywhere as i64] {
             let rows = self.rows.take(key::producer(from).onwards(0), EXAMINED_MAX)?;
             if let Some((_, row)) = rows.iter().find(|(_, row)| is_idle(row)) {
                 return self.forget_producer(row.producer.id);
@@ -206,6 +233,10 @@ impl Machine<'_> {
         if let Some(row) = self.rows.get(&key::producer(id))? {
             self.head.producers -= 1;
             self.rows.delete(key::producer(id));
+            if self.rows.shard() > 0 {
+                let shard = self.rows.shard_row()?;
+                self.rows.put(key::shard(), &ShardRow { forgotten: shard.forgotten.max(id), ..shard });
+            }
             if let Some(name) = &row.transactional_id {
                 self.rows.delete(key::transactional(name));
             }

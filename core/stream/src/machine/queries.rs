@@ -12,7 +12,7 @@ use super::{
     split,
 };
 use crate::{
-    Answer, CommittedOffset, GroupOffset, Partition, Query, Refusal, SegmentInfo, Stream,
+    Answer, Backlog, CommittedOffset, GroupOffset, Partition, Query, Refusal, SegmentInfo, Stream,
     limits::PAGE_BYTES_MAX,
 };
 
@@ -78,7 +78,8 @@ impl Rows<'_> {
             Query::Committed { group, partitions } => {
                 Answer::Offsets { offsets: self.offsets_of(group, partitions)?, next: None }
             }
-            Query::Offer { group, stream, member } => self.offer(group, stream, member)?,
+            Query::Offer { group, stream, member } => self.offer(group, stream, member, None, &[])?,
+Query::OfferWithin { group, stream, member, id, bounds } => self.offer(group, stream, member, Some(*id), bounds)?,
             Query::Seek { at, time_ms } => Answer::Seek(self.seek(&self.partition(at)?.1, *time_ms)?),
             Query::EpochEnd { at, epoch } => {
                 let (_, log) = self.partition(at)?;
@@ -96,6 +97,11 @@ impl Rows<'_> {
             Query::Transaction { id } => Answer::Transaction(self.transaction(id)?),
             Query::Producers { partitions, after } => self.producers(partitions, *after)?,
             Query::Restored { at, segment_end } => Answer::Restored(self.restored_bytes(at, *segment_end)?),
+Query::RestoredId { id } => Answer::RestoredId(self.restored_id(*id)?),
+Query::Bounds { at } => Answer::Bounds(self.partition(at)?.1.bounds()),
+Query::Names { streams } => Answer::Names(streams.iter().map(|name| self.name_state(name)).collect::<Step<_>>()?),
+Query::Backlogs { offsets } => Answer::Backlogs(self.backlogs(offsets)?),
+Query::Copies { with_starts } => Answer::Copies(self.copies(*with_starts)?),
         })
     }
 
@@ -153,14 +159,15 @@ impl Rows<'_> {
         stream: &Stream,
         place: Place,
     ) -> Step<GroupOffset> {
-        let (log, progress) = (self.log(place)?, self.progress(group, place)?);
+        let (log, progress) = (self.known_log(stream, place)?, self.progress(group, place)?);
         let from = progress.next().max(log.start);
         // A partition that was added after the group first used the stream reports its start as committed. Otherwise a
         // consumer that starts at the end by default would miss the partition's first records.
         let is_added = place.1 >= first_partitions && progress.claim.is_none();
+        let Backlog { bounds, lag, oldest_ms } = self.backlog(&log, from)?;
         let offset = GroupOffset {
             at: Partition::new(&stream.name, place.1),
-            bounds: log.bounds(),
+            bounds,
             attempts: progress.delivered(from).1,
             committed: progress
                 .committed
@@ -168,8 +175,8 @@ impl Rows<'_> {
             committed_ms: progress.committed_wall_ms,
             staged: !progress.staged.is_empty(),
             owner: progress.lease.and_then(|lease| lease.member),
-            lag: log.records_end.saturating_sub(from),
-            oldest_ms: if from < log.records_end { self.appended_ms(&log, from)? } else { None },
+            lag,
+            oldest_ms,
         };
         if has_bug!(OffsetUnloaded) && self.get(&key::head())?.is_some_and(|head| head.term != log.term) {
             return Ok(GroupOffset { committed: Some(CommittedOffset::default()), ..offset });

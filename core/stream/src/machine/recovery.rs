@@ -35,7 +35,7 @@ pub struct Gaps {
     by: u64,
     /// The last ID that was assigned before the first gap.
     last_id: u64,
-    /// First offset of each partition's gap.
+    /// First offset of each partition's gap; the highest number for a partition of another shard.
     starts: BTreeMap<Place, u64>,
 }
 
@@ -58,6 +58,10 @@ impl Gaps {
         for (_, stream) in rows.take(key::stream("").onwards(0), usize::MAX)? {
             for place in (0..stream.contract.partitions).map(|partition| (stream.id, partition)) {
                 if self.starts.contains_key(&place) {
+                    continue;
+                }
+                if split(rows.owns(&stream, place.1))? == Ok(false) {
+                    self.starts.insert(place, u64::MAX);
                     continue;
                 }
                 let mut log = split(rows.log(place))?.map_err(|refusal| unrecoverable(group, &refusal))?;
@@ -107,9 +111,11 @@ impl<'a> Machine<'a> {
         // Readers move only past batches, so a marker ends each gap. Its producer has no records.
         let marker = batch::marker(Producer { id: self.next_producer_id(), epoch: 0 }, true, self.wall_ms);
         for (key, mut stream) in self.rows.take(key::stream("").onwards(0), usize::MAX)? {
-            stream.version += gaps.by;
+            // Other shards get the new version from shard 0.
+stream.version += if self.rows.shard() == 0 { gaps.by } else { 0 };
             self.rows.put(key, &stream);
             for partition in 0..stream.contract.partitions {
+if !self.rows.owns(&stream, partition)? { continue; }
                 let mut log = self.rows.log((stream.id, partition))?;
                 self.close_segment(&mut log);
                 self.review_in(&mut log, 0);

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, marker::PhantomData};
 
 use serde::{Serialize, de::DeserializeOwned};
 use storage::{ReadRows, STATE_FILE, StoreError, segments::KEY_PREFIX};
-use types::{GroupId, rows::StreamRow};
+use types::{GroupId, limits::SHARDS_MAX, rows::StreamRow};
 
 /// The key of a row with a value of type `T`.
 #[derive(Clone)]
@@ -86,6 +86,11 @@ pub(super) struct Rows<'a> {
 impl<'a> Rows<'a> {
     pub fn new(stored: &'a dyn ReadRows, group: GroupId) -> Rows<'a> {
         Rows { stored, group, staged: BTreeMap::new() }
+    }
+
+    /// The number of this shard in its keyspace.
+    pub fn shard(&self) -> u32 {
+        (self.group.0 % u64::from(SHARDS_MAX)) as u32
     }
 
     pub fn get<T: Value>(&self, Key(key, _): &Key<T>) -> Result<Option<T>, StoreError> {

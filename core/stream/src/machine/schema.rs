@@ -8,7 +8,7 @@ use storage::segments::Block;
 use types::{Now, rows::StreamRow};
 
 use super::rows::Value;
-use crate::{Bounds, CommittedOffset, GroupSummary, Producer, Stream};
+use crate::{Bounds, CommittedOffset, GroupSummary, LogStart, Producer, Stream};
 
 /// Size from which a block takes no further batch.
 pub const BLOCK_BYTES: u32 = 128 * 1024;
@@ -22,6 +22,10 @@ pub const LAST_BLOCK: u64 = u64::MAX;
 pub const RECENT_BATCHES: usize = 5;
 /// Interval at which the last use of a producer or group is written.
 pub const USE_NOTED_MS: u64 = 60_000;
+
+/// Lowest ID of a *stray* stream, which a shard restores although shard 0 lacks it: the stream was created during the
+/// backup. Shard 0 assigns only lower IDs.
+pub const STRAY_IDS_FROM: u64 = 1 << 62;
 
 /// A partition, by the ID of its stream.
 pub type Place = (u64, u32);
@@ -84,6 +88,20 @@ pub mod key {
     pub fn delayed(due_wall_ms: u64, id: u64) -> Key<DelayedBatch> {
         Key::new(StreamRow::Delayed, &[due_wall_ms, id], &[])
     }
+    pub fn shard() -> Key<ShardRow> {
+        Key::new(StreamRow::Shard, &[], &[])
+    }
+    pub fn spread(id: u64) -> Key<SpreadRow> {
+        Key::new(StreamRow::Spread, &[id], &[])
+    }
+    /// The stream's ID and the list's version at a change that another shard may lack.
+    pub fn uncopied(name: &str) -> Key<(u64, u64)> {
+        Key::new(StreamRow::Uncopied, &[], name.as_bytes())
+    }
+    /// The start of a partition of another shard.
+    pub fn start((stream, partition): Place) -> Key<LogStart> {
+        Key::new(StreamRow::Start, &[stream, partition.into()], &[])
+    }
     /// The last restore.
     pub fn restore() -> Key<RestoreRow> {
         Key::new(StreamRow::Restore, &[], &[])
@@ -144,6 +162,36 @@ impl Head {
         };
         self.clock_ms + if is_same_clock { now.mono_ms.saturating_sub(self.mono_ms) } else { 0 }
     }
+}
+
+/// One of several shards. A keyspace with one shard lacks the row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardRow {
+    pub shards: u32,
+    /// [`Head::version`] of shard 0: there at the last change of a spread stream, and elsewhere in the last copy.
+    pub version: u64,
+    /// In shard 0: the number of [`key::uncopied`] rows.
+    pub uncopied: u64,
+    /// In other shards: the highest ID of a forgotten producer, or -1.
+    pub forgotten: i64,
+}
+
+impl ShardRow {
+    pub fn new(shards: u32) -> ShardRow {
+        ShardRow { shards, version: 0, uncopied: 0, forgotten: -1 }
+    }
+}
+
+/// The history of a spread stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpreadRow {
+    /// In shard 0: the earlier numbers of partitions, and the time from which all shards had the current number.
+    pub earlier: Vec<u32>,
+    pub settled_at_ms: Option<u64>,
+    /// In shard 0: the stream's ID in the backup from which it was restored.
+    pub backup_id: Option<u64>,
+    /// In other shards: see [`crate::StreamCopy`].
+    pub continues_below: i64,
 }
 
 /// A partition. It has no row before its first change.

@@ -108,7 +108,8 @@ impl Machine<'_> {
         self.check_connection(&mut row.connection, by)?;
         self.open(&mut row);
         for at in partitions {
-            let (_, log) = self.rows.partition(at)?;
+            let (stream, log) = self.rows.any_partition(at)?;
+self.rows.check_unspread(&stream, "a transaction")?;
             self.add_partition(&mut row, log.place)?;
         }
         self.save_producer(&mut row);

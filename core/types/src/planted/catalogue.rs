@@ -274,6 +274,10 @@ catalogue! {
     LevelDropsDeletion,
     /// A repeated batch is refused as out of order, so its producer sends it again in a new epoch.
     DuplicateIsAGap,
+    /// A shard accepts a copy from an older list of streams, so a deleted stream returns there.
+    LateCopyRevivesStream,
+    /// A shard takes a new producer for a forgotten one, and accepts a batch that has overtaken the first.
+    NewProducerStartsAnywhere,
     /// Readers of committed records also get the batch at the last stable offset.
     LastStableOffsetIncluded,
     /// A delayed commit or abort ends its producer's next transaction.

@@ -35,7 +35,7 @@ impl Machine<'_> {
         let producer = producer_of(ProducerEpoch { id: record.id, epoch: record.epoch })?;
         let id_max = self.head.producer_base + self.head.last_id;
         check(
-            u64::try_from(producer.id).is_ok_and(|id| id <= id_max)
+            u64::try_from(producer.id).is_ok_and(|id| id <= id_max || self.rows.shard() > 0)
                 && (0..i16::MAX).contains(&producer.epoch),
             "a producer's ID or epoch is out of range",
         )?;
@@ -120,11 +120,12 @@ impl Machine<'_> {
         check(metadata.len() <= METADATA_BYTES_MAX, "the metadata of an offset is too long")?;
         let is_free = !hidden.stream.contract.relies_on_offsets(&name);
         check(is_free || next.unwrap_or(0) <= log.end, "an offset is beyond the end of its partition")?;
+        let log_end = if self.rows.owns(&hidden.stream, partition)? { log.end } else { u64::MAX };
         let deliveries: Vec<_> = record.deliveries.iter().map(|count| (count.end, count.attempts)).collect();
         check(
             deliveries.len() <= DELIVERY_RANGES_MAX
                 && deliveries.is_sorted_by(|one, next| one.0 > next.0)
-                && deliveries.iter().map(|(end, _)| *end).chain(claimed_until).all(|end| end <= log.end),
+                && deliveries.iter().map(|(end, _)| *end).chain(claimed_until).all(|end| end <= log_end),
             "a group's deliveries are too many, out of order, or outside their partition",
         )?;
         // No member knows the new token, so the records of the claim are delivered again.

@@ -8,9 +8,9 @@ mod clients;
 mod partitions;
 
 use super::{
-    Machine, Step, require,
+    Machine, Step, export::last_number, require,
     rows::Rows,
-    schema::{HiddenStream, RestorePhase, RestoreRow, key},
+    schema::{HiddenStream, RestorePhase, RestoreRow, STRAY_IDS_FROM, SpreadRow, key},
     within,
 };
 use crate::{
@@ -34,6 +34,18 @@ fn check(holds: bool, problem: &str) -> Step {
 }
 
 impl Rows<'_> {
+    /// The answer to [`crate::Query::RestoredId`]. The new ID selects the same shards as the old ID.
+    pub(super) fn restored_id(&self, id: u64) -> Step<u64> {
+        check(id <= NUMBER_MAX, "a stream's ID is too high")?;
+        let (restore, mut found) = (self.get(&key::restore())?.ok_or(Refusal::NoRestore)?, None);
+        self.scan(key::spread(restore.id).onwards(0), |key, row| {
+            found = (row.backup_id == Some(id)).then(|| last_number(key));
+            found.is_none()
+        })?;
+        let shards = u64::from(self.shard_row()?.shards);
+        Ok(found.unwrap_or((STRAY_IDS_FROM + restore.id).next_multiple_of(shards) + id))
+    }
+
     fn hidden(&self, name: &str) -> Step<HiddenStream> {
         let missing = || Refusal::Inconsistent(format!("the restore has not created the stream {name:?}"));
         validate_name(name).map_err(Refusal::inconsistent)?;
@@ -122,10 +134,15 @@ impl Machine<'_> {
             stream.contract.dead_letter.as_ref() != Some(&stream.name),
             "a stream takes its own dead letters",
         )?;
+        let (is_spread, is_copy) = (self.rows.is_spread(&stream)?, self.rows.shard() > 0);
+        let fits = if is_spread { stream.contract.setting_of_one_shard().is_none() } else { !is_copy };
+        check(fits, "a stream that needs one shard is in several")?;
         if self.rows.get(&key::hidden(&stream.name))?.is_some() {
             return Ok(());
         }
         if let Some(existing) = self.rows.get(&key::stream(&stream.name))? {
+            // Shard 0 has decided about a copy: it has given the name to a stream with a higher ID.
+            let replaces = if is_copy { existing.id < stream.id && stream.id < STRAY_IDS_FROM } else { replaces };
             require(replaces, Refusal::Exists(stream.name.clone()))?;
             self.remove_stream(&existing)?;
         }
@@ -135,7 +152,14 @@ impl Machine<'_> {
         self.head.partitions += partitions;
         within(self.head.partitions, PARTITIONS_MAX, "partitions of a keyspace")?;
         let (lowest, highest) = restore.free_ids;
-        if (lowest..=highest).contains(&stream.id) {
+        if is_copy {
+            check(self.rows.get(&key::stream_name(stream.id))?.is_none(), "two streams have the same ID")?;
+        } else if is_spread {
+            let (shards, backup_id) = (u64::from(self.rows.shard_row()?.shards), Some(stream.id));
+            stream.id = self.next_id().next_multiple_of(shards) + stream.id % shards;
+            self.head.last_id = stream.id;
+            self.rows.put(key::spread(stream.id), &SpreadRow { backup_id, ..SpreadRow::default() });
+        } else if (lowest..=highest).contains(&stream.id) {
             restore.free_ids = (stream.id + 1, highest);
         } else {
             stream.id = self.next_id();
@@ -164,7 +188,7 @@ impl Machine<'_> {
             }
             self.rows.delete(key::hidden(&stream.name));
             self.rows.put(key::stream(&stream.name), &stream);
-            self.head.version += 1;
+            self.count_change(&stream)?;
             self.open_partitions(&stream)?;
         }
         // Delayed records come last, because a tick drops those whose stream is not visible.

@@ -1,0 +1,148 @@
+//! A shard's knowledge of the other shards: which partitions are its own, and which changes the others still lack.
+
+use super::{
+    Machine, Step,
+    catalog::place_of,
+    require,
+    rows::Rows,
+    schema::{Log, Place, ShardRow, key},
+    within,
+};
+use crate::{
+    Backlog, Contract, NameState, Partition, Refusal, Route, SPREAD, Stream, limits::UNCOPIED_MAX,
+};
+
+impl Rows<'_> {
+    pub fn shard_row(&self) -> Step<ShardRow> {
+        Ok(self.get(&key::shard())?.unwrap_or(ShardRow::new(1)))
+    }
+
+    pub fn is_spread(&self, stream: &Stream) -> Step<bool> {
+        Ok(stream.contract.spread().is_some() && stream.is_spread(self.shard_row()?.shards))
+    }
+
+    /// Whether this shard has a partition's records.
+    pub fn owns(&self, stream: &Stream, partition: u32) -> Step<bool> {
+        Ok(stream.contract.spread().is_none()
+            || stream.shard_of(partition, self.shard_row()?.shards) == self.shard())
+    }
+
+    /// A partition of this shard. Only shard 0 knows that a partition does not exist.
+    pub fn own_place(&self, stream: &Stream, partition: u32) -> Step<Place> {
+        require(self.shard() == 0 || partition < stream.contract.partitions, Refusal::OtherShard)?;
+        let place = place_of(stream, partition)?;
+        require(self.owns(stream, partition)?, Refusal::OtherShard)?;
+        Ok(place)
+    }
+
+    /// A partition of any shard, for the progress of groups.
+    pub fn any_partition(&self, at: &Partition) -> Step<(Stream, Log)> {
+        let stream = self.stream(&at.stream)?;
+        let log = self.known_log(&stream, place_of(&stream, at.partition)?)?;
+        Ok((stream, log))
+    }
+
+    /// The log of a partition. That of another shard appears empty, at its last known start.
+    pub fn known_log(&self, stream: &Stream, place: Place) -> Step<Log> {
+        if self.owns(stream, place.1)? {
+            return self.log(place);
+        }
+        let start = self.get(&key::start(place))?.unwrap_or_default().offset;
+        Ok(Log { place, start, end: start, ..Log::default() })
+    }
+
+    /// Refuses a spread stream for a use that needs one shard.
+    pub fn check_unspread(&self, stream: &Stream, what: &str) -> Step {
+        if self.is_spread(stream)? { Err(Refusal::spread(&stream.name, what).into()) } else { Ok(()) }
+    }
+
+    /// Gives a contract its setting `spread`, if the keyspace has several shards. `old` is the stream that is altered.
+    pub fn settle_spread(&self, contract: &mut Contract, old: Option<&Stream>) -> Step {
+        let shards = self.shard_row()?.shards;
+        if shards == 1 {
+            return Ok(());
+        }
+        let is_valid = contract.spread().is_some() || !contract.hints.contains_key(SPREAD);
+        require(is_valid, Refusal::Invalid(format!("{SPREAD} must be true or false")))?;
+        let before = old.map(|old| old.is_spread(shards));
+        let is_spread = contract.spread().or(before).unwrap_or(true);
+        let fixed = format!("spread ({SPREAD}) is fixed when a stream is created; create another stream");
+        require(before.is_none_or(|before| before == is_spread), Refusal::Invalid(fixed))?;
+        contract.set_spread(is_spread);
+        Ok(contract.validate_hints()?)
+    }
+
+    pub fn name_state(&self, name: &str) -> Step<NameState> {
+        let route = match self.get(&key::stream(name))? {
+            Some(stream) if self.is_spread(&stream)? => {
+                let (row, now_ms) = (self.get(&key::spread(stream.id))?.unwrap_or_default(), self.clock_ms()?);
+                let settled_ms = row.settled_at_ms.map_or(0, |at_ms| now_ms - at_ms);
+                Some(Route { id: stream.id, partitions: stream.contract.partitions, earlier: row.earlier, settled_ms })
+            }
+            _ => None,
+        };
+        Ok(NameState { route, is_copied: self.get(&key::uncopied(name))?.is_none() })
+    }
+
+    pub fn backlog(&self, log: &Log, offset: u64) -> Step<Backlog> {
+        let from = offset.max(log.start);
+        let oldest_ms = if from < log.records_end { self.appended_ms(log, from)? } else { None };
+        Ok(Backlog { bounds: log.bounds(), lag: log.records_end.saturating_sub(from), oldest_ms })
+    }
+
+    pub fn backlogs(&self, offsets: &[(Place, u64)]) -> Step<Vec<Backlog>> {
+        let backlog = |&(place, offset): &(Place, u64)| {
+            require(self.get(&key::stream_name(place.0))?.is_some(), Refusal::OtherShard)?;
+            self.backlog(&self.log(place)?, offset)
+        };
+        offsets.iter().map(backlog).collect()
+    }
+}
+
+impl Machine<'_> {
+    /// Refuses a new stream while another shard may still accept records for a deleted stream of its name.
+    pub(super) fn check_name_is_free(&self, name: &str) -> Step {
+        require(self.rows.get(&key::uncopied(name))?.is_none(), Refusal::OtherShard)?;
+        within(self.rows.shard_row()?.uncopied + 1, UNCOPIED_MAX, "changed streams that a shard has not received")
+    }
+
+    /// Counts a change of the list of streams. If the stream is spread, the other shards lack the change.
+    pub(super) fn count_change(&mut self, stream: &Stream) -> Step {
+        self.head.version += 1;
+        if self.rows.shard() > 0 || !self.rows.is_spread(stream)? {
+            return Ok(());
+        }
+        let mut row = ShardRow { version: self.head.version, ..self.rows.shard_row()? };
+        row.uncopied += u64::from(self.rows.get(&key::uncopied(&stream.name))?.is_none());
+        self.rows.put(key::uncopied(&stream.name), &(stream.id, row.version));
+        self.rows.put(key::shard(), &row);
+        Ok(())
+    }
+
+    /// Notes the number of partitions that a spread stream is about to outgrow.
+    pub(super) fn note_growth(&mut self, old: &Stream) -> Step {
+        let mut row = self.rows.get(&key::spread(old.id))?.unwrap_or_default();
+        row.earlier.push(old.contract.partitions);
+        row.settled_at_ms = None;
+        self.rows.put(key::spread(old.id), &row);
+        Ok(())
+    }
+
+    /// Notes that all shards have the list of streams up to a version.
+    pub(super) fn confirm_copies(&mut self, version: u64) -> Step {
+        let mut shard = self.rows.shard_row()?;
+        for (name, (id, changed)) in self.rows.take(key::uncopied("").onwards(0), usize::MAX)? {
+            if changed > version {
+                continue;
+            }
+            self.rows.delete(name);
+            shard.uncopied -= 1;
+            self.rows.put(key::shard(), &shard);
+            if let Some(mut row) = self.rows.get(&key::spread(id))? {
+                row.settled_at_ms.get_or_insert(self.head.clock_ms);
+                self.rows.put(key::spread(id), &row);
+            }
+        }
+        Ok(())
+    }
+}
