@@ -193,7 +193,9 @@ fn apart_from_streams(shard: u32, sharding: Sharding) -> Problem {
     let mut tags = (0..u32::MAX).map(|number| format!("{{{number}}}"));
     let tag = tags.find(|tag| sharding.shard_of(tag.as_bytes()) == 0).unwrap_or_default();
     invalid(
-        format!("a transaction with streams runs in shard 0, but its keys are in shard {shard}; the tag {tag} selects shard 0"),
+        format!(
+            "a transaction with streams runs in shard 0, but its keys are in shard {shard}; the tag {tag} selects shard 0"
+        ),
         "begin the keys with that tag, or use a keyspace with one shard",
     )
 }

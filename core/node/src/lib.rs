@@ -38,6 +38,7 @@
 //! | [`watch`], [`backup`], [`status`] | watches, views for backups, and the types of the status |
 //! | `request_path` | the steps of a request that the node and its lanes have in common |
 //! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
+//! | `spread` | streams in several shards: the split of requests, and the copies of the list of streams |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version and its nodes |
 //! | [`steering`] | the automatic steps of a change of the nodes, for the topology and for each Raft group |
 //! | `engines` | all engines of a node, and the choice among them |
@@ -78,6 +79,7 @@ pub mod recovery;
 mod request;
 mod request_path;
 mod router;
+mod spread;
 pub mod status;
 pub mod steering;
 pub mod watch;

@@ -146,7 +146,9 @@ impl Command {
             Change::EndRewrite { replaces, .. } => {
                 range("the number of segments", replaces.len(), 1..=REWRITE_SEGMENTS_MAX)
             }
-            Change::Copy { changed, .. } => changed.iter().try_for_each(|copy| validate_name(&copy.stream.name).and(copy.stream.contract.validate())),
+            Change::Copy { changed, .. } => changed
+                .iter()
+                .try_for_each(|copy| validate_name(&copy.stream.name).and(copy.stream.contract.validate())),
             Change::Tick
             | Change::Copied { .. }
             | Change::NoteStarts { .. }

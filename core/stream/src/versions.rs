@@ -56,7 +56,10 @@ impl Command {
                 Feature::SecondStreamRules.since()
             }
             Change::CommitAhead { .. } | Change::StageAhead { .. } => Feature::OffsetsAhead.since(),
-            Change::AppendRouted { .. } | Change::Copy { .. } | Change::Copied { .. } | Change::NoteStarts { .. } => Feature::SpreadStreams.since(),
+            Change::AppendRouted { .. }
+            | Change::Copy { .. }
+            | Change::Copied { .. }
+            | Change::NoteStarts { .. } => Feature::SpreadStreams.since(),
             Change::Restore { .. } => Feature::CompleteRestores.since(),
             _ => Feature::Streams.since(),
         }
@@ -80,7 +83,12 @@ impl Query {
             | Query::Transactions { .. }
             | Query::Transaction { .. }
             | Query::Producers { .. } => Feature::StreamInspection.since(),
-            Query::Bounds { .. } | Query::Names { .. } | Query::Backlogs { .. } | Query::OfferWithin { .. } | Query::Copies { .. } | Query::RestoredId { .. } => Feature::SpreadStreams.since(),
+            Query::Bounds { .. }
+            | Query::Names { .. }
+            | Query::Backlogs { .. }
+            | Query::OfferWithin { .. }
+            | Query::Copies { .. }
+            | Query::RestoredId { .. } => Feature::SpreadStreams.since(),
             Query::Restored { .. } => Feature::CompleteRestores.since(),
             _ => Feature::Streams.since(),
         }

@@ -112,6 +112,13 @@ pub const MARKS: &[(&str, &str)] = &[
     ("segment_file_removed", "A segment file without rows was removed"),
     ("block_copied_for_snapshot", "The receiver of a snapshot copied a block from a peer"),
     ("block_repaired", "A damaged block was replaced with a peer's copy"),
+    ("late_copy_refused", "A shard refused a copy from an older list of streams"),
+    ("stream_request_redirected", "A request about a spread stream began again, with a fresh route"),
+    (
+        "append_found_in_earlier_shard",
+        "A repeated append had its outcome in the shard of an earlier partition",
+    ),
+    ("fetch_waited_in_several_shards", "A fetch waited for records in several shards at once"),
     ("batch_repeated", "A producer's batch was recognized as a retry"),
     ("transaction_end_repeated", "The end of a producer's transaction was recognized as a retry"),
     ("transaction_timed_out", "A producer's transaction was aborted by its timeout"),

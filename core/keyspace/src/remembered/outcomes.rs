@@ -25,7 +25,9 @@ pub(super) fn fingerprint(command: &Command) -> Fingerprint {
         return fingerprint(&Command::Lease(LeaseCommand::Revoke { id }));
     }
     // Neither is the route, which changes when the stream gets more partitions.
-    if let Command::Stream(stream::Command { change: Change::AppendRouted { stream, records, .. }, .. }) = command {
+    if let Command::Stream(stream::Command { change: Change::AppendRouted { stream, records, .. }, .. }) =
+        command
+    {
         let append = Change::Append { stream: stream.clone(), records: records.clone() };
         return fingerprint(&Command::Stream(append.into()));
     }

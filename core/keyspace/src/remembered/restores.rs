@@ -88,7 +88,10 @@ impl KeyRecord {
 /// The streams whose records or offsets an append or a transaction may change; `None` for other commands.
 fn streams_written(command: &Command) -> Option<Vec<&str>> {
     match command {
-        Command::Stream(stream::Command { change: Change::Append { stream, .. } | Change::AppendRouted { stream, .. }, .. }) => Some(vec![stream]),
+        Command::Stream(stream::Command {
+            change: Change::Append { stream, .. } | Change::AppendRouted { stream, .. },
+            ..
+        }) => Some(vec![stream]),
         Command::StreamTxn { streams, .. } => {
             let names = streams.then.iter().chain(&streams.otherwise).map(|step| match step {
                 TxnStep::Append { stream, .. } => stream.as_str(),

@@ -15,8 +15,8 @@ pub struct Options {
     pub read: Option<Read>,
     /// Number of copies that a read merges, in a leaderless keyspace.
     pub copies: Option<Copies>,
-    /// The only shard that a range or a count reads. Other requests ignore it. A count in one of several shards needs
-    /// [`types::Feature::Slots`].
+    /// The only shard that a range or a count reads, or to which a command, query or fetch of streams goes as it is.
+    /// Other requests ignore it. A count in one of several shards needs [`types::Feature::Slots`].
     pub shard: Option<u32>,
     /// Token of the session: the state that its client has seen.
     pub session: SessionToken,

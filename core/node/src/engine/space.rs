@@ -51,6 +51,8 @@ fn frees(group: GroupId, command: &Command) -> bool {
                 | Change::Expire
                 | Change::Alter { .. }
                 | Change::Delete { .. }
+                | Change::Copy { .. }
+                | Change::Copied { .. }
                 | Change::Trim { .. }
                 | Change::End { .. }
                 | Change::DeleteGroup { .. }

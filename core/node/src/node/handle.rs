@@ -118,6 +118,7 @@ impl Node {
         self.tick_topology(now)?;
         self.router.repeat_unanswered(now);
         self.watches.on_tick();
+        self.copiers.on_tick();
         self.tick_sessions(now);
         self.engines.paxos.tick();
         let trusts_clock = self.wall_clocks.are_compared(now, self.directory.topology());

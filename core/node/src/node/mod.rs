@@ -50,6 +50,7 @@ use crate::{
     request::Submission,
     request_path::RequestPath,
     router::{Router, positions::PositionChecks, unknown_keyspaces::UnknownKeyspaces},
+    spread::{self, copier::Copiers},
     watch::Watches,
 };
 
@@ -68,6 +69,8 @@ pub struct Node {
     /// Inputs that wait for the next poll, by lane. A node with one lane queues nothing.
     queues: Vec<Queue>,
     router: Router,
+    stream_tasks: spread::Tasks,
+    copiers: Copiers,
     engines: Engines,
     disk: Disk,
     /// Writes to groups without a leader that wait for checkpoints.
@@ -101,6 +104,8 @@ impl Node {
             checks: PositionChecks::default(),
             queues: (0..config.lanes).map(|_| Queue::new()).collect(),
             router: Router::new(boot),
+            stream_tasks: spread::Tasks::default(),
+            copiers: Copiers::default(),
             engines: Engines::new(now, config.node, boot, &store)?,
             disk: Disk::new(store, log.groups, &config.limits),
             paced: PacedBacklog::default(),

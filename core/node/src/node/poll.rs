@@ -11,6 +11,9 @@ use crate::{
     raft::reads::Replicas,
 };
 
+/// Most further rounds of one poll for streams in several shards. A local replica answers a step within its round.
+const SPREAD_ROUNDS_MAX: usize = 4;
+
 impl Node {
     /// Does all work that has become possible, and appends what the driver must carry out.
     /// Call it after every round of [`Node::handle`].
@@ -47,6 +50,13 @@ impl Node {
             self.route(now)?;
             self.poll_raft(now)?;
         }
+        for _ in 0..SPREAD_ROUNDS_MAX {
+            if !self.poll_spread(now)? {
+                break;
+            }
+            self.route(now)?;
+            self.poll_raft(now)?;
+        }
         self.with_engines(now, |engines, context| engines.paxos.poll(context))?;
         if self.catalog.take_changed() {
             self.follow_catalog(now)?;
@@ -55,6 +65,7 @@ impl Node {
         self.catalog.create_configured_keyspaces(&self.config, &self.directory, store, raft, &mut self.clock);
         self.admit_known(now);
         self.expire(now);
+        self.poll_spread(now)?;
         let (config, store, raft) = (&self.config, self.disk.store(), &self.engines.raft);
         self.catalog.poll(now, config, &self.directory, store, raft, &mut self.outbox);
         let replicas = Replicas { config, directory: &self.directory, store, raft };
@@ -88,7 +99,17 @@ impl Node {
         self.with_engines(now, |engines, context| engines.raft.follow_roles(context));
         self.admit_known(now);
         self.submit_waiting(now);
+        self.poll_spread(now)?;
         self.route(now)
+    }
+
+    /// Continues the work on streams in several shards. Returns whether it submitted requests.
+    fn poll_spread(&mut self, now: Now) -> Result<bool, Fatal> {
+        let mut submissions = self.stream_tasks.poll(now, &self.config, &self.directory, &mut self.outbox);
+        submissions.extend(self.copiers.poll(now, &self.directory, &self.engines.raft, self.disk.store())?);
+        let has_submitted = !submissions.is_empty();
+        self.submit_all(submissions);
+        Ok(has_submitted)
     }
 
     /// Gives each active group its turn. A turn may activate a later group.

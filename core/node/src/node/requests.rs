@@ -19,7 +19,8 @@ use crate::{
     raft::{RaftGroups, lost_writes, reads::Replicas},
     request::{Origin, Place, Submission},
     request_path::{RequestPath, StepContext},
-    router::Router,
+    router::{Router, routing::refuse_by_contract},
+    spread,
 };
 
 impl Node {
@@ -50,6 +51,13 @@ impl Node {
         let Origin::Client { token } = origin else { return self.admit(submission) };
         if let Some(id) = self.router.wait_ended_by(&submission.request) {
             self.answer(id, Err(problems::waiter_left()));
+        }
+        if let Some(keyspace) = spread::needs_task(&self.directory, &submission.request) {
+            let (request, version) = (submission.request, self.cluster_version());
+            let begun = (self.router.check(&self.config, &self.directory, version, &request))
+                .and_then(|()| refuse_by_contract(&self.directory, &request, version).map_or(Ok(()), Err))
+                .and_then(|()| self.stream_tasks.begin(&self.config, keyspace, token, request, deadline_ms));
+            return begun.unwrap_or_else(|problem| self.outbox.reply(token, Err(problem)));
         }
         let first_step = match &submission.request.op {
             Op::Lost(op) => lost_writes::submission(token, op, submission.request.options.read, deadline_ms),
@@ -299,6 +307,8 @@ impl RequestPath for Node {
                 );
                 self.submit_all(next);
             }
+            Origin::Spread { task, part } => self.stream_tasks.on_result(task, part, result, phases, out),
+            Origin::Copy { first, term, shard } => self.copiers.on_result(first, term, shard, result),
             Origin::Upgrade => self.catalog.on_upgrade_changed(),
             Origin::KeyspaceList { asked_ms } => self.unknown.on_keyspace_list(asked_ms, &result),
             Origin::ReadIndex { group, number } => raft.on_read_index_answer(group, number, result),

@@ -277,7 +277,10 @@ pub(super) fn quota_of(context: &EngineContext<'_>, group: &Group) -> Option<u64
 
 /// The keyspace's shards and hash, for a command that depends on them.
 fn sharding_of(context: &EngineContext<'_>, group: &Group, command: &Command) -> Option<Sharding> {
-    let chooses = matches!(command, Command::Lease(LeaseCommand::Grant { id: None, .. }));
+    let chooses = matches!(
+        command,
+        Command::Lease(LeaseCommand::Grant { id: None, .. }) | Command::Stream(_) | Command::StreamTxn { .. }
+    );
     let sharding = context.directory.get(group.name()).filter(|_| chooses)?.contract.sharding();
     (sharding.shards > 1).then_some(sharding)
 }

@@ -174,7 +174,7 @@ impl Survivor<'_> {
             let jump = Jump {
                 position: LogPosition { index, term },
                 revision,
-                has_streams: keyspace.is_some_and(|keyspace| keyspace.contract.shards == 1),
+                has_streams: keyspace.is_some(),
                 by: self.plan.jump,
                 ids_from,
                 wall_ms: self.plan.request.wall_ms,

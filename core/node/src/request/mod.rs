@@ -86,6 +86,22 @@ pub(crate) enum Origin {
         /// The shard that this part of the request is for.
         shard: u32,
     },
+    /// This node, for a client's request about streams in several shards.
+    Spread {
+        /// Number of the client's request.
+        task: u64,
+        /// Number of this request within the task.
+        part: u64,
+    },
+    /// This node, which leads shard 0 and copies its list of streams.
+    Copy {
+        /// The group of shard 0.
+        first: GroupId,
+        /// The term in which this node leads that group.
+        term: u64,
+        /// The shard that the request is for.
+        shard: u32,
+    },
     /// This node, to know how old its replica is.
     Probe {
         /// The group.

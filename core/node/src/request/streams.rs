@@ -7,7 +7,7 @@ use stream::{Change, TxnStep};
 pub(crate) fn streams_of(command: &Command) -> Vec<&str> {
     let mut names = match command {
         Command::Stream(command) => match &command.change {
-            Change::Append { stream, .. } => vec![stream.as_str()],
+            Change::Append { stream, .. } | Change::AppendRouted { stream, .. } => vec![stream.as_str()],
             Change::Produce { batches, .. } => batches.iter().map(|(at, _)| at.stream.as_str()).collect(),
             _ => Vec::new(),
         },

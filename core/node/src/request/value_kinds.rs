@@ -45,15 +45,18 @@ pub(crate) fn refuse_copies(contract: &Contract, request: &Request) -> Option<Pr
     })
 }
 
-/// The error for a stream operation in a keyspace that has no leader to order the records.
-fn refuse_streams(replication: Replication, op: &Op) -> Option<Problem> {
-    let asks = match op {
+pub(super) fn is_of_streams(op: &Op) -> bool {
+    match op {
         Op::Command(command) | Op::Once(_, command) => {
             matches!(command, Command::Stream(_) | Command::StreamTxn { .. })
         }
         op => matches!(op, Op::Query(Query::Stream(_)) | Op::Fetch(_)),
-    };
-    (asks && replication != Replication::Raft).then(|| {
+    }
+}
+
+/// The error for a stream operation in a keyspace that has no leader to order the records.
+fn refuse_streams(replication: Replication, op: &Op) -> Option<Problem> {
+    (is_of_streams(op) && replication != Replication::Raft).then(|| {
         refusal(
             format!("streams need replication = raft, and this keyspace has replication = {replication}"),
             "create a keyspace for the streams: quorate keyspace create NAME".into(),

@@ -3,6 +3,7 @@
 use keyspace::{Command, Query};
 use types::{Contract, Feature, Problem, versions};
 
+use super::value_kinds::is_of_streams;
 use crate::{
     api::{Op, Request},
     directory::Directory,
@@ -25,4 +26,13 @@ pub(crate) fn refuse_tagged_past(contract: &Contract, request: &Request, version
     let Op::Query(Query::At { query, .. }) = &request.op else { return None };
     query.tagged_shard(contract.sharding()).filter(|_| contract.shards > 1)?;
     versions::require("a list at a revision of one shard", Feature::Slots.since(), version).err()
+}
+
+/// Refuses a request about streams in several shards, which nodes of an earlier release could not carry out.
+pub(crate) fn refuse_spread(shards: u32, op: &Op, version: u32) -> Option<Problem> {
+    if shards == 1 || !is_of_streams(op) {
+        return None;
+    }
+    versions::require("a stream in a keyspace with several shards", Feature::SpreadStreams.since(), version)
+        .err()
 }

@@ -74,6 +74,7 @@ pub(crate) fn refuse_by_contract(
         .or_else(|| degrade::refuse_by_contract(&contract, request))
         .or_else(|| refuse_tagged_past(&contract, request, cluster_version))
         .or_else(|| refuse_restore(directory, request, cluster_version))
+        .or_else(|| refuse_spread(contract.shards, &request.op, cluster_version))
         .or_else(|| programs::refuse_by_contract(&contract, request, cluster_version))
 }
 
@@ -97,6 +98,9 @@ pub(crate) fn group_of(
         Op::Query(Query::Range { .. } | Query::Count { .. }) if request.options.shard.is_some() => {
             keyspace::checked_shard(request.options.shard, shards)
         }
+        op if request.options.shard.is_some() && spread::is_addressable(op) => {
+            keyspace::checked_shard(request.options.shard, shards)
+        }
         op @ (Op::Command(_) | Op::Once(..) | Op::Query(_) | Op::Redis(_)) => {
             placement(op, sharding)?.map(|at| match at {
                 Placement::One(shard) => shard,
@@ -105,8 +109,7 @@ pub(crate) fn group_of(
             })
         }
         Op::Provisional(lookup) => lookup.shard(sharding),
-        Op::Fetch(_) => keyspace::shard_of_streams(shards),
-        Op::Superseded { .. } => Ok(0),
+        Op::Fetch(_) | Op::Superseded { .. } => Ok(0),
         Op::Copies(_) if shards > 1 => Err(cannot(
             "count copies in several shards",
             "use a keyspace with one shard; receipts state how many copies each write has",
@@ -127,7 +130,13 @@ pub(crate) fn group_of(
 /// The group of a command or query that concerns one shard. The request need not be valid.
 pub(crate) fn only_group_of(directory: &Directory, request: &Request) -> Option<GroupId> {
     let keyspace = directory.get(&request.keyspace)?;
+    if spread::needs_task(directory, request).is_some() {
+        return None;
+    }
     match placement(&request.op, keyspace.contract.sharding())? {
+        Ok(_) if request.options.shard.is_some() && spread::is_addressable(&request.op) => {
+            group_of(directory, request, None)?.ok()
+        }
         Ok(Placement::One(shard)) => Some(keyspace.group.shard(shard)),
         Ok(Placement::Any | Placement::All) | Err(_) => None,
     }
@@ -137,6 +146,7 @@ pub(crate) fn only_group_of(directory: &Directory, request: &Request) -> Option<
 pub(super) fn may_come_by(directory: &Directory, request: &Request, group: GroupId) -> bool {
     let Some(keyspace) = directory.get(&request.keyspace) else { return true };
     match placement(&request.op, keyspace.contract.sharding()) {
+        _ if spread::is_addressable(&request.op) => keyspace.groups().any(|of_shard| of_shard == group),
         Some(Ok(Placement::One(shard))) => keyspace.group.shard(shard) == group,
         Some(Ok(Placement::Any | Placement::All)) => keyspace.groups().any(|of_shard| of_shard == group),
         // The sender has selected one shard.

@@ -127,7 +127,10 @@ impl From<Refusal> for Problem {
                 Conflict,
                 "wait for quorate restore, run it again if it was interrupted, or delete the stream",
             ),
-            Refusal::OtherShard => (ErrorCode::Unavailable, "send the request again; quorate status shows a shard without a leader"),
+            Refusal::OtherShard => (
+                ErrorCode::Unavailable,
+                "send the request again; quorate status shows a shard without a leader",
+            ),
             Refusal::Spread { .. } => (InvalidArgument, "use such a stream, or a keyspace with one shard"),
             Refusal::NoRestore => (Conflict, "send the shard's sections in the order of the backup"),
             Refusal::Inconsistent(_) => (

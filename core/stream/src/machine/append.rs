@@ -26,7 +26,13 @@ impl Machine<'_> {
     }
 
     /// Appends to a spread stream, if it has the ID and the number of partitions by which the sender chose this shard.
-    pub(super) fn append_routed(&mut self, name: &str, expected: (u64, u32), any: Option<u32>, records: &[NewRecord]) -> Step<Vec<RecordPosition>> {
+    pub(super) fn append_routed(
+        &mut self,
+        name: &str,
+        expected: (u64, u32),
+        any: Option<u32>,
+        records: &[NewRecord],
+    ) -> Step<Vec<RecordPosition>> {
         let stream = self.rows.stream(name)?;
         let partitions = stream.contract.partitions;
         require((stream.id, partitions) == expected, Refusal::OtherShard)?;
@@ -40,7 +46,12 @@ impl Machine<'_> {
         self.append_to(&stream, records, Some(any))
     }
 
-    pub(super) fn append_to(&mut self, stream: &Stream, records: &[NewRecord], any: Option<u32>) -> Step<Vec<RecordPosition>> {
+    pub(super) fn append_to(
+        &mut self,
+        stream: &Stream,
+        records: &[NewRecord],
+        any: Option<u32>,
+    ) -> Step<Vec<RecordPosition>> {
         if stream.contract.cleanup.contains(&Cleanup::Compact)
             && let Some(index) = records.iter().position(|record| record.key.is_none())
         {

@@ -37,7 +37,14 @@ fn is_untried(progress: &Progress, offset: u64) -> bool {
 
 impl Rows<'_> {
     /// A spread stream needs its `id`, and the bounds of the partitions that are `elsewhere`.
-    pub fn offer(&self, group: &str, stream: &str, member: &str, id: Option<u64>, elsewhere: &[(u32, Bounds)]) -> Step<Answer> {
+    pub fn offer(
+        &self,
+        group: &str,
+        stream: &str,
+        member: &str,
+        id: Option<u64>,
+        elsewhere: &[(u32, Bounds)],
+    ) -> Step<Answer> {
         let stream = self.stream(stream)?;
         require(id == self.is_spread(&stream)?.then_some(stream.id), Refusal::OtherShard)?;
         let elsewhere: BTreeMap<u32, Bounds> = elsewhere.iter().copied().collect();

@@ -37,7 +37,9 @@ pub fn list_state(rows: &dyn ReadRows, group: GroupId) -> Result<Option<ListStat
 /// The next [`Change::Copy`] for a shard with these copies, from the rows of shard 0; `None` if the shard is current.
 pub fn next_copy(rows: &dyn ReadRows, group: GroupId, copies: &Copies) -> Result<Option<Change>, StoreError> {
     let rows = Rows::new(rows, group);
-    let (Some(head), Some(shard)) = (rows.get(&key::head())?, rows.get(&key::shard())?) else { return Ok(None) };
+    let (Some(head), Some(shard)) = (rows.get(&key::head())?, rows.get(&key::shard())?) else {
+        return Ok(None);
+    };
     let (mut removed, mut streams) = (Vec::new(), Vec::new());
     for &(id, _) in &copies.streams {
         // A restore may have assigned an ID that this replica has not applied yet.
@@ -65,7 +67,11 @@ pub fn next_copy(rows: &dyn ReadRows, group: GroupId, copies: &Copies) -> Result
 }
 
 /// The [`Change::NoteStarts`] with the starts that shard 0 does not know; `None` if it knows all.
-pub fn new_starts(rows: &dyn ReadRows, group: GroupId, copies: &Copies) -> Result<Option<Change>, StoreError> {
+pub fn new_starts(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    copies: &Copies,
+) -> Result<Option<Change>, StoreError> {
     let (rows, mut starts) = (Rows::new(rows, group), Vec::new());
     for &(place, start) in &copies.starts {
         if rows.get(&key::start(place))?.unwrap_or_default() != start {
@@ -77,9 +83,12 @@ pub fn new_starts(rows: &dyn ReadRows, group: GroupId, copies: &Copies) -> Resul
 
 impl Rows<'_> {
     pub fn copies(&self, with_starts: bool) -> Step<Copies> {
-        let mut copies = Copies { version: self.shard_row()?.version, streams: Vec::new(), starts: Vec::new() };
+        let mut copies =
+            Copies { version: self.shard_row()?.version, streams: Vec::new(), starts: Vec::new() };
         for (_, stream) in self.take(key::stream("").onwards(0), usize::MAX)? {
-            copies.streams.push((stream.id, self.get(&key::spread(stream.id))?.map_or(0, |_| stream.version)));
+            copies
+                .streams
+                .push((stream.id, self.get(&key::spread(stream.id))?.map_or(0, |_| stream.version)));
         }
         // A stray stream stays until its restore ends, since further sections name it.
         self.scan(key::hidden("").onwards(0), |_, hidden| {
@@ -88,7 +97,9 @@ impl Rows<'_> {
         })?;
         if with_starts {
             self.scan(key::log((0, 0)).onwards(0), |_, log| {
-                copies.starts.push((log.place, LogStart { offset: log.start, has_records: log.start < log.end }));
+                copies
+                    .starts
+                    .push((log.place, LogStart { offset: log.start, has_records: log.start < log.end }));
                 true
             })?;
         }

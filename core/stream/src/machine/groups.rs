@@ -46,7 +46,8 @@ impl Rows<'_> {
         let Some(stream) = self.stream_by_id(place.0)? else { return Ok(false) };
         // The noted start may be old, so an offset above it counts even if the partition was empty then.
         let start = self.get(&key::start(place))?.unwrap_or_default();
-        Ok(!self.owns(&stream, place.1)? && (start.offset < next || start.offset == next && start.has_records))
+        Ok(!self.owns(&stream, place.1)?
+            && (start.offset < next || start.offset == next && start.has_records))
     }
 
     /// A group's committed offset, or 0.

@@ -157,7 +157,11 @@ fn aborted(rows: &Rows<'_>, log: &Log, from: u64, until: u64) -> Step<Vec<(i64, 
 impl LocatedBlocks {
     /// Joins the results of a fetch that was split by shard. `shards` has the shard of each part of the whole fetch.
     /// Returns `None` if a part is missing, or was refused with `OtherShard`.
-    pub fn join(results: BTreeMap<u32, LocatedBlocks>, shards: &[u32], max_bytes: u64) -> Option<LocatedBlocks> {
+    pub fn join(
+        results: BTreeMap<u32, LocatedBlocks>,
+        shards: &[u32],
+        max_bytes: u64,
+    ) -> Option<LocatedBlocks> {
         let (mut whole, mut parts) = (LocatedBlocks::empty(max_bytes), BTreeMap::new());
         for (shard, located) in results {
             whole.bytes += located.bytes;
@@ -167,7 +171,9 @@ impl LocatedBlocks {
             parts.insert(shard, located.parts.into_iter());
         }
         for shard in shards {
-            whole.parts.push(parts.get_mut(shard)?.next().filter(|part| !matches!(part, Err(Refusal::OtherShard)))?);
+            whole
+                .parts
+                .push(parts.get_mut(shard)?.next().filter(|part| !matches!(part, Err(Refusal::OtherShard)))?);
         }
         Some(whole)
     }

@@ -160,10 +160,10 @@ impl<'a> Machine<'a> {
             for step in if succeeded { part.then } else { part.otherwise } {
                 match step {
                     TxnStep::Append { stream, record } => {
-let stream = self.rows.stream(&stream)?;
-self.rows.check_unspread(&stream, "an append in a transaction")?;
-appended.extend(self.append_to(&stream, &[record], None)?);
-}
+                        let stream = self.rows.stream(&stream)?;
+                        self.rows.check_unspread(&stream, "an append in a transaction")?;
+                        appended.extend(self.append_to(&stream, &[record], None)?);
+                    }
                     TxnStep::CommitPolled { at, stream_id, .. }
                         if self.rows.stream(&at.stream)?.id != stream_id =>
                     {
@@ -244,10 +244,12 @@ appended.extend(self.append_to(&stream, &[record], None)?);
                 self.end_rewrite(&at, file, &replaces, purged).map(done)
             }
             Change::Restore { backup, step } => self.restore(backup, step),
-Change::AppendRouted { stream, id, partitions, any, records } => self.append_routed(&stream, (id, partitions), any, &records).map(ChangeResult::Appended),
-Change::Copy { version, removed, changed } => self.copy(version, &removed, changed).map(done),
-Change::Copied { version } => self.confirm_copies(version).map(done),
-Change::NoteStarts { starts } => self.note_starts(&starts).map(done),
+            Change::AppendRouted { stream, id, partitions, any, records } => {
+                self.append_routed(&stream, (id, partitions), any, &records).map(ChangeResult::Appended)
+            }
+            Change::Copy { version, removed, changed } => self.copy(version, &removed, changed).map(done),
+            Change::Copied { version } => self.confirm_copies(version).map(done),
+            Change::NoteStarts { starts } => self.note_starts(&starts).map(done),
         }
     }
 

@@ -93,16 +93,18 @@ impl Machine<'_> {
         let known = self.rows.get(&key::producer(id))?;
         let is_registered = known.is_some();
         let row = match known {
-Some(row) => row,
-None => ProducerRow::new(id, self.may_have_forgotten(id)?),
-};
+            Some(row) => row,
+            None => ProducerRow::new(id, self.may_have_forgotten(id)?),
+        };
         Ok(last.insert(Sender { row, is_registered, is_unsaved: false }))
     }
 
     /// Whether a producer without a row may have had one. Shard 0 registers a producer when it assigns the ID. Other
     /// shards do so at the first batch, which must have sequence number 0 because it could have overtaken another.
     fn may_have_forgotten(&self, id: i64) -> Step<bool> {
-        Ok(self.rows.shard() == 0 || id <= self.rows.shard_row()?.forgotten || has_bug!(NewProducerStartsAnywhere))
+        Ok(self.rows.shard() == 0
+            || id <= self.rows.shard_row()?.forgotten
+            || has_bug!(NewProducerStartsAnywhere))
     }
 
     /// Whether a producer may continue the sequence numbers that it used in a deleted stream with the same name.
@@ -150,7 +152,7 @@ None => ProducerRow::new(id, self.may_have_forgotten(id)?),
             require(header.is_transactional() || row.open.is_none(), Refusal::TransactionState)?;
         } else {
             let may_exist = self.rows.shard() > 0 || self.number_of(producer.id) <= self.head.last_id;
-require(may_exist && !header.is_transactional(), Refusal::UnknownProducer)?;
+            require(may_exist && !header.is_transactional(), Refusal::UnknownProducer)?;
         }
 
         // Sequence numbers wrap to 0 after the highest i32.
@@ -163,11 +165,7 @@ require(may_exist && !header.is_transactional(), Refusal::UnknownProducer)?;
                 let expected = recent.last().map_or(0, |last| last.next);
                 (recent, expected)
             }
-            None if row.returned
-                || self.is_older_than(producer.id, &stream)? =>
-            {
-                (Vec::new(), first)
-            }
+            None if row.returned || self.is_older_than(producer.id, &stream)? => (Vec::new(), first),
             _ => (Vec::new(), 0),
         };
         if let Some(&ProducedBatch { offset, append_ms, .. }) =
@@ -216,7 +214,9 @@ require(may_exist && !header.is_transactional(), Refusal::UnknownProducer)?;
         };
         // Search the oldest producers first. They may all be in use, so a second search starts at a pseudo-random ID.
         let (lowest, used) = match self.rows.first(key::producer(0).onwards(0))? {
-            Some(first) if self.rows.shard() > 0 => (first.producer.id as u64, new_id.abs_diff(first.producer.id)),
+            Some(first) if self.rows.shard() > 0 => {
+                (first.producer.id as u64, new_id.abs_diff(first.producer.id))
+            }
             _ => (self.head.producer_base + self.ids_from, self.head.last_id - self.ids_from),
         };
         let anywhere = lowest + self.head.clock_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) % used.max(1);

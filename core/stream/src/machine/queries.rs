@@ -79,7 +79,9 @@ impl Rows<'_> {
                 Answer::Offsets { offsets: self.offsets_of(group, partitions)?, next: None }
             }
             Query::Offer { group, stream, member } => self.offer(group, stream, member, None, &[])?,
-Query::OfferWithin { group, stream, member, id, bounds } => self.offer(group, stream, member, Some(*id), bounds)?,
+            Query::OfferWithin { group, stream, member, id, bounds } => {
+                self.offer(group, stream, member, Some(*id), bounds)?
+            }
             Query::Seek { at, time_ms } => Answer::Seek(self.seek(&self.partition(at)?.1, *time_ms)?),
             Query::EpochEnd { at, epoch } => {
                 let (_, log) = self.partition(at)?;
@@ -97,11 +99,13 @@ Query::OfferWithin { group, stream, member, id, bounds } => self.offer(group, st
             Query::Transaction { id } => Answer::Transaction(self.transaction(id)?),
             Query::Producers { partitions, after } => self.producers(partitions, *after)?,
             Query::Restored { at, segment_end } => Answer::Restored(self.restored_bytes(at, *segment_end)?),
-Query::RestoredId { id } => Answer::RestoredId(self.restored_id(*id)?),
-Query::Bounds { at } => Answer::Bounds(self.partition(at)?.1.bounds()),
-Query::Names { streams } => Answer::Names(streams.iter().map(|name| self.name_state(name)).collect::<Step<_>>()?),
-Query::Backlogs { offsets } => Answer::Backlogs(self.backlogs(offsets)?),
-Query::Copies { with_starts } => Answer::Copies(self.copies(*with_starts)?),
+            Query::RestoredId { id } => Answer::RestoredId(self.restored_id(*id)?),
+            Query::Bounds { at } => Answer::Bounds(self.partition(at)?.1.bounds()),
+            Query::Names { streams } => {
+                Answer::Names(streams.iter().map(|name| self.name_state(name)).collect::<Step<_>>()?)
+            }
+            Query::Backlogs { offsets } => Answer::Backlogs(self.backlogs(offsets)?),
+            Query::Copies { with_starts } => Answer::Copies(self.copies(*with_starts)?),
         })
     }
 

@@ -112,10 +112,12 @@ impl<'a> Machine<'a> {
         let marker = batch::marker(Producer { id: self.next_producer_id(), epoch: 0 }, true, self.wall_ms);
         for (key, mut stream) in self.rows.take(key::stream("").onwards(0), usize::MAX)? {
             // Other shards get the new version from shard 0.
-stream.version += if self.rows.shard() == 0 { gaps.by } else { 0 };
+            stream.version += if self.rows.shard() == 0 { gaps.by } else { 0 };
             self.rows.put(key, &stream);
             for partition in 0..stream.contract.partitions {
-if !self.rows.owns(&stream, partition)? { continue; }
+                if !self.rows.owns(&stream, partition)? {
+                    continue;
+                }
                 let mut log = self.rows.log((stream.id, partition))?;
                 self.close_segment(&mut log);
                 self.review_in(&mut log, 0);

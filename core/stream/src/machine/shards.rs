@@ -8,9 +8,7 @@ use super::{
     schema::{Log, Place, ShardRow, key},
     within,
 };
-use crate::{
-    Backlog, Contract, NameState, Partition, Refusal, Route, SPREAD, Stream, limits::UNCOPIED_MAX,
-};
+use crate::{Backlog, Contract, NameState, Partition, Refusal, Route, SPREAD, Stream, limits::UNCOPIED_MAX};
 
 impl Rows<'_> {
     pub fn shard_row(&self) -> Step<ShardRow> {
@@ -75,9 +73,15 @@ impl Rows<'_> {
     pub fn name_state(&self, name: &str) -> Step<NameState> {
         let route = match self.get(&key::stream(name))? {
             Some(stream) if self.is_spread(&stream)? => {
-                let (row, now_ms) = (self.get(&key::spread(stream.id))?.unwrap_or_default(), self.clock_ms()?);
+                let (row, now_ms) =
+                    (self.get(&key::spread(stream.id))?.unwrap_or_default(), self.clock_ms()?);
                 let settled_ms = row.settled_at_ms.map_or(0, |at_ms| now_ms - at_ms);
-                Some(Route { id: stream.id, partitions: stream.contract.partitions, earlier: row.earlier, settled_ms })
+                Some(Route {
+                    id: stream.id,
+                    partitions: stream.contract.partitions,
+                    earlier: row.earlier,
+                    settled_ms,
+                })
             }
             _ => None,
         };
@@ -103,7 +107,11 @@ impl Machine<'_> {
     /// Refuses a new stream while another shard may still accept records for a deleted stream of its name.
     pub(super) fn check_name_is_free(&self, name: &str) -> Step {
         require(self.rows.get(&key::uncopied(name))?.is_none(), Refusal::OtherShard)?;
-        within(self.rows.shard_row()?.uncopied + 1, UNCOPIED_MAX, "changed streams that a shard has not received")
+        within(
+            self.rows.shard_row()?.uncopied + 1,
+            UNCOPIED_MAX,
+            "changed streams that a shard has not received",
+        )
     }
 
     /// Counts a change of the list of streams. If the stream is spread, the other shards lack the change.

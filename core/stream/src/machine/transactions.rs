@@ -109,7 +109,7 @@ impl Machine<'_> {
         self.open(&mut row);
         for at in partitions {
             let (stream, log) = self.rows.any_partition(at)?;
-self.rows.check_unspread(&stream, "a transaction")?;
+            self.rows.check_unspread(&stream, "a transaction")?;
             self.add_partition(&mut row, log.place)?;
         }
         self.save_producer(&mut row);

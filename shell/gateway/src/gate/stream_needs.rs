@@ -47,6 +47,10 @@ impl<'a> Walk<'a, '_> {
             | Change::BeginRewrite { .. }
             | Change::Rewrite { .. }
             | Change::EndRewrite { .. }
+            | Change::AppendRouted { .. }
+            | Change::Copy { .. }
+            | Change::Copied { .. }
+            | Change::NoteStarts { .. }
             | Change::Restore { .. } => self.whole(Need::Admin),
             Change::Create { stream, contract } => self.set_contract(Action::Create, stream, contract),
             // A whole contract has both the partitions and the settings.
@@ -113,6 +117,7 @@ impl<'a> Walk<'a, '_> {
             }
             Query::Stream { stream } => self.see(Kind::Streams, stream),
             Query::Seek { at, .. }
+            | Query::Bounds { at }
             | Query::EpochEnd { at, .. }
             | Query::Segments { at, .. }
             | Query::SegmentAge { at, .. } => self.see(Kind::Streams, &at.stream),
@@ -123,7 +128,12 @@ impl<'a> Walk<'a, '_> {
             }
             Query::Offer { group, stream, member: _ } => self.consume(group, stream),
             Query::Transaction { id } => self.see(Kind::Transactions, id),
-            Query::Restored { .. } => self.whole(Need::Admin),
+            Query::Restored { .. }
+            | Query::RestoredId { .. }
+            | Query::Names { .. }
+            | Query::Backlogs { .. }
+            | Query::OfferWithin { .. }
+            | Query::Copies { .. } => self.whole(Need::Admin),
             // The query has the IDs of streams, not their names.
             Query::Producers { .. } => self.need(Need::all(Action::Read, self.keyspace, Kind::Streams)),
         }

@@ -37,6 +37,7 @@ pub(in crate::raft) fn is_bulk(command: &Command) -> bool {
         Command::Stream(command) => matches!(
             command.change,
             Change::Append { .. }
+                | Change::AppendRouted { .. }
                 | Change::Produce { .. }
                 | Change::Rewrite { .. }
                 | Change::Restore { .. }

@@ -8,7 +8,9 @@ mod clients;
 mod partitions;
 
 use super::{
-    Machine, Step, export::last_number, require,
+    Machine, Step,
+    export::last_number,
+    require,
     rows::Rows,
     schema::{HiddenStream, RestorePhase, RestoreRow, STRAY_IDS_FROM, SpreadRow, key},
     within,
@@ -142,7 +144,8 @@ impl Machine<'_> {
         }
         if let Some(existing) = self.rows.get(&key::stream(&stream.name))? {
             // Shard 0 has decided about a copy: it has given the name to a stream with a higher ID.
-            let replaces = if is_copy { existing.id < stream.id && stream.id < STRAY_IDS_FROM } else { replaces };
+            let replaces =
+                if is_copy { existing.id < stream.id && stream.id < STRAY_IDS_FROM } else { replaces };
             require(replaces, Refusal::Exists(stream.name.clone()))?;
             self.remove_stream(&existing)?;
         }

@@ -61,7 +61,10 @@ impl Machine<'_> {
             return Ok(());
         }
         check(start.max(records_end) <= end && end <= NUMBER_MAX, "a partition's offsets are out of range")?;
-        check(end == 0 || self.rows.owns(&hidden.stream, partition)?, "a partition belongs to another shard")?;
+        check(
+            end == 0 || self.rows.owns(&hidden.stream, partition)?,
+            "a partition belongs to another shard",
+        )?;
         check(segments <= end.min(u32::MAX.into()), "a partition has too many segments")?;
         check(
             open.len() <= TRANSACTION_PARTS_MAX && open.is_sorted_by(|one, next| one.first < next.first),

@@ -1,0 +1,180 @@
+//! Commands that concern other shards than shard 0. Each takes effect in one shard.
+
+use std::collections::BTreeSet;
+
+use keyspace::{Command, IdempotencyKey};
+use stream::{Bounds, Change, NewRecord, Partition, Refusal, TxnStep, batch::partition_of};
+use types::{Applied, Problem, contract::Read, limits::AUTOMATIC_KEY_TTL_MS};
+
+use super::{
+    link::{Link, Stop, refusal_of},
+    queries::backlogs,
+};
+use crate::api::{Op, Reply};
+
+pub(super) fn leaves_first_shard(command: &Command) -> bool {
+    let by_change = matches!(command, Command::Stream(stream::Command { change, .. })
+        if change.partition().is_some() || listed_name(change).is_some() || matches!(change, Change::Append { .. }));
+    by_change || !bounded_offsets(command).is_empty()
+}
+
+/// The stream that a change creates, alters or deletes.
+fn listed_name(change: &Change) -> Option<&str> {
+    match change {
+        Change::Create { stream, .. } | Change::Alter { stream, .. } | Change::Delete { stream, .. } => {
+            Some(stream)
+        }
+        _ => None,
+    }
+}
+
+/// The offsets of a native client's command that must not be beyond the ends of their partitions.
+fn bounded_offsets(command: &Command) -> Vec<(&Partition, u64)> {
+    match command {
+        Command::Stream(stream::Command { change: Change::Reset { offsets, .. }, .. }) => {
+            offsets.iter().map(|(at, next)| (at, *next)).collect()
+        }
+        Command::StreamTxn { streams, .. } => (streams.then.iter().chain(&streams.otherwise))
+            .filter_map(|step| match step {
+                TxnStep::CommitOffset { at, next, .. } | TxnStep::CommitPolled { at, next, .. } => {
+                    Some((at, *next))
+                }
+                TxnStep::Append { .. } => None,
+            })
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn op_of(key: Option<&IdempotencyKey>, command: Command) -> Op {
+    match key {
+        Some(key) => Op::Once(key.clone(), command),
+        None => Op::Command(command),
+    }
+}
+
+pub(super) async fn apply(
+    link: &mut Link,
+    key: Option<&IdempotencyKey>,
+    command: &Command,
+    lot: u64,
+) -> Result<Reply, Stop> {
+    if let Command::Stream(stream::Command { change, .. }) = command {
+        if let Change::Append { stream, records } = change {
+            if let Some(reply) = append(link, key, stream, records, lot).await? {
+                return Ok(reply);
+            }
+        } else if let Some(at) = change.partition() {
+            return link.call_at(at, op_of(key, command.clone())).await;
+        } else if let Some(name) = listed_name(change) {
+            // A refusal waits too, since it may answer the repetition of a change.
+            let reply = link.call(0, op_of(key, command.clone())).await?;
+            return match await_copies(link, name).await {
+                Ok(()) => Ok(reply),
+                Err(stop) => Err(uncopied(stop, refusal_of(&reply).is_none()).into()),
+            };
+        } else {
+            link.bypass_cache();
+        }
+    }
+    check_ends(link, bounded_offsets(command)).await?;
+    link.call(0, op_of(key, command.clone())).await
+}
+
+/// Appends records in the shard of their first partition. Returns `None` unless the stream is spread.
+async fn append(
+    link: &mut Link,
+    key: Option<&IdempotencyKey>,
+    name: &str,
+    records: &[NewRecord],
+    lot: u64,
+) -> Result<Option<Reply>, Stop> {
+    if link.is_fenced() {
+        link.bypass_cache();
+    }
+    let Some(route) = link.route(name).await? else { return Ok(None) };
+    if link.is_fenced() {
+        return Err(Problem::from(Refusal::spread(name, "an append under a fence")).into());
+    }
+    let (shards, lot) = (link.contract().shards, lot.to_be_bytes());
+    // Each repetition of a request must reach the shard that remembers its key.
+    let first = |partitions: u32| {
+        let named = records.iter().find_map(|record| record.partition_among(partitions));
+        named.unwrap_or_else(|| partition_of(key.map_or(&lot[..], |key| key.as_bytes()), partitions))
+    };
+    let shard_with = |partitions: u32| stream::shard_of(route.id, first(partitions), shards);
+    let routed = |any: Option<u32>| {
+        let (stream, records) = (name.to_owned(), records.to_vec());
+        let change =
+            Change::AppendRouted { stream, id: route.id, partitions: route.partitions, any, records };
+        op_of(key, Command::Stream(change.into()))
+    };
+    let shard = shard_with(route.partitions);
+    if key.is_some_and(|key| route.settled_ms <= remembered_ms(link, key)) {
+        // A shard that answers `Taken` has the new number of partitions, and so refuses a delayed first try.
+        let mut earlier: BTreeSet<u32> =
+            route.earlier.iter().map(|partitions| shard_with(*partitions)).collect();
+        earlier.remove(&shard);
+        for other in earlier {
+            let reply = link.call(other, routed(None)).await?;
+            if refusal_of(&reply) != Some(&Refusal::Taken) {
+                types::mark!("append_found_in_earlier_shard");
+                return Ok(Some(reply));
+            }
+        }
+    }
+    link.call(shard, routed(Some(first(route.partitions)))).await.map(Some)
+}
+
+/// The time for which a client can rely on an idempotency key.
+fn remembered_ms(link: &Link, key: &IdempotencyKey) -> u64 {
+    if key.is_automatic() { AUTOMATIC_KEY_TTL_MS } else { link.contract().idempotency_ttl_s * 1_000 }
+}
+
+/// Waits until all shards have the last change under a name.
+async fn await_copies(link: &mut Link, name: &str) -> Result<(), Stop> {
+    loop {
+        let states = link.look_up([name.to_owned()].into(), Some(Read::Strong)).await?;
+        if states.get(name).is_none_or(|state| state.is_copied) {
+            return Ok(());
+        }
+        link.pause().await?;
+    }
+}
+
+/// The error for a change of the list that may not have reached all shards.
+fn uncopied(stop: Stop, is_applied: bool) -> Problem {
+    let cause = match stop {
+        Stop::Failed(problem) => *problem,
+        Stop::Misdirected => Refusal::OtherShard.into(),
+    };
+    if !is_applied {
+        return cause;
+    }
+    Problem {
+        applied: Applied::Applied,
+        message: format!("the change is stored, but not confirmed by all shards: {}", cause.message),
+        next_step: "each shard gets the change once it has a leader; quorate status shows the shards".into(),
+        ..cause
+    }
+}
+
+/// Refuses an offset beyond the end of another shard's partition. An end never goes back, so the check stays valid.
+async fn check_ends(link: &mut Link, offsets: Vec<(&Partition, u64)>) -> Result<(), Stop> {
+    let names: BTreeSet<String> = offsets.iter().map(|(at, _)| at.stream.clone()).collect();
+    let routes = link.routes(names).await?;
+    let mut asked = Vec::new();
+    for (at, next) in offsets {
+        let route = routes.get(&at.stream).filter(|route| at.partition < route.partitions);
+        asked.extend(route.map(|route| ((route.id, at.partition), next)));
+    }
+    let found = backlogs(link, &asked, Some(Read::Strong)).await?.complete()?;
+    for (place, offset) in asked {
+        if let Some(Bounds { start, end, .. }) = found.get(place).map(|backlog| backlog.bounds)
+            && offset > end
+        {
+            return Err(Problem::from(Refusal::OutOfRange { offset, start, end }).into());
+        }
+    }
+    Ok(())
+}

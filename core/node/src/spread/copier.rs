@@ -1,0 +1,179 @@
+//! The leader of shard 0 compares each other shard's copies with its list of streams, and sends the difference. It does
+//! so after each change, in each new term, and once a minute, when it also collects the partitions' starts.
+
+use std::collections::BTreeMap;
+
+use keyspace::{Command, Outcome};
+use storage::{Store, StoreError};
+use stream::{Answer, Change, ListState, Query};
+use types::{
+    GroupId, Now, Problem, Role, SessionToken,
+    contract::{Ack, Read},
+};
+
+use super::link::{answer_of, op_of};
+use crate::{
+    api::{Op, Options, Reply, ReplyBody, Request},
+    directory::{Directory, Keyspace},
+    raft::RaftGroups,
+    request::{Origin, Submission},
+};
+
+/// Interval of the comparisons without a change, in milliseconds.
+const COMPARE_EVERY_MS: u64 = 60_000;
+/// Time limit of a request, in milliseconds.
+const TIMEOUT_MS: u64 = 2_000;
+/// Pause after a failed request, in milliseconds.
+const RETRY_MS: u64 = 200;
+
+/// The copying for all keyspaces whose shard 0 this node leads, by the group of that shard.
+#[derive(Debug, Default)]
+pub(crate) struct Copiers {
+    led: BTreeMap<GroupId, Copier>,
+    /// Whether a tick has passed, or a result has come.
+    is_due: bool,
+}
+
+#[derive(Debug)]
+struct Copier {
+    term: u64,
+    /// The positions of the copies. A confirmation depends on them, so its readers see the copies too.
+    session: SessionToken,
+    /// By shard. Shard 0 gets the confirmations.
+    targets: Vec<Target>,
+}
+
+/// A shard, to which at most one request is under way.
+#[derive(Debug, Default)]
+struct Target {
+    /// The version of the list that the shard is known to have.
+    version: u64,
+    compare_at_ms: u64,
+    /// End of a pause; the highest number while a request is under way.
+    not_before_ms: u64,
+    result: Option<Result<Reply, Problem>>,
+}
+
+impl Copiers {
+    pub fn on_tick(&mut self) {
+        self.is_due = true;
+    }
+
+    pub fn on_result(&mut self, first: GroupId, term: u64, shard: u32, result: Result<Reply, Problem>) {
+        if let Some(copier) = self.led.get_mut(&first).filter(|copier| copier.term == term) {
+            copier.targets[shard as usize].result = Some(result);
+            self.is_due = true;
+        }
+    }
+
+    /// Returns the requests that are due.
+    pub fn poll(
+        &mut self,
+        now: Now,
+        directory: &Directory,
+        raft: &RaftGroups,
+        store: &Store,
+    ) -> Result<Vec<Submission>, StoreError> {
+        let mut submissions = Vec::new();
+        if !std::mem::take(&mut self.is_due) {
+            return Ok(submissions);
+        }
+        let mut before = std::mem::take(&mut self.led);
+        for (name, keyspace) in directory.iter().filter(|(_, keyspace)| keyspace.contract.shards > 1) {
+            let first = keyspace.group;
+            let leader = raft
+                .get(first)
+                .filter(|group| group.raft().role() == Role::Leader && group.differs().is_none());
+            let Some(term) = leader.map(|group| group.raft().term()) else { continue };
+            let Some(list) = stream::list_state(store, first)? else { continue };
+            let mut copier = before
+                .remove(&first)
+                .filter(|copier| copier.term == term)
+                .unwrap_or_else(|| Copier::new(term, keyspace));
+            let mut send = |origin, shard, op, session| {
+                let (read, ack) = (Some(Read::Strong), Some(Ack::Quorum));
+                let options = Options { shard: Some(shard), read, ack, session, ..Options::default() };
+                let request = Request { keyspace: name.to_owned(), op, options };
+                submissions.push(Submission::new(origin, request, now.mono_ms + TIMEOUT_MS));
+            };
+            for shard in (0..keyspace.contract.shards).rev() {
+                let (copy, starts) = copier.take_result(now, shard, list, store, first)?;
+                if let Some(starts) = starts {
+                    send(Origin::Nobody, 0, command(starts), SessionToken::default());
+                }
+                if let Some(op) = copy.map(command).or_else(|| copier.next_request(now, shard, list)) {
+                    copier.targets[shard as usize].not_before_ms = u64::MAX;
+                    let session = if shard == 0 { copier.session.clone() } else { SessionToken::default() };
+                    send(Origin::Copy { first, term, shard }, shard, op, session);
+                }
+            }
+            self.led.insert(first, copier);
+        }
+        Ok(submissions)
+    }
+}
+
+impl Copier {
+    fn new(term: u64, keyspace: &Keyspace) -> Copier {
+        Copier {
+            term,
+            session: SessionToken::default(),
+            targets: keyspace.groups().map(|_| Target::default()).collect(),
+        }
+    }
+
+    /// Ends a shard's request if its result has come. Returns the copy that the shard needs, and the starts that shard
+    /// 0 needs.
+    fn take_result(
+        &mut self,
+        now: Now,
+        shard: u32,
+        list: ListState,
+        store: &Store,
+        first: GroupId,
+    ) -> Result<(Option<Change>, Option<Change>), StoreError> {
+        let target = &mut self.targets[shard as usize];
+        let Some(result) = target.result.take() else { return Ok((None, None)) };
+        target.not_before_ms = 0;
+        if let Ok(mut reply) = result {
+            self.session.join(&reply.receipt.session);
+            if let Some(Answer::Copies(copies)) = answer_of(&mut reply) {
+                let copy = stream::next_copy(store, first, copies)?;
+                if copy.is_none() {
+                    target.version = list.version;
+                    if target.compare_at_ms <= now.mono_ms {
+                        target.compare_at_ms = now.mono_ms + COMPARE_EVERY_MS;
+                    }
+                }
+                return Ok((copy, stream::new_starts(store, first, copies)?));
+            }
+            if matches!(reply.body, ReplyBody::Outcome(Outcome::Stream { result: Ok(_), .. })) {
+                return Ok((None, None));
+            }
+        }
+        (target.version, target.not_before_ms) = (0, now.mono_ms + RETRY_MS);
+        Ok((None, None))
+    }
+
+    /// The query of a shard's copies, or for shard 0 the confirmation, if it is due.
+    fn next_request(&mut self, now: Now, shard: u32, list: ListState) -> Option<Op> {
+        let (target, others) = self.targets[shard as usize..].split_first_mut()?;
+        if now.mono_ms < target.not_before_ms {
+            return None;
+        }
+        if shard > 0 {
+            let with_starts = target.compare_at_ms <= now.mono_ms;
+            return (with_starts || target.version < list.version)
+                .then(|| op_of(Query::Copies { with_starts }));
+        }
+        let version = others.iter().map(|other| other.version).min()?;
+        (list.has_uncopied && version > target.version).then(|| {
+            target.version = version;
+            command(Change::Copied { version })
+        })
+    }
+}
+
+fn command(change: Change) -> Op {
+    Op::Command(Command::Stream(change.into()))
+}

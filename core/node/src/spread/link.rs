@@ -1,0 +1,305 @@
+//! A task's access to the shards of its keyspace, in its client's session and with its client's deadline.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    future::poll_fn,
+    sync::{Arc, Mutex, PoisonError},
+    task::Poll,
+};
+
+use keyspace::{Outcome, QueryAnswer};
+use stream::{Answer, ChangeResult, NameState, Partition, Query, Refusal, Route};
+use types::{
+    Applied, Contract, GroupId, Problem,
+    contract::{Ack, Read},
+};
+
+use crate::{
+    api::{Op, Options, Reply, ReplyBody, Request},
+    directory::Keyspace,
+    problems,
+};
+
+/// Most cached routes of a node. A full cache is emptied.
+const ROUTES_MAX: usize = 16_384;
+/// Time for which a route is cached while a shard may lack its new partitions, in milliseconds.
+const UNSETTLED_MS_MAX: u64 = 10_000;
+/// Most names in one query.
+const NAMES_PER_QUERY: usize = 256;
+/// The first and the longest pause of a task, in milliseconds. Each pause doubles the one before.
+const PAUSES_MS: (u64, u64) = (5, 320);
+
+/// State that a task shares with the node. Both run on one thread, so nobody waits for the lock.
+#[derive(Debug, Default)]
+pub(super) struct Shared<T>(Arc<Mutex<T>>);
+
+impl<T> Clone for Shared<T> {
+    fn clone(&self) -> Shared<T> {
+        Shared(self.0.clone())
+    }
+}
+
+impl<T> Shared<T> {
+    pub fn with<R>(&self, access: impl FnOnce(&mut T) -> R) -> R {
+        access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// The inputs and outputs of one task. Requests and results have the number of their part.
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    pub now_ms: u64,
+    /// Time until the task must answer.
+    pub left_ms: u64,
+    pub results: VecDeque<(u64, Result<Reply, Problem>)>,
+    pub requests: Vec<(u64, Request)>,
+    pub wake_ms: Option<u64>,
+}
+
+/// The routes by the group of shard 0 and the stream's name, each with the time of its arrival. A route may be
+/// outdated, since the shards refuse a misdirected request.
+pub(super) type Routes = BTreeMap<(GroupId, String), (Option<Route>, u64)>;
+
+/// The end of an attempt without a response for the client.
+#[derive(Debug)]
+pub(super) enum Stop {
+    /// A route or a shard's copy was outdated. The attempt had no effect.
+    Misdirected,
+    Failed(Box<Problem>),
+}
+
+impl From<Problem> for Stop {
+    fn from(problem: Problem) -> Stop {
+        Stop::Failed(Box::new(problem))
+    }
+}
+
+pub(super) struct Link {
+    keyspace: String,
+    group: GroupId,
+    contract: Contract,
+    options: Options,
+    mailbox: Shared<Mailbox>,
+    routes: Shared<Routes>,
+    last_part: u64,
+    /// The shard of each part whose result is awaited.
+    awaited: BTreeMap<u64, u32>,
+    /// Whether routes come from a strong read instead of the cache.
+    is_fresh: bool,
+    pause_ms: u64,
+    /// Whether the router has repeated a command, so that an earlier try may still take effect.
+    is_repeated: bool,
+}
+
+impl Link {
+    pub fn new(
+        name: String,
+        keyspace: &Keyspace,
+        options: Options,
+        mailbox: Shared<Mailbox>,
+        routes: Shared<Routes>,
+    ) -> Link {
+        Link {
+            keyspace: name,
+            group: keyspace.group,
+            contract: keyspace.contract,
+            options,
+            mailbox,
+            routes,
+            last_part: 0,
+            awaited: BTreeMap::new(),
+            is_fresh: false,
+            pause_ms: PAUSES_MS.0,
+            is_repeated: false,
+        }
+    }
+
+    pub fn contract(&self) -> &Contract {
+        &self.contract
+    }
+
+    pub fn is_fenced(&self) -> bool {
+        self.options.fence.is_some()
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.mailbox.with(|mailbox| mailbox.now_ms)
+    }
+
+    pub fn left_ms(&self) -> u64 {
+        self.mailbox.with(|mailbox| mailbox.left_ms)
+    }
+
+    /// Sends a request to a shard. `read` replaces the client's level.
+    pub fn send(&mut self, shard: u32, op: Op, read: Option<Read>) {
+        let mut options =
+            Options { shard: Some(shard), read: read.or(self.options.read), ..self.options.clone() };
+        options.fence.take_if(|_| matches!(op, Op::Query(_)));
+        self.last_part += 1;
+        self.awaited.insert(self.last_part, shard);
+        let request = Request { keyspace: self.keyspace.clone(), op, options };
+        self.mailbox.with(|mailbox| mailbox.requests.push((self.last_part, request)));
+    }
+
+    /// Waits for the next result of a sent request, and returns it with its shard.
+    pub async fn receive(&mut self) -> (u32, Result<Reply, Stop>) {
+        loop {
+            let arrival = poll_fn(|_| {
+                self.mailbox.with(|mailbox| mailbox.results.pop_front().map_or(Poll::Pending, Poll::Ready))
+            });
+            let (part, result) = arrival.await;
+            if let Some(shard) = self.awaited.remove(&part) {
+                return (shard, self.accept(result));
+            }
+        }
+    }
+
+    fn accept(&mut self, result: Result<Reply, Problem>) -> Result<Reply, Stop> {
+        let reply = result?;
+        self.options.session.join(&reply.receipt.session);
+        self.is_repeated |= matches!(reply.body, ReplyBody::Outcome(_)) && reply.receipt.attempts > 1;
+        let is_misdirected = match &reply.body {
+            ReplyBody::Outcome(Outcome::Stream { result: Ok(ChangeResult::Produced(parts)), .. }) => {
+                parts.iter().all(|part| *part == Err(Refusal::OtherShard))
+            }
+            _ => refusal_of(&reply) == Some(&Refusal::OtherShard),
+        };
+        if is_misdirected { Err(Stop::Misdirected) } else { Ok(reply) }
+    }
+
+    /// Sends a request while no other is awaited, and waits for its result.
+    pub async fn call(&mut self, shard: u32, op: Op) -> Result<Reply, Stop> {
+        self.send(shard, op, None);
+        self.receive().await.1
+    }
+
+    /// Waits before a repetition. Fails if the deadline has come.
+    pub async fn pause(&mut self) -> Result<(), Problem> {
+        let until_ms = self.now_ms() + self.pause_ms.min(self.left_ms());
+        self.pause_ms = PAUSES_MS.1.min(2 * self.pause_ms);
+        self.mailbox.with(|mailbox| mailbox.wake_ms = Some(until_ms));
+        poll_fn(|_| if self.now_ms() < until_ms { Poll::Pending } else { Poll::Ready(()) }).await;
+        if self.left_ms() == 0 { Err(Refusal::OtherShard.into()) } else { Ok(()) }
+    }
+
+    /// Prepares the attempt after a misdirected one. If the routes were fresh, a shard has to catch up first.
+    pub async fn restart(&mut self) -> Result<(), Problem> {
+        types::mark!("stream_request_redirected");
+        self.awaited.clear();
+        if std::mem::replace(&mut self.is_fresh, true) { self.pause().await } else { Ok(()) }
+    }
+
+    /// Makes the task use only fresh routes from now on.
+    pub fn bypass_cache(&mut self) {
+        self.is_fresh = true;
+    }
+
+    /// The client's response, with everything that the task has seen.
+    pub fn complete(&self, mut reply: Reply) -> Reply {
+        reply.receipt.session.join(&self.options.session);
+        reply
+    }
+
+    /// The client's error for the failure of a step.
+    pub fn failure(&self, problem: Problem, has_key: bool) -> Problem {
+        match problem.applied {
+            Applied::NotApplied if has_key && self.is_repeated => problems::after_a_try(problem),
+            // The entry that waited for all replicas may have been a misdirected one.
+            Applied::Applied if self.options.ack.unwrap_or(self.contract.ack) == Ack::All => {
+                Problem { applied: Applied::Unknown, ..problem }
+            }
+            _ => problem,
+        }
+    }
+
+    /// Asks shard 0 about names, and caches their routes. Invalid names are left out.
+    pub async fn look_up(
+        &mut self,
+        names: BTreeSet<String>,
+        read: Option<Read>,
+    ) -> Result<BTreeMap<String, NameState>, Stop> {
+        let names: Vec<String> =
+            names.into_iter().filter(|name| stream::validate_name(name).is_ok()).collect();
+        let mut all = BTreeMap::new();
+        for some in names.chunks(NAMES_PER_QUERY) {
+            self.send(0, op_of(Query::Names { streams: some.to_vec() }), read);
+            let mut reply = self.receive().await.1?;
+            let Some(Answer::Names(states)) = answer_of(&mut reply) else { return Err(mismatch()) };
+            all.extend(some.iter().cloned().zip(std::mem::take(states)));
+        }
+        let now_ms = self.now_ms();
+        self.routes.with(|routes| {
+            if routes.len() + all.len() > ROUTES_MAX {
+                routes.clear();
+            }
+            routes.extend(
+                all.iter().map(|(name, state)| ((self.group, name.clone()), (state.route.clone(), now_ms))),
+            );
+        });
+        Ok(all)
+    }
+
+    /// The routes of those streams that are spread.
+    pub async fn routes(&mut self, mut names: BTreeSet<String>) -> Result<BTreeMap<String, Route>, Stop> {
+        let (mut found, now_ms) = (BTreeMap::new(), self.now_ms());
+        self.routes.with(|routes| {
+            names.retain(|name| match routes.get(&(self.group, name.clone())) {
+                _ if self.is_fresh => true,
+                Some((Some(route), since_ms)) => {
+                    // Only shard 0 can tell when all shards have learned of new partitions.
+                    let age_ms = now_ms - since_ms;
+                    let settled_ms = if route.settled_ms > 0 { route.settled_ms + age_ms } else { 0 };
+                    let is_due = settled_ms == 0 && !route.earlier.is_empty() && age_ms > UNSETTLED_MS_MAX;
+                    found.extend((!is_due).then(|| (name.clone(), Route { settled_ms, ..route.clone() })));
+                    is_due
+                }
+                cached => cached.is_none(),
+            });
+        });
+        if !names.is_empty() {
+            let states =
+                self.look_up(names, Some(if self.is_fresh { Read::Strong } else { Read::Eventual })).await?;
+            found.extend(states.into_iter().filter_map(|(name, state)| Some((name, state.route?))));
+        }
+        Ok(found)
+    }
+
+    /// The route of a stream, if it is spread.
+    pub async fn route(&mut self, name: &str) -> Result<Option<Route>, Stop> {
+        Ok(self.routes([name.to_owned()].into()).await?.remove(name))
+    }
+
+    /// The shard of a partition. Shard 0 answers for a partition that does not exist.
+    pub fn shard_of(&self, route: Option<&Route>, partition: u32) -> u32 {
+        let route = route.filter(|route| partition < route.partitions);
+        route.map_or(0, |route| stream::shard_of(route.id, partition, self.contract.shards))
+    }
+
+    /// Sends a request to the shard of a partition, and waits for its result.
+    pub async fn call_at(&mut self, at: &Partition, op: Op) -> Result<Reply, Stop> {
+        let route = self.route(&at.stream).await?;
+        self.call(self.shard_of(route.as_ref(), at.partition), op).await
+    }
+}
+
+pub(super) fn op_of(query: Query) -> Op {
+    Op::Query(keyspace::Query::Stream(query))
+}
+
+/// The answer to a query about streams, unless the query was refused.
+pub(super) fn answer_of(reply: &mut Reply) -> Option<&mut Answer> {
+    let ReplyBody::Answer(QueryAnswer::Stream { result, .. }) = &mut reply.body else { return None };
+    result.as_mut().ok()
+}
+
+pub(super) fn refusal_of(reply: &Reply) -> Option<&Refusal> {
+    match &reply.body {
+        ReplyBody::Outcome(Outcome::Stream { result, .. }) => result.as_ref().err(),
+        ReplyBody::Answer(QueryAnswer::Stream { result, .. }) => result.as_ref().err(),
+        _ => None,
+    }
+}
+
+pub(super) fn mismatch() -> Stop {
+    problems::not_understood("a shard's answer is to another question".into()).into()
+}
