@@ -66,7 +66,7 @@ fn listed(cluster: &Cluster, at: NodeId) -> Vec<LostItem> {
     cluster.machines[&at].node.known_lost().expect("the list can be read")
 }
 
-fn writes(cluster: &Cluster, at: NodeId) -> Vec<LostWrite> {
+pub fn writes(cluster: &Cluster, at: NodeId) -> Vec<LostWrite> {
     let items = listed(cluster, at).into_iter();
     items.filter_map(|item| if let LostItem::Write(write) = item { Some(write) } else { None }).collect()
 }

@@ -25,6 +25,8 @@ mod leases;
 mod long_work;
 mod lost;
 mod lost_disks;
+mod moves;
+mod moves_recovery;
 mod pacing;
 mod paxos;
 mod preferred_leaders;

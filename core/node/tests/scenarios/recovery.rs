@@ -16,7 +16,7 @@ use stream::{
     batch::Header,
 };
 use types::{
-    Contract, DiskId, ErrorCode, Feature, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role,
+    Contract, DiskId, ErrorCode, Feature, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role, Topology,
     contract::{Read, Replication},
     limits::WATCH_BUFFER_BYTES_MAX,
 };
@@ -25,21 +25,27 @@ use super::keyspaces::{call, created};
 use crate::cluster::{Answer, CLUSTER, Cluster, get, put};
 
 /// The disks of a stopped cluster.
-struct Disks(BTreeMap<NodeId, MemFiles>);
+pub(super) struct Disks(BTreeMap<NodeId, MemFiles>, Topology);
 
 impl Disks {
-    fn stop(cluster: &mut Cluster) -> Disks {
+    pub fn stop(cluster: &mut Cluster) -> Disks {
         let nodes: Vec<NodeId> = cluster.machines.keys().copied().collect();
-        Disks(nodes.into_iter().map(|node| (node, cluster.kill(node))).collect())
+        let topology = cluster.topology();
+        Disks(nodes.into_iter().map(|node| (node, cluster.kill(node))).collect(), topology)
     }
 
     fn open(&self, node: NodeId) -> StoppedNode {
         let (files, identity) = (&self.0[&node], Identity { cluster: CLUSTER, node });
+        let record = self.1.nodes.get(&node);
         StoppedNode {
             identity,
-            replica: ReplicaId::of_founder(node),
-            founders: self.0.keys().copied().collect(),
-            start: KnownStart { disk: DiskId([node.0 as u8; 16]), count: 1, boot: 1 },
+            replica: record.map_or(ReplicaId::of_founder(node), |record| record.replica),
+            founders: self.1.founders(),
+            start: KnownStart {
+                disk: record.and_then(|record| record.disk).unwrap_or(DiskId([node.0 as u8; 16])),
+                count: 1,
+                boot: 1,
+            },
             log: wal::read(files, &identity).expect("the log is read"),
             store: Store::open(Arc::new(files.clone()), StoreOptions { cache_bytes: 1 << 20 })
                 .expect("the store opens"),
@@ -54,7 +60,7 @@ impl Disks {
     }
 
     /// The plan in which all other nodes are lost, as it is read from its file.
-    fn plan(&self, survivors: &[NodeId]) -> Result<Plan, RecoveryError> {
+    pub fn plan(&self, survivors: &[NodeId]) -> Result<Plan, RecoveryError> {
         let lost = self.0.keys().copied().filter(|node| !survivors.contains(node)).collect();
         let plan = recovery::plan(&self.inspect(survivors), &PlanRequest::new(lost, 1_700_000_100_000))?;
         Ok(serde_json::from_str(&serde_json::to_string(&plan).expect("it is plain data"))
@@ -72,7 +78,7 @@ impl Disks {
     }
 }
 
-fn recover(cluster: &mut Cluster, survivors: &[NodeId]) -> Plan {
+pub(super) fn recover(cluster: &mut Cluster, survivors: &[NodeId]) -> Plan {
     let disks = Disks::stop(cluster);
     let plan = disks.plan(survivors).expect("a majority is lost");
     survivors.iter().for_each(|node| assert_eq!(disks.apply(*node, &plan), Ok(ApplyOutcome::Applied)));

@@ -51,7 +51,7 @@ fn fill(cluster: &mut Cluster, leader: NodeId) {
     cluster.run_ms(100);
 }
 
-fn segments(disk: &MemFiles) -> Vec<String> {
+pub fn segments(disk: &MemFiles) -> Vec<String> {
     disk.list().unwrap().into_iter().filter(|name| name.starts_with("seg-")).collect()
 }
 
