@@ -277,7 +277,7 @@ impl ShardCopier {
                 return Err(self.spoiled(0, &error));
             }
             let holders = match &error {
-                AttemptError::Problem(problem) => holders_in(&problem.message),
+                AttemptError::Problem(problem) => holders_in(&problem.detail),
                 _ => None,
             };
             attempts.fail(&mut self.endpoints, error).await.map_err(|failure| {
