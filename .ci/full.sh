@@ -366,6 +366,11 @@ step_topology() {
     with_old_release topology
 }
 
+step any_node "a data node serves all four APIs, backups and restores" quorate kafka-libraries
+step_any_node() {
+    process_in_venv scale/any_node
+}
+
 step nine_nodes "three nodes of release 0.3.0 grow to nine with placed keyspaces, and shrink, under load and kills" \
     quorate check kafka-libraries zstd
 step_nine_nodes() {

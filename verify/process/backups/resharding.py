@@ -105,13 +105,15 @@ def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         line = "restore all.qbk --keyspace default --as wide --replace --shards 4"
         drop_all = f"{DROP},leases,streams"
         for flags in "", "--dry-run", DROP:
-            cli.fails(f"{line} {flags}", "nothing was changed", "1 leased key ({job}/", "1 stream (orders)", drop_all)
+            cli.fails(f"{line} {flags}", "nothing was changed", "1 leased key ({job}/", f"{DROP},leases")
         equal(cluster.keys("wide"), {"earlier": b"x"})
         cli.fails(f"{line} {drop_all}", "without 1 lease", "without 1 stream", "1 shard above the quota", code=0)
         equal(list(cluster.keys("wide")), ["kept"])
         cli.run("keyspace alter wide --quota-bytes 80000")
         with cluster.client().keyspace("wide").lock("{job}") as lock:
             assert lock.token > old_lock.token, (lock.token, old_lock.token)
+        cli.run(f"restore all.qbk --keyspace default --as streams --shards 3 {DROP},leases")
+        cli.run("stream show orders --keyspace streams")
         # With one shard, no hash moves a key.
         report = cli.json("restore all.qbk --keyspace default --as same --hash slots")
         equal((report["keys"], report["streams"], contract(cluster, "same")["hash"]), (2, 1, "slots"))

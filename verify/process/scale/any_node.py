@@ -1,0 +1,253 @@
+#!/usr/bin/env python3
+"""Uses the four APIs, a backup and its restore through a data node without replicas.
+
+The test needs Kafka's libraries.
+"""
+
+import argparse
+import base64
+import hashlib
+import http.server
+import json
+import sys
+import threading
+import urllib.parse
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+from typing import Any
+
+HERE = Path(__file__).resolve().parent
+sys.path[1:1] = [str(HERE.parent / folder) for folder in ("", "kafka_clients", "redis_clients")]
+
+from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka.admin import ConfigResource, NewPartitions, OffsetSpec
+
+import harness
+from parts import equal
+from rdkafka import Kafka, checked, refused, result, send
+from resp import Connection
+from servers import Client, key_path, wait_until
+from topology_cluster import ETCD, FOUNDERS, KAFKA, REDIS, WAIT_S, ChangingCluster
+
+DATA_NODE, SHARDS = 3, 4
+PLACED = "placed"
+PATH = f"/v1/keyspaces/{PLACED}"
+
+
+def cli(cluster: ChangingCluster, line: str) -> str:
+    return cluster.cli(*line.split(), at=[DATA_NODE])
+
+
+def call(cluster: ChangingCluster, method: str, path: str, body: str | None = None) -> Any:
+    status, _, said = cluster.ask(DATA_NODE, method, path, body)
+    assert status < 300, (path, said)
+    return json.loads(said)
+
+
+def http_api(cluster: ChangingCluster) -> None:
+    equal([group["keyspace"] for group in call(cluster, "GET", "/v1/status")["groups"]], ["meta"])
+    for keyspace in "default", PLACED, "paxos", "leaderless":
+        cli(cluster, f"put greeting hello --keyspace {keyspace}")
+        equal(cli(cluster, f"get greeting --keyspace {keyspace}").strip(), "hello")
+        call(cluster, "GET", f"/readyz?keyspace={keyspace}")
+        status, _, said = cluster.ask(DATA_NODE, "GET", f"/v1/keyspaces/{keyspace}/hash")
+        assert status == 503 and b"the replicas are on nodes" in said, said
+    equal([leader in FOUNDERS for leader in call(cluster, "GET", f"{PATH}/leaders")["leaders"]], [True] * SHARDS)
+    first, _ = (call(cluster, "PUT", key_path(key, PLACED), "x")["receipt"]["revision"] for key in ("{a}/1", "{a}/2"))
+    listed = call(cluster, "GET", f"{PATH}/keys?prefix=%7Ba%7D&revision={first}")
+    equal([item["key"] for item in listed["items"]], ["{a}/1"])
+    events = cluster.ask(DATA_NODE, "GET", f"{PATH}/watch?prefix=%7Ba%7D&from_revision={first}&for_ms=2000")[2]
+    assert b"{a}/1" in events and b"{a}/2" in events, events
+    for wider in "prefix=%7Ba", "prefix=%7B%7D", "start=%7Ba%7D&end=%7Bb%7D":
+        equal(cluster.ask(DATA_NODE, "GET", f"{PATH}/keys?{wider}&revision={first}")[0], 400)
+    assert "{a}/1" in cli(cluster, f"top --largest --keyspace {PLACED}")
+    before = call(cluster, "PUT", key_path("undone"), "earlier")["receipt"]["revision"]
+    cli(cluster, "put undone later")
+    cli(cluster, f"rewind --to-revision {before} --yes")
+    equal(cli(cluster, "get undone").strip(), "earlier")
+
+
+def etcd_api(cluster: ChangingCluster) -> None:
+    def post(path: str, node: int = DATA_NODE, **fields: Any) -> list[Any]:
+        client = Client(("127.0.0.1", cluster.port(node, ETCD)), WAIT_S)
+        status, _, said = client.request("POST", f"/v3/{path}", json.dumps(fields))
+        assert status == 200, (path, said)
+        return [json.loads(line) for line in said.splitlines()]
+
+    key = base64.b64encode(b"through-etcd").decode()
+    revision = post("kv/put", key=key, value=key)[0]["header"]["revision"]
+    [status] = post("maintenance/status")
+    equal((status["header"]["revision"], status.get("errors"), status.get("isLearner")), (revision, None, None))
+    leader = int(status["leader"]) - 1
+    equal(post("maintenance/hash")[0]["hash"], post("maintenance/hash", leader)[0]["hash"])
+    equal(len(post("cluster/member/list")[0]["members"]), len(FOUNDERS) + 1)
+    snapshot = b"".join(base64.b64decode(part["result"]["blob"]) for part in post("maintenance/snapshot"))
+    assert b"through-etcd" in snapshot and hashlib.sha256(snapshot[:-32]).digest() == snapshot[-32:]
+    post("kv/compaction", revision=revision, physical=True)
+    equal(post("kv/range", key=key)[0]["kvs"][0]["value"], key)
+    probes = Client(("127.0.0.1", cluster.port(DATA_NODE, ETCD)))
+    equal([probes.request("GET", path)[0] for path in ("/health", "/readyz")], [200, 200])
+    assert b"\netcd_server_has_leader 1" in probes.request("GET", "/metrics")[2]
+
+
+def redis_api(cluster: ChangingCluster) -> None:
+    redis, blocked = (Connection(cluster.port(DATA_NODE, REDIS)) for _ in range(2))
+    blocked.send(["BLPOP", "jobs", 0])
+    redis.all(["SET", "session", "x", "EX", 3600], ["RPUSH", "jobs", "job"])
+    equal(blocked.read(), [b"jobs", b"job"])
+    equal(redis.one("WAIT", 2, 0), 2)
+    counts = b"db0:keys=%d,expires=1," % redis.one("DBSIZE")
+    for info in redis.all(["INFO"], ["INFO", "keyspace"]):
+        assert counts in info, info
+
+
+def kafka_api(cluster: ChangingCluster) -> None:
+    kafka = Kafka(cluster.address(DATA_NODE, KAFKA))
+    kafka.create("spread", SHARDS)
+    kafka.create("whole", 2, {"quorate.spread": "false"})
+    partitions = range(2 * SHARDS)
+    result(kafka.admin.create_partitions([NewPartitions("spread", len(partitions))]))
+    metadata = kafka.admin.list_topics(timeout=WAIT_S)
+    equal(sorted(metadata.brokers), [*FOUNDERS, DATA_NODE])
+    equal({tuple(at.replicas) for at in metadata.topics["spread"].partitions.values()}, {FOUNDERS})
+    settings = result(kafka.admin.describe_configs([ConfigResource("topic", "whole")]))
+    equal(settings["quorate.spread"].value, "false")
+    producer = kafka.producer()
+    for at in partitions:
+        send(producer, "spread", [b"%d" % at] * (at + 1), partition=at)
+        for wanted, offset in (OffsetSpec.latest(), at + 1), (OffsetSpec.for_timestamp(1), 0):
+            equal(result(kafka.admin.list_offsets({TopicPartition("spread", at): wanted})).offset, offset)
+    expected = [(at, b"%d" % at) for at in partitions for _ in range(at + 1)]
+    transactional = kafka.transactional("mover")
+    with kafka.consumer("readers") as consumer:
+        consumer.subscribe(["spread"])
+        records = map(checked, consumer.consume(len(expected), WAIT_S))
+        equal(sorted((each.partition(), each.value()) for each in records), expected)
+        transactional.begin_transaction()
+        send(transactional, "whole", [b"sum"], partition=1)
+        positions = consumer.position(consumer.assignment())
+        transactional.send_offsets_to_transaction(positions, consumer.consumer_group_metadata(), WAIT_S)
+        transactional.commit_transaction(WAIT_S)
+    equal((kafka.values("whole", 1), kafka.committed("readers", "spread", 2)), ([b"sum"], 3))
+    equal(result(kafka.admin.delete_records([TopicPartition("spread", 2, 1)])).low_watermark, 1)
+    transactional.begin_transaction()
+    try:
+        send(transactional, "spread", [b"refused"], partition=1)
+    except KafkaException as error:
+        assert "quorate.spread" in str(error), error
+    else:
+        raise AssertionError("a transaction wrote to a spread topic")
+    with refused("INVALID_RECORD"):
+        transactional.commit_transaction(WAIT_S)
+    transactional.abort_transaction(WAIT_S)
+
+
+def append_and_commit(cluster: ChangingCluster, keyspace: str) -> None:
+    for at in range(SHARDS):
+        call(cluster, "POST", f"/v1/keyspaces/{keyspace}/streams/orders/records?partition={at}", f"order-{at}")
+    cli(cluster, f"stream reset billing orders --to latest --keyspace {keyspace}")
+
+
+def orders(cluster: ChangingCluster, keyspace: str) -> list[list[str]]:
+    path = f"/v1/keyspaces/{keyspace}/streams/orders/records?from=earliest&partition="
+    return [[each["value"] for each in call(cluster, "GET", f"{path}{at}")["records"]] for at in range(SHARDS)]
+
+
+def offsets_ahead(cluster: ChangingCluster, name: str, is_planted: bool) -> int:
+    """Counts the restored offsets that are beyond their records, if a group progresses after each captured shard.
+
+    A proxy makes that progress. For the bug offsets-captured-last, it also captures the other shards before shard 0.
+    """
+    captured: dict[str, Any] = {}
+
+    class Proxy(http.server.BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            url = urllib.parse.urlsplit(self.path)
+            if url.path == f"{PATH}/backup":
+                query = dict(urllib.parse.parse_qsl(url.query))
+                for shard in map(str, reversed(range(SHARDS))) if is_planted else [query["shard"]]:
+                    if shard not in captured:
+                        path = f"{url.path}?{urllib.parse.urlencode(query | {'shard': shard})}"
+                        captured[shard] = cluster.ask(0, "GET", path, timeout=WAIT_S)
+                        append_and_commit(cluster, PLACED)
+                status, headers, body = captured[query["shard"]]
+            else:
+                status, headers, body = cluster.ask(0, "GET", self.path)
+            self.send_response_only(status)
+            for header, value in headers.items():
+                if header != "transfer-encoding":
+                    self.send_header(header, value)
+            self.end_headers()
+            self.wfile.write(body)
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", cluster.port(DATA_NODE + 1)), Proxy) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        cluster.cli("backup", f"{cluster.folder}/{name}", "--keyspace", PLACED, at=[DATA_NODE + 1])
+        proxy.shutdown()
+    equal(len(captured), SHARDS)
+    cli(cluster, f"restore {cluster.folder}/{name} --keyspace {PLACED} --as {name}")
+    offsets, records = call(cluster, "GET", f"/v1/keyspaces/{name}/groups/billing")["offsets"], orders(cluster, name)
+    equal(len(offsets), SHARDS)
+    cli(cluster, f"keyspace delete {name} --yes")
+    return sum(offset["committed"] > len(records[offset["partition"]]) for offset in offsets)
+
+
+def capture_order(cluster: ChangingCluster) -> None:
+    equal(offsets_ahead(cluster, "correct", is_planted=False), 0)
+    assert offsets_ahead(cluster, "planted", is_planted=True) > 0, "offsets-captured-last was not caught"
+
+
+def backups(cluster: ChangingCluster) -> None:
+    file, saved = f"{cluster.folder}/all.qbk", orders(cluster, PLACED)
+    cli(cluster, f"put kept value --keyspace {PLACED}")
+    cli(cluster, f"shard move 1 --keyspace {PLACED} --from 0 --to {DATA_NODE}")
+    equal(json.loads(cli(cluster, f"backup {file} --json"))["is_reported"], True)
+    cli(cluster, f"backup --repository {cluster.folder}/repository")
+    wait_until("the move ends", lambda: not cluster.placer()["moves"], WAIT_S, 0.5)
+    streams = call(cluster, "GET", f"{PATH}/streams")["streams"]
+    for source, name in (file, "copy"), (f"--repository {cluster.folder}/repository", PLACED):
+        report = json.loads(cli(cluster, f"restore {source} --keyspace {PLACED} --as {name} --replace --json"))
+        equal((report["streams"], orders(cluster, name)), (len(streams), saved))
+        # The next restore keeps this stream, and so must assign new IDs in a keyspace that exists.
+        cli(cluster, f"stream create after-{name} --keyspace {PLACED}")
+        append_and_commit(cluster, PLACED)
+    # `default` cannot be deleted, so this restore converts it.
+    line = f"restore {file} --keyspace {PLACED} --as default --replace --shards 1 --hash xxh3 --drop idempotency-keys"
+    refusal = cluster.run(*line.split(), at=[DATA_NODE]).stderr
+    assert "nothing was changed" in refusal and "spread stream" in refusal, refusal
+    cli(cluster, f"{line},streams")
+    equal(cli(cluster, "get kept").strip(), "value")
+    cli(cluster, f"restore {file} --replace")
+    equal(cluster.ask(DATA_NODE, "GET", key_path("kept"))[0], 404)
+    for name in "copy", PLACED, "default":
+        contract = call(cluster, "GET", f"/v1/keyspaces/{name}")["contract"]
+        equal((name, contract["placement"], contract["replicas"]), (name, "balanced", 3))
+
+
+STEPS: list[Callable[[ChangingCluster], None]] = [http_api, etcd_api, redis_api, kafka_api, capture_order, backups]
+
+
+def set_up(cluster: ChangingCluster) -> None:
+    cluster.cli("keyspace", "create", PLACED, "--shards", str(SHARDS), "--placement", "balanced")
+    cluster.cli("keyspace", "create", "paxos", "--replication", "paxos")
+    cluster.cli("keyspace", "create", "leaderless", "--replication", "leaderless", "--read", "eventual")
+    cluster.cli("placer", "hold")
+    cluster.invite(DATA_NODE, "--data")
+    cluster.start(DATA_NODE).wait_voters(FOUNDERS, data_nodes=[DATA_NODE])
+    cluster.wait_ready([DATA_NODE])
+    cli(cluster, f"stream create orders --partitions {SHARDS} --keyspace {PLACED}")
+    append_and_commit(cluster, PLACED)
+
+
+def any_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with ChangingCluster(options.binary, folder, f'kafka.keyspace = "{PLACED}"') as cluster:
+        set_up(cluster)
+        for step in STEPS:
+            print(f"      {step.__name__}", flush=True)
+            step(cluster)
+    return "a data node serves four APIs, backups and restores; offsets-captured-last is caught"
+
+
+if __name__ == "__main__":
+    harness.main("any_node", __doc__, any_node)
