@@ -86,11 +86,11 @@ pub(crate) fn waiter_left() -> Problem {
     Problem::not_applied(ErrorCode::Unavailable, "the blocked client has left", "send the command again")
 }
 
-pub(crate) fn too_long_to_forward(bytes: usize, limit: usize, leader: NodeId) -> Problem {
+pub(crate) fn too_long_to_forward(bytes: usize, limit: usize, node: NodeId) -> Problem {
     Problem::not_applied(
         ErrorCode::InvalidArgument,
         format!("the response has {bytes} bytes, more than the limit of {limit} between nodes"),
-        format!("send the request directly to the leader, node {leader}"),
+        format!("send the request directly to node {node}"),
     )
 }
 
@@ -139,6 +139,24 @@ pub(crate) fn leader_restarted(leader: NodeId) -> Problem {
             "the leader, node {leader}, restarted, and does not know whether it had accepted the request before"
         ),
         "the write may have been applied: read the key before deciding to write again",
+    )
+}
+
+pub(crate) fn replica_left(node: NodeId) -> Problem {
+    Problem::unknown(
+        ErrorCode::Unavailable,
+        format!(
+            "the shard has moved away from node {node}, which no longer knows the outcome of the request"
+        ),
+        "the write may have been applied: read the key before deciding to write again",
+    )
+}
+
+pub(crate) fn no_replica_for_reservations(node: NodeId) -> Problem {
+    Problem::not_applied(
+        ErrorCode::Unavailable,
+        format!("node {node} has no replica of the counter, and only a voter can have a reservation"),
+        "reserve and spend on a node that `quorate node list` shows as active",
     )
 }
 

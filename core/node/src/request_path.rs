@@ -86,9 +86,9 @@ pub(crate) trait RequestPath {
 
     /// Admits a request that a peer forwarded to a group of this owner.
     fn on_forward(&mut self, now: Now, from: NodeId, group: GroupId, forward: &Forward) {
-        let StepContext { config, directory, raft, outbox, .. } = self.borrowed();
+        let StepContext { config, directory, raft, router, outbox, .. } = self.borrowed();
         if let Some(submission) =
-            forwarding::admit(now, config, directory, raft, (from, group), forward, outbox)
+            forwarding::admit(now, config, directory, (router, raft), (from, group), forward, outbox)
         {
             self.admit(submission);
         }

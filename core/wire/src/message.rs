@@ -424,6 +424,15 @@ pub struct Forward {
     /// The request's span at the sender, if the sender exports it.
     #[prost(message, optional, tag = "7")]
     pub span: Option<crate::phases::ParentSpan>,
+    /// Whether the sender has `term` from a leader's list, and not from a replica. It then confirms no read.
+    #[prost(bool, tag = "8")]
+    pub is_routed: bool,
+    /// The ID of the sender's replica among the group's members; 0 stands for the ID of its disk.
+    #[prost(uint64, tag = "9")]
+    pub member: u64,
+    /// Whether the request is a read that any replica may answer, in any term.
+    #[prost(bool, tag = "10")]
+    pub is_for_replica: bool,
 }
 
 /// Response to a [`Forward`].
@@ -441,6 +450,9 @@ pub struct ForwardReply {
     /// The request's time at the leader.
     #[prost(message, optional, tag = "4")]
     pub phases: Option<crate::phases::PhaseTimes>,
+    /// The encoded batches of a fetch.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub records: bytes::Bytes,
 }
 
 /// A piece of a snapshot, in order from 0.

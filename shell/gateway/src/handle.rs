@@ -47,7 +47,12 @@ fn turns(op: &Op) -> u64 {
         Op::Each(ops) => ops.len() as u64,
         Op::Redis(RedisOp::Run { .. }) | Op::Script(_) => 1,
         Op::Redis(RedisOp::Wait { .. } | RedisOp::Leave { .. }) => 0,
-        Op::Catalog(_) | Op::Lost(_) | Op::Superseded { .. } | Op::Copies(_) | Op::Provisional(_) => 0,
+        Op::Catalog(_)
+        | Op::Lost(_)
+        | Op::Superseded { .. }
+        | Op::Copies(_)
+        | Op::Replica(_)
+        | Op::Provisional(_) => 0,
     }
 }
 

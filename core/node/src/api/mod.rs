@@ -1,6 +1,6 @@
 //! Inputs and outputs of a node.
 
-mod blocks;
+pub(crate) mod blocks;
 pub(crate) mod catalog;
 mod config;
 pub(crate) mod locks;
@@ -11,6 +11,7 @@ pub(crate) mod participation;
 pub mod placer;
 pub(crate) mod provisional;
 pub mod redis;
+pub mod replica;
 pub(crate) mod space_level;
 mod spans;
 pub(crate) mod superseded;
@@ -46,6 +47,7 @@ use self::{
     participation::Participation,
     provisional::{Lookup, LookupAnswer, ProvisionalAck},
     redis::{RedisAnswer, RedisOp, ScriptOp},
+    replica::{ReplicaAnswer, ReplicaOp},
     space_level::SpaceLevel,
     superseded::SupersededPage,
     watch::{WatchEvent, WatchRequest},
@@ -210,14 +212,16 @@ pub enum Op {
     /// In a leaderless keyspace, waits until everything that the session has seen is on the disks of this many nodes,
     /// or until the deadline.
     Copies(u32),
-    /// Read about the provisional writes of a Raft keyspace, from this node's replica.
+    /// Read about the provisional writes of a Raft keyspace, from one replica.
     Provisional(Lookup),
-    /// Causal read of batches of streams, from this node's replica.
+    /// Causal read of batches of streams, from one replica.
     Fetch(stream::Fetch),
     /// A program or a wait of the Redis API.
     Redis(RedisOp),
     /// Operation on the stored scripts of the Redis API.
     Script(ScriptOp),
+    /// A read that this node makes for its watches and programs, if it has no replica.
+    Replica(ReplicaOp),
 }
 
 impl Op {
@@ -234,8 +238,13 @@ impl Op {
     pub(crate) fn is_query(&self) -> bool {
         match self {
             Op::Redis(op) => !op.may_write(),
-            op => matches!(op, Op::Query(_)),
+            op => matches!(op, Op::Query(_)) || op.is_for_replica(),
         }
+    }
+
+    /// Whether the operation is a read that only a node without a replica forwards.
+    pub(crate) fn is_for_replica(&self) -> bool {
+        matches!(self, Op::Fetch(_) | Op::Replica(_) | Op::Provisional(_) | Op::Superseded { .. })
     }
 
     /// Whether the operation needs this node's provisional log also while there is a majority.
@@ -296,6 +305,8 @@ pub enum ReplyBody {
     Redis(RedisAnswer),
     /// To [`Op::Script`]: the text that a read found.
     Script(Option<bytes::Bytes>),
+    /// To [`Op::Replica`].
+    Replica(ReplicaAnswer),
 }
 
 /// Something the driver must do. Carry them out in the order given.
@@ -381,6 +392,15 @@ pub enum NodeEvent {
         term: u64,
         /// The leader it follows, if it knows one.
         leader: Option<NodeId>,
+    },
+    /// The leader of a shard that no replica serves here changed. The event overrides an earlier [`NodeEvent::Role`].
+    RemoteLeader {
+        /// The group.
+        group: GroupId,
+        /// The leader, if this node hears one.
+        leader: Option<NodeId>,
+        /// The leader's term.
+        term: u64,
     },
     /// This node follows a new topology. If the topology has removed this node, stop the process.
     Topology(Arc<Topology>),

@@ -4,7 +4,7 @@ use keyspace::{
     Query, checked_shard,
     provisional::{Decision, Difference, ProvisionalId, Reservation, ReservationPage, Write},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use types::{Degraded, NodeId, Problem, Sharding};
 use values::Answer;
 
@@ -23,7 +23,7 @@ pub struct ProvisionalAck {
     pub drawn: Option<(u64, u64)>,
 }
 
-/// A read about provisional writes. The local replica answers it, with or without a majority.
+/// A read about provisional writes. A replica answers it, with or without a majority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
     /// The state of one write.
@@ -138,7 +138,7 @@ pub enum WriteState {
 }
 
 /// A node that this node cannot reach.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnreachableNode {
     /// The node.
     pub node: NodeId,
@@ -147,7 +147,7 @@ pub struct UnreachableNode {
 }
 
 /// Degradation and provisional writes of one shard on one node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProvisionalStatus {
     /// Set while the replica is degraded.
     pub degraded: Option<Degraded>,

@@ -182,7 +182,7 @@ impl Engines {
             Place::Proposing(group) => self.paxos.forget(group, id),
             Place::Leaderless(_) => self.leaderless.forget(id),
             Place::Provisional(group) => self.forget_provisional(group, id),
-            Place::Unrouted | Place::Forwarded(..) => {}
+            Place::Unrouted | Place::Changes | Place::Forwarded(..) => {}
         }
     }
 

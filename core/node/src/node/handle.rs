@@ -119,6 +119,7 @@ impl Node {
         self.router.repeat_unanswered(now);
         self.watches.on_tick();
         self.copiers.on_tick();
+        self.change_reads.on_tick();
         self.tick_sessions(now);
         self.engines.paxos.tick();
         let trusts_clock = self.wall_clocks.are_compared(now, self.directory.topology());
@@ -167,10 +168,12 @@ impl Node {
     ) -> Result<(), Fatal> {
         match body {
             PeerBody::Forward(forward) => {
-                if self.engines.raft.get(group).is_some() {
-                    self.on_forward(now, from, group, &forward);
-                } else if self.directory.is_deleted(self.disk.store(), group) {
+                if self.engines.raft.get(group).is_none()
+                    && self.directory.is_deleted(self.disk.store(), group)
+                {
                     forwarding::refuse_deleted(from, group, &forward, &mut self.outbox);
+                } else {
+                    self.on_forward(now, from, group, &forward);
                 }
             }
             PeerBody::ForwardReply(reply) => {

@@ -33,7 +33,8 @@ impl Node {
                 (None, keyspace.groups().filter_map(window_ms).min(), Some(IdempotencyLimit::Paxos))
             }
             Replication::Raft => {
-                let shards = keyspace.groups().map(|group| Summary::of(self.disk.store(), group).ok());
+                let here = keyspace.groups().filter(|group| self.has_replica(*group));
+                let shards = here.map(|group| Summary::of(self.disk.store(), group).ok());
                 let shards: Vec<Summary> = shards.collect::<Option<_>>()?;
                 let limit = if limits.caps_idempotency_keys {
                     Some(IdempotencyLimit::Configured)

@@ -111,7 +111,18 @@ impl Node {
         types::planted!(if self.config.has_bug(types::Planted::NoLeaderUnsaid) {
             return BTreeSet::new();
         });
-        self.engines.raft.without_leader(now, self.config.timing.no_quorum_after_ms)
+        let limit_ms = self.config.timing.no_quorum_after_ms;
+        let mut lost = self.router.routes.without_leader(now, limit_ms);
+        let here = self.engines.raft.groups_without_leader(now, limit_ms).map(Group::id);
+        lost.extend(here.filter(|group| self.has_replica(*group)));
+        if lost.is_empty() {
+            return BTreeSet::new();
+        }
+        let keyspaces = self
+            .directory
+            .iter()
+            .filter(|(_, keyspace)| keyspace.groups().any(|group| lost.contains(&group)));
+        keyspaces.map(|(name, _)| name.to_owned()).collect()
     }
 
     /// This node's list of superseded writes after a position. It may lack writes that this node has not heard of yet.

@@ -37,15 +37,15 @@ impl Node {
         if !self.checks.waiting.is_empty() || !self.has_real_positions(now, request) {
             return None;
         }
-        only_group_of(&self.directory, request).filter(|group| {
-            self.engines.raft.get(*group).is_some() && !is_for_fallback(&self.engines, request, *group)
-        })
+        only_group_of(&self.directory, request)
+            .filter(|group| self.has_replica(*group) && !is_for_fallback(&self.engines, request, *group))
     }
 
     /// The group of a peer's message, if a lane can handle the message.
     pub(super) fn lane_group_of_message(&self, group: GroupId, body: &PeerBody) -> Option<GroupId> {
         let group = match body {
             _ if self.config.lanes == 1 => return None,
+            PeerBody::Forward(forward) if forward.is_for_replica => return None,
             PeerBody::Raft(_) | PeerBody::Forward(_) => group,
             PeerBody::ForwardReply(reply) => self.router.forwarded_by_lane(reply.id)?,
             _ => return None,

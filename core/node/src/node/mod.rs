@@ -6,6 +6,7 @@
 //! | `read` | reads between those calls, on any thread |
 //! | `arrivals` | clients' requests and watches, until their keyspace is known |
 //! | `requests` | the node's part of a request's path: submit, route, expire |
+//! | `routes`, `remote` | shards that no replica serves here: their leaders, requests and watches |
 //! | `sessions` | checks of the positions in session tokens and frontiers |
 //! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
 //! | `keyspaces` | start and stop of groups |
@@ -22,8 +23,10 @@ mod lanes;
 mod operations;
 mod poll;
 mod read;
+mod remote;
 mod replicas;
 mod requests;
+mod routes;
 mod sessions;
 mod topology;
 
@@ -36,7 +39,7 @@ use storage::{Store, wal::RecoveredWal};
 use types::{GroupId, Now, Topology};
 
 use crate::{
-    api::{Fatal, NodeConfig, Op, Request, participation::Participation},
+    api::{Fatal, NodeConfig, NodeEvent, Op, Output, Request, participation::Participation},
     catalog::Catalog,
     clock::NodeClock,
     degrade::{self, Fallback},
@@ -51,7 +54,7 @@ use crate::{
     request_path::RequestPath,
     router::{Router, positions::PositionChecks, unknown_keyspaces::UnknownKeyspaces},
     spread::{self, copier::Copiers},
-    watch::Watches,
+    watch::{ChangeReads, Watches},
 };
 
 /// One node. The crate's documentation says how to drive it.
@@ -81,6 +84,7 @@ pub struct Node {
     /// Time at which the replicas of placed shards are next examined.
     replicas_due_ms: u64,
     watches: Watches,
+    change_reads: ChangeReads,
     outbox: Outbox,
     /// An empty buffer, which saves an allocation in each call of an engine.
     spare_effects: Vec<Effect>,
@@ -114,6 +118,7 @@ impl Node {
             steering: topology::Steering::default(),
             replicas_due_ms: 0,
             watches: Watches::default(),
+            change_reads: ChangeReads::default(),
             outbox: Outbox::default(),
             spare_effects: Vec::new(),
             config,
@@ -185,7 +190,15 @@ impl Node {
     fn carry_out(&mut self, now: Now, effects: &mut Vec<Effect>) {
         for effect in effects.drain(..) {
             match effect {
-                Effect::Output(output) => self.outbox.push(output),
+                Effect::Output(output) => {
+                    if let Output::Event(
+                        NodeEvent::Role { group, .. } | NodeEvent::MembersChanged { group, .. },
+                    ) = &output
+                    {
+                        self.router.routes.on_replica_changed(*group);
+                    }
+                    self.outbox.push(output);
+                }
                 Effect::Answer { id, body, facts } => self.answer_with(id, body, *facts),
                 Effect::Refuse { id, problem } => self.answer(id, Err(problem)),
                 Effect::Enter { id, phase } => drop(self.router.enter(id, phase)),

@@ -8,7 +8,6 @@ use crate::{
     api::{Fatal, NodeEvent, Output},
     catalog::cluster_version::with_release,
     lanes::Lanes,
-    raft::reads::Replicas,
 };
 
 /// Most further rounds of one poll for streams in several shards. A local replica answers a step within its round.
@@ -60,6 +59,8 @@ impl Node {
         self.with_engines(now, |engines, context| engines.paxos.poll(context))?;
         if self.catalog.take_changed() {
             self.follow_catalog(now)?;
+            self.router.routes.hasten_sweep();
+            self.follow_routes(now);
         }
         let (store, raft) = (self.disk.store(), &mut self.engines.raft);
         self.catalog.create_configured_keyspaces(&self.config, &self.directory, store, raft, &mut self.clock);
@@ -68,8 +69,7 @@ impl Node {
         self.poll_spread(now)?;
         let (config, store, raft) = (&self.config, self.disk.store(), &self.engines.raft);
         self.catalog.poll(now, config, &self.directory, store, raft, &mut self.outbox);
-        let replicas = Replicas { config, directory: &self.directory, store, raft };
-        self.watches.serve(now, replicas, &mut self.clock, &mut self.outbox)?;
+        self.serve_watches(now)?;
         self.poll_disk(now)?;
         let (raft, leaderless, router) = (&self.engines.raft, &self.engines.leaderless, &self.router);
         self.peers.release_stopping(|peer| {
@@ -97,6 +97,7 @@ impl Node {
     /// Follows roles before it routes, so that requests released by a change of leaders find the new leader at once.
     fn follow_and_route(&mut self, now: Now) -> Result<(), Fatal> {
         self.with_engines(now, |engines, context| engines.raft.follow_roles(context));
+        self.follow_routes(now);
         self.admit_known(now);
         self.submit_waiting(now);
         self.poll_spread(now)?;

@@ -44,7 +44,7 @@ impl Node {
         Ok(Some(Reply { body, receipt: replicas.receipt(hlc, &request.keyspace, session, 1, facts) }))
     }
 
-    /// The group of a valid read of one key, unless a fallback must see the read.
+    /// The group of a valid read of one key, if a Raft replica serves it here and no fallback must see it.
     pub fn group_of_read(&self, request: &Request) -> Option<GroupId> {
         let (directory, version) = (&self.directory, self.cluster_version());
         if request.op.key_of_get().is_none() || self.standing != Participation::Member {
@@ -53,6 +53,7 @@ impl Node {
         self.router.check(&self.config, directory, version, request).ok()?;
         let group = routing::group_of(directory, request, None)?.ok()?;
         let is_refused = routing::refuse_by_contract(directory, request, version).is_some();
-        (!is_refused && !routing::is_for_fallback(&self.engines, request, group)).then_some(group)
+        (!is_refused && self.has_replica(group) && !routing::is_for_fallback(&self.engines, request, group))
+            .then_some(group)
     }
 }

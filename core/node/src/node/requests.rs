@@ -110,7 +110,10 @@ impl Node {
     /// Otherwise it adds its own size. A Raft leader paces its proposals itself.
     fn is_paced(&self, now: Now, op: &Op, group: GroupId, command_bytes: &mut u64) -> bool {
         let store = self.disk.store();
-        if !store.checkpoint_running() || self.engines.raft.get(group).is_some() {
+        if !store.checkpoint_running()
+            || self.engines.raft.get(group).is_some()
+            || self.router.routes.is_remote(group)
+        {
             return false;
         }
         let own_bytes = written_bytes(op);
@@ -119,9 +122,10 @@ impl Node {
         own_bytes > 0 && !has_room
     }
 
-    fn route_to_group(&mut self, now: Now, id: u64, group: GroupId) -> Result<(), Fatal> {
+    pub(super) fn route_to_group(&mut self, now: Now, id: u64, group: GroupId) -> Result<(), Fatal> {
         let Some(waiting) = self.router.get(id) else { return Ok(()) };
         let (request, deadline_ms) = (waiting.request.clone(), waiting.deadline_ms);
+        let is_for_fallback = waiting.is_for_fallback(&self.engines, group);
         let (config, store, raft) = (&self.config, self.disk.store(), &self.engines.raft);
         if group == GroupId::META
             && let Op::Command(command) = &request.op
@@ -130,7 +134,9 @@ impl Node {
         {
             self.answer(id, Err(problem));
         } else if let Op::Superseded { after } = &request.op {
-            self.answer_superseded(id, &request, after)?;
+            if !self.forward_superseded(now, id, group) {
+                self.answer_superseded(id, &request, after)?;
+            }
         } else if self.engines.paxos.log(group).is_some() {
             self.router.place(id, Place::Proposing(group), Phase::Quorum);
             self.with_engines(now, |engines, context| engines.paxos.take(context, group, id, request));
@@ -141,7 +147,11 @@ impl Node {
             })?;
         } else if let Op::Each(_) | Op::Copies(_) = request.op {
             self.answer(id, Err(problems::only_without_leader()));
-        } else if waiting.is_for_fallback(&self.engines, group) {
+        } else if !self.has_replica(group) {
+            self.route_without_replica(now, id, group);
+        } else if request.op.is_for_replica() && !self.take_at_replica(now, id, group) {
+            return Ok(());
+        } else if is_for_fallback {
             self.route_to_fallback(now, id, group, &request, deadline_ms)?;
         } else {
             self.route_to_raft(now, id, group)?;
@@ -180,7 +190,7 @@ impl Node {
         Ok(())
     }
 
-    fn refuse_if_no_leader(&mut self, now: Now, id: u64, group: GroupId) {
+    pub(super) fn refuse_if_no_leader(&mut self, now: Now, id: u64, group: GroupId) {
         self.router.enter(id, Phase::Leader);
         let (config, directory, raft) = (&self.config, &self.directory, &self.engines.raft);
         if let Some(problem) = self.router.refuse_without_leader(now, config, directory, raft, id, group) {
@@ -309,6 +319,12 @@ impl RequestPath for Node {
             }
             Origin::Spread { task, part } => self.stream_tasks.on_result(task, part, result, phases, out),
             Origin::Copy { first, term, shard } => self.copiers.on_result(first, term, shard, result),
+            Origin::Watch(read) => self.watches.on_page(read, result),
+            Origin::Search { id } => {
+                if let Some(result) = self.router.on_search_answer(&self.directory, id, result) {
+                    self.answer(id, result);
+                }
+            }
             Origin::Upgrade => self.catalog.on_upgrade_changed(),
             Origin::KeyspaceList { asked_ms } => self.unknown.on_keyspace_list(asked_ms, &result),
             Origin::ReadIndex { group, number } => raft.on_read_index_answer(group, number, result),

@@ -197,6 +197,7 @@ pub(super) fn revision_of(rows: &dyn ReadRows, group: GroupId, body: &ReplyBody)
         | ReplyBody::Provisional(_)
         | ReplyBody::Lookup(_)
         | ReplyBody::Records(_)
+        | ReplyBody::Replica(_)
         | ReplyBody::Copies(_) => unreachable!("no group gives such an answer"),
     }
 }

@@ -10,12 +10,12 @@ use super::{
     RaftGroups, compare::ComparisonState, early_acks::EarlyWrites, history_retention::HistoryRetention,
     idempotency::IdempotencyTimers, lag::AppendTimes, large_entries::Backlog, leases::Leases,
     logged_positions::LoggedPositions, lost_writes::LostOfGroup, members::Membership,
-    pending_acks::PendingAcks, positions::Frontier, preferred::Preference, programs::Programs,
-    propose::Proposals, roles::LeaderState, shard_clock::ShardClock, sleep::Sleep,
+    pending_acks::PendingAcks, positions::Frontier, preferred::Preference, programs::ForwardedPrograms,
+    programs::Programs, propose::Proposals, roles::LeaderState, shard_clock::ShardClock, sleep::Sleep,
     snapshots::SnapshotReceiver, staleness::Staleness, streams::Streams, streams::pace::Pace,
     strong_reads::StrongReads, time_marks::LastMark,
 };
-use crate::{engine::EngineContext, problems, request::forwards_seen::ForwardsSeen};
+use crate::{engine::EngineContext, problems, request::forwards_seen::ReplicaForwards};
 
 /// A group and the requests that wait on it.
 ///
@@ -28,7 +28,6 @@ pub(crate) struct Group {
     /// The connection to the leader was lost, and no leader was heard since. That node may have restarted, and know
     /// nothing of earlier requests.
     leader_down: bool,
-    forwards: ForwardsSeen,
     /// Highest index in the leader's answers that this node has relayed. This replica may not have applied it yet.
     passed_on: u64,
     /// The term that recovery found. This node does not remember what it did as a leader up to that term.
@@ -49,6 +48,8 @@ pub(crate) struct Group {
     pub(super) appended: AppendTimes,
     pub(super) reads: StrongReads,
     pub(super) programs: Programs,
+    pub(super) forwarded_programs: ForwardedPrograms,
+    pub(super) forwards: ReplicaForwards,
     pub(super) clock: ShardClock,
     pub(super) last_mark: LastMark,
     pub(super) leases: Leases,
@@ -79,7 +80,8 @@ impl Group {
             id,
             name,
             leader_down: false,
-            forwards: ForwardsSeen::default(),
+            forwards: ReplicaForwards::default(),
+            forwarded_programs: ForwardedPrograms::after(raft.applied_index()),
             passed_on: 0,
             recovered_term: raft.term(),
             wants_checkpoint: false,
@@ -283,21 +285,29 @@ impl RaftGroups {
         from: NodeId,
         forward: &Forward,
         is_command: bool,
+        is_placed: bool,
     ) -> Option<Result<(), Problem>> {
         let group = self.groups.get_mut(group).expect("the caller found it");
-        if !group.forwards.first_time(from, forward.boot, forward.id) {
+        if !group.forwards.seen.first_time(from, forward.boot, forward.id) {
             types::mark!("forward_repeated");
             return None;
         }
-        if group.raft.role() == Role::Leader && group.raft.term() == forward.term {
+        if forward.is_for_replica || group.raft.role() == Role::Leader && group.raft.term() == forward.term {
             return Some(Ok(()));
         }
         Some(Err(if is_command && forward.term <= group.recovered_term {
             // A duplicate of the request may have arrived before this node's restart, and be in the log.
             problems::leader_restarted(node)
+        } else if is_command && is_placed && !group.forwards.covers(forward.term) {
+            problems::replica_left(node)
         } else {
             problems::not_leader(group.raft.leader())
         }))
+    }
+
+    /// Takes the forwards that a replica has seen, since the replica is about to stop.
+    pub fn take_forwards(&mut self, group: GroupId) -> Option<ReplicaForwards> {
+        self.groups.get_mut(group).map(|group| std::mem::take(&mut group.forwards))
     }
 
     /// Learns from a leader's answer to a forwarded request, which was served from this state. If the request was a

@@ -37,7 +37,7 @@ pub mod shared_keep_alives;
 mod sleep;
 pub mod slow_log;
 mod snapshots;
-mod staleness;
+pub mod staleness;
 pub mod streams;
 mod strong_reads;
 mod time_marks;
@@ -68,6 +68,7 @@ use group::Group;
 use groups::Groups;
 use lost_writes::LostSummary;
 use members::Membership;
+pub(crate) use programs::refusal as program_refusal;
 use programs::{ScriptEngines, WorkBudget};
 use requests::{ActiveRequest, Requests, Stage};
 use slow_log::LeadershipTransfers;
@@ -266,7 +267,7 @@ impl RaftGroups {
                     Stage::Queued
                 }
                 Op::Query(_) => {
-                    group.take_read(context, id, asked.from_peer.map(|peer| peer.from), &asked.request);
+                    group.take_read(context, id, asked.from_peer, &asked.request);
                     Stage::Reading
                 }
                 Op::Redis(op) => match group.take_redis(context, id, asked, op) {
@@ -507,6 +508,7 @@ impl RaftGroups {
                 group.membership.checkpointed(position.index);
                 group.raft.snapshot_available(position, group.membership.at(position.index));
                 group.raft.compact(bytes_max, lagging_bytes_max);
+                group.forwarded_programs.compact(&group.raft);
             }
         }
     }

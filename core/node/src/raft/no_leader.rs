@@ -5,14 +5,9 @@
 //! notified once a keyspace has had no leader for `no_quorum_after_ms`: three election timeouts by default, after which
 //! requests are refused too.
 
-use std::collections::BTreeSet;
-
 use types::{GroupId, Now};
 
-use crate::{
-    directory::META_NAME,
-    raft::{RaftGroups, group::Group},
-};
+use crate::raft::{RaftGroups, group::Group};
 
 impl RaftGroups {
     /// Time for which this node has known no leader of a group; `None` if it knows one.
@@ -20,14 +15,8 @@ impl RaftGroups {
         self.groups.get(group).and_then(|group| group.no_leader_ms(now))
     }
 
-    /// Names of keyspaces of which a shard has had no leader for `limit_ms`.
-    pub fn without_leader(&self, now: Now, limit_ms: u64) -> BTreeSet<String> {
-        let lost = self.groups_without_leader(now, limit_ms).filter(|group| group.name() != META_NAME);
-        lost.map(|group| group.name().to_owned()).collect()
-    }
-
     /// Groups that have had no leader for `limit_ms`. Such a group is never idle.
-    fn groups_without_leader(&self, now: Now, limit_ms: u64) -> impl Iterator<Item = &Group> {
+    pub fn groups_without_leader(&self, now: Now, limit_ms: u64) -> impl Iterator<Item = &Group> {
         self.groups.active().filter(move |group| group.no_leader_ms(now).is_some_and(|ms| ms >= limit_ms))
     }
 

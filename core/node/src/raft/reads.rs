@@ -4,14 +4,15 @@
 //! Guarantee G-LINEARIZABLE: a strong read, and every write that is answered once it is applied, takes effect at one
 //! instant between its call and its answer (Herlihy and Wing 1990), whichever node was asked.
 //!
-//! A read that a peer forwarded is always answered as a strong read, at the leader. Strong reads depend on clocks only
-//! where the contract says `lease_reads = true`.
+//! A read that another replica forwarded is always answered as a strong read, at the leader. Strong reads depend on
+//! clocks only where the contract says `lease_reads = true`.
 
 use keyspace::{Query, QueryAnswer, rewind};
 use storage::{ReadRows, Store, StoreError};
 use types::{
     GroupId, Guarantee, Now, Role,
     contract::{OnPartition, Read},
+    topology::ReplicaState,
 };
 
 use super::{
@@ -46,7 +47,17 @@ impl Group {
     }
 }
 
-impl Replicas<'_> {
+impl<'a> Replicas<'a> {
+    /// The replica that serves a group's requests on this node. A placed shard's replica that does not vote may be
+    /// empty, or may no longer hear its leader.
+    pub fn serving(&self, id: GroupId) -> Option<&'a Group> {
+        let group = self.raft.get(id)?;
+        let Some(placement) = self.directory.placement(id) else { return Some(group) };
+        let is_kept = placement.on(self.config.node).is_some_and(|own| own.state != ReplicaState::Erasing);
+        let votes = is_kept && group.raft.is_voter() && !group.is_new();
+        (votes || group.raft.role() == Role::Leader).then_some(group)
+    }
+
     /// The level that a group's replica, as it is now, delivers for a read. `None`: the leader must answer.
     fn level_here(&self, now: Now, group: &Group, request: &Request) -> Option<Guarantee> {
         let applied = self.store.state(group.id()).applied_index;
@@ -133,7 +144,7 @@ impl Replicas<'_> {
                 && !group.is_proof_due(now, PROOF_EVERY_MS)
                 && self.raft.key_use.is_recent(now.mono_ms)
         };
-        let Some(group) = self.raft.get(group).filter(is_ready) else { return Ok(None) };
+        let Some(group) = self.serving(group).filter(is_ready) else { return Ok(None) };
         self.answer_here(now, group, 0, request).map(|(response, _)| response)
     }
 
@@ -146,7 +157,7 @@ impl Replicas<'_> {
         proof: &ReadProof,
     ) -> Result<Option<ReadResponse>, StoreError> {
         let may_serve = |group: &&Group| id == proof.group && group.differs().is_none() && !group.is_new();
-        let Some(group) = self.raft.get(id).filter(may_serve) else { return Ok(None) };
+        let Some(group) = self.serving(id).filter(may_serve) else { return Ok(None) };
         let applied = self.store.state(id).applied_index;
         if applied < proof.index && !types::has_bug!(self.config.has_bug(types::Planted::ReadSkipsIndex)) {
             types::mark!("proof_ahead_of_replica");

@@ -81,6 +81,7 @@ impl RaftGroups {
             // The leader's last entry either opens its term, or was proposed later.
             let opened = group.raft.first_index_of_term().unwrap_or(group.raft.last_index());
             group.lost.elected(context.now, term, opened);
+            group.forwards.first_led_term.get_or_insert(term);
             group.leadership.unsettle(context.now);
         }
         if !leads_on {

@@ -19,6 +19,22 @@ pub(crate) struct ForwardsSeen {
     peers: BTreeMap<NodeId, VecDeque<Boot>>,
 }
 
+/// The forwards that one replica of a Raft group has seen since it started.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaForwards {
+    pub seen: ForwardsSeen,
+    /// The first term in which the replica has led since then.
+    pub first_led_term: Option<u64>,
+}
+
+impl ReplicaForwards {
+    /// Whether this replica would have seen any earlier copy of a forward to the leader of `term`. Otherwise the copy
+    /// went to the node before its restart, or to its earlier replica.
+    pub fn covers(&self, term: u64) -> bool {
+        self.first_led_term.is_some_and(|first| first <= term)
+    }
+}
+
 #[derive(Debug)]
 struct Boot {
     boot: u64,

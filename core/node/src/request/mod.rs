@@ -5,7 +5,7 @@ pub mod streams;
 pub mod value_kinds;
 pub mod versions;
 
-use types::{GroupId, NodeId};
+use types::{GroupId, NodeId, ReplicaId};
 
 use crate::api::Request;
 
@@ -32,6 +32,8 @@ pub(crate) enum Place {
     Leaderless(GroupId),
     /// In the provisional log of a shard, and waiting for disks.
     Provisional(GroupId),
+    /// Waiting at a replica for the changes of a watch.
+    Changes,
     /// Forwarded to the leader; the outcome is unknown.
     Forwarded(GroupId, NodeId),
 }
@@ -67,6 +69,21 @@ pub(crate) struct ForwardId {
     pub id: u64,
     /// Term in which the peer knew the receiver as leader.
     pub term: u64,
+    /// The peer's replica that was in that term; `None` if the peer only has the term from a leader's list.
+    pub member: Option<ReplicaId>,
+    /// Whether any replica may answer.
+    pub is_for_replica: bool,
+}
+
+/// Identity of a read for a watch without a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WatchRead {
+    /// The driver's token for the watch.
+    pub token: u64,
+    /// The node's own number for the watch.
+    pub number: u64,
+    /// Number of requests for progress that the read answers.
+    pub asks: u32,
 }
 
 /// Receiver of the answer.
@@ -79,6 +96,13 @@ pub(crate) enum Origin {
     },
     /// A peer, on behalf of its client.
     Peer(ForwardId),
+    /// This node, for a watch without a replica.
+    Watch(WatchRead),
+    /// This node, to find the outcome of a program that it has forwarded.
+    Search {
+        /// Number of the program's request.
+        id: u64,
+    },
     /// This node, asking every shard of a keyspace.
     Gather {
         /// Number of the request that needs all shards.

@@ -115,6 +115,7 @@ pub(crate) fn refuse_op(kind: Values, op: &Op) -> Option<Problem> {
         | Op::Each(_)
         | Op::Fetch(_)
         | Op::Provisional(_)
+        | Op::Replica(_)
         | Op::Copies(_) => None,
     }
 }

@@ -37,7 +37,9 @@ pub(crate) fn early_facts(
     Some(match raft.get(group) {
         Some(group) => receipt_facts(group.local_acks(), group.raft().role(), group.raft().term()),
         None => {
-            let acks = Acks { required: 0, got: 0, of: directory.topology().size(), durable: 0 };
+            let placed = keyspace.contract.replicas.filter(|_| keyspace.contract.is_placed());
+            let acks =
+                Acks { required: 0, got: 0, of: placed.unwrap_or(directory.topology().size()), durable: 0 };
             receipt_facts(acks, Role::Follower, 0)
         }
     })

@@ -33,6 +33,8 @@ impl Router {
                 .and_then(|()| versions::require("the request", query.cluster_version(), cluster_version)),
             Op::Fetch(fetch) => fetch.validate().map_err(Problem::from),
             Op::Superseded { .. } | Op::Provisional(_) => Ok(()),
+            // These reads have their own limits.
+            Op::Replica(_) => return request.options.validate(),
             Op::Each(ops) => leaderless::validate(ops),
             Op::Redis(RedisOp::Run { program, .. }) => program.validate(),
             Op::Redis(RedisOp::Wait { .. }) if self.waiting.waits() >= WAITS_MAX => {

@@ -11,7 +11,7 @@ use keyspace::{Fence, IdempotencyKey};
 use prost::Message;
 use types::{Acks, Applied, ErrorCode, Guarantee, Hlc, LeaseId, NodeId, Problem, ReadLease, Receipt, Role};
 
-use super::redis_codec::WireRedis;
+use super::{redis_codec::WireRedis, replica_codec};
 use crate::api::{Op, Options, Reply, ReplyBody, Request, redis::FORWARDED_RESULT_BYTES_MAX};
 
 /// Length of each part of a long answer.
@@ -23,7 +23,7 @@ pub const PARTED_BYTES_MAX: usize = FORWARDED_RESULT_BYTES_MAX + PART_BYTES;
 struct WireRequest {
     #[prost(string, tag = "1")]
     keyspace: String,
-    #[prost(oneof = "WireOp", tags = "2, 3, 4, 6")]
+    #[prost(oneof = "WireOp", tags = "2, 3, 4, 6, 7")]
     op: Option<WireOp>,
     #[prost(message, optional, tag = "5")]
     options: Option<WireOptions>,
@@ -69,6 +69,8 @@ enum WireOp {
     Once(WireOnce),
     #[prost(message, tag = "6")]
     Redis(WireRedis),
+    #[prost(bytes, tag = "7")]
+    ForReplica(Vec<u8>),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -83,7 +85,7 @@ struct WireOnce {
 struct WireReply {
     #[prost(message, optional, tag = "1")]
     receipt: Option<WireReceipt>,
-    #[prost(oneof = "WireBody", tags = "2, 3, 4, 5, 6, 40")]
+    #[prost(oneof = "WireBody", tags = "2, 3, 4, 5, 6, 7, 40")]
     body: Option<WireBody>,
 }
 
@@ -99,6 +101,8 @@ enum WireBody {
     Redis(WireRedis),
     #[prost(message, tag = "6")]
     Part(WirePart),
+    #[prost(bytes, tag = "7")]
+    OfReplica(Vec<u8>),
     #[prost(message, tag = "40")]
     Accepted(WireAccepted),
 }
@@ -192,13 +196,10 @@ pub fn encode_request(request: &Request) -> Vec<u8> {
         }
         Op::Query(query) => WireOp::Query(encode_query(query)),
         Op::Redis(op) => WireOp::Redis(WireRedis::of_op(op)),
-        Op::Catalog(_)
-        | Op::Script(_)
-        | Op::Lost(_)
-        | Op::Acquire(_)
-        | Op::Superseded { .. }
-        | Op::Provisional(_)
-        | Op::Fetch(_) => {
+        op @ (Op::Fetch(_) | Op::Replica(_) | Op::Provisional(_) | Op::Superseded { .. }) => {
+            WireOp::ForReplica(replica_codec::encode_op(op))
+        }
+        Op::Catalog(_) | Op::Script(_) | Op::Lost(_) | Op::Acquire(_) => {
             unreachable!("the node asked answers it, or turns it into requests to the meta group")
         }
         Op::Each(_) | Op::Copies(_) => unreachable!("replicas without a leader answer themselves"),
@@ -221,6 +222,9 @@ pub fn decode_request(bytes: &[u8]) -> Result<Request, DecodeError> {
             Op::Once(key, decode_command(&once.command)?)
         }
         Some(WireOp::Redis(op)) => Op::Redis(op.into_op().ok_or_else(|| malformed("a Redis request"))?),
+        Some(WireOp::ForReplica(bytes)) => {
+            replica_codec::decode_op(&bytes).ok_or_else(|| malformed("a read of a replica"))?
+        }
         None => return Err(malformed("request of an unknown kind")),
     };
     let options = wire.options.map(decode_options).transpose()?.unwrap_or_default();
@@ -299,15 +303,16 @@ pub fn encode_reply(result: &Result<Reply, Problem>) -> Vec<u8> {
                 ReplyBody::Answer(answer) => WireBody::Answer(encode_answer(answer)),
                 ReplyBody::Accepted => WireBody::Accepted(WireAccepted {}),
                 ReplyBody::Redis(answer) => WireBody::Redis(WireRedis::of_answer(answer)),
+                body @ (ReplyBody::Records(_)
+                | ReplyBody::Replica(_)
+                | ReplyBody::Lookup(_)
+                | ReplyBody::Superseded(_)) => WireBody::OfReplica(replica_codec::encode_answer(body)),
                 ReplyBody::Catalog(_)
                 | ReplyBody::Script(_)
                 | ReplyBody::Lost(_)
                 | ReplyBody::Acquired(_)
-                | ReplyBody::Superseded(_)
                 | ReplyBody::Each(_)
                 | ReplyBody::Provisional(_)
-                | ReplyBody::Lookup(_)
-                | ReplyBody::Records(_)
                 | ReplyBody::Copies(_) => {
                     unreachable!("only the node asked gives such an answer")
                 }
@@ -344,12 +349,13 @@ pub fn encode_parts(encoded: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 /// When the bytes are not an answer that this version knows. The outcome is then unknown.
 pub fn decode_reply(
     bytes: &[u8],
+    records: &[u8],
     parts: &mut BTreeMap<u32, Vec<u8>>,
 ) -> Result<Option<Result<Reply, Problem>>, DecodeError> {
     let decode = |bytes: &[u8]| WireReply::decode(bytes).map_err(|error| malformed(error.to_string()));
     let wire = decode(bytes)?;
     let Some(WireBody::Part(WirePart { number, count, data })) = wire.body else {
-        return decode_whole(wire).map(Some);
+        return decode_whole(wire, records).map(Some);
     };
     if number >= count || count as usize > PARTED_BYTES_MAX / PART_BYTES || data.len() > PART_BYTES {
         return Err(malformed("a part beyond the limits"));
@@ -359,10 +365,10 @@ pub fn decode_reply(
         return Ok(None);
     }
     let parts: Vec<Vec<u8>> = std::mem::take(parts).into_values().collect();
-    decode_whole(decode(&parts.concat())?).map(Some)
+    decode_whole(decode(&parts.concat())?, records).map(Some)
 }
 
-fn decode_whole(wire: WireReply) -> Result<Result<Reply, Problem>, DecodeError> {
+fn decode_whole(wire: WireReply, records: &[u8]) -> Result<Result<Reply, Problem>, DecodeError> {
     let body = match wire.body {
         Some(WireBody::Outcome(bytes)) => ReplyBody::Outcome(decode_outcome(&bytes)?),
         Some(WireBody::Answer(bytes)) => ReplyBody::Answer(decode_answer(&bytes)?),
@@ -370,6 +376,9 @@ fn decode_whole(wire: WireReply) -> Result<Result<Reply, Problem>, DecodeError> 
         Some(WireBody::Problem(problem)) => return Ok(Err(decode_problem(problem)?)),
         Some(WireBody::Redis(answer)) => {
             ReplyBody::Redis(answer.into_answer().ok_or_else(|| malformed("a Redis answer"))?)
+        }
+        Some(WireBody::OfReplica(bytes)) => {
+            replica_codec::decode_answer(&bytes, records).ok_or_else(|| malformed("a replica's answer"))?
         }
         Some(WireBody::Part(_)) | None => return Err(malformed("answer of an unknown kind")),
     };

@@ -19,17 +19,24 @@ impl Router {
         config: &NodeConfig,
         raft: &mut RaftGroups,
     ) -> Vec<(u64, Problem)> {
-        let (mut lost, mut repeatable) = (Vec::new(), Vec::new());
-        let limit_ms = config.timing.no_quorum_after_ms;
+        let (mut lost, limit_ms) = (Vec::new(), config.timing.no_quorum_after_ms);
+        let mut groups = self.routes.without_leader(now, limit_ms);
         for (group, name, proposed) in raft.give_up_proposed(now, limit_ms) {
-            let problem = problems::no_quorum_unknown(&name);
-            let forwarded = self.forwarded_for_good(group);
-            lost.extend(proposed.into_iter().chain(forwarded).map(|id| (id, problem.clone())));
-            // Repeatable requests do not wait for an answer from the lost leader.
-            repeatable.extend(self.at(|place| matches!(place, Place::Forwarded(of, _) if of == group)));
+            lost.extend(proposed.into_iter().map(|id| (id, problems::no_quorum_unknown(&name))));
+            // A replica that does not serve may just not hear the leader.
+            groups.extend(Some(group).filter(|group| !self.routes.is_remote(*group)));
         }
-        for id in repeatable {
-            self.retry_repeatable(id, 0);
+        if groups.is_empty() {
+            return lost;
+        }
+        for id in self.which(|waiting| waiting.awaited_leader().is_some_and(|group| groups.contains(&group)))
+        {
+            // Repeatable requests do not wait for an answer from the lost leader.
+            if !self.retry_repeatable(id, 0) {
+                lost.extend(
+                    self.get(id).map(|waiting| (id, problems::no_quorum_unknown(&waiting.request.keyspace))),
+                );
+            }
         }
         lost
     }
@@ -47,7 +54,12 @@ impl Router {
         types::planted!(if config.has_bug(types::Planted::RefusesAtDeadline) {
             return None;
         });
-        let (silent_ms, waiting) = (raft.no_leader_ms(now, group)?, self.get(id)?);
+        let silent_ms = if self.routes.is_remote(group) {
+            self.routes.no_leader_ms(now, group)
+        } else {
+            raft.no_leader_ms(now, group)
+        };
+        let (silent_ms, waiting) = (silent_ms?, self.get(id)?);
         (silent_ms >= config.timing.no_quorum_after_ms).then(|| why_no_leader(directory, waiting))
     }
 
@@ -62,7 +74,10 @@ impl Router {
         let Some(waiting) = self.get(id) else { return problems::deadline_not_applied() };
         let name = &waiting.request.keyspace;
         let raft = &engines.raft;
-        let no_leader = |group: GroupId| raft.get(group).is_none_or(|group| group.raft().leader().is_none());
+        let no_leader = |group: GroupId| match self.routes.get(group) {
+            Some(route) if route.is_remote => route.leader.is_none(),
+            _ => raft.get(group).is_none_or(|group| group.raft().leader().is_none()),
+        };
         match waiting.place {
             Place::Unrouted => {
                 let group = group_of(directory, &waiting.request, waiting.group).and_then(Result::ok);
@@ -77,6 +92,7 @@ impl Router {
                 }
             }
             Place::Raft(group) => raft.why_late(group, id),
+            Place::Changes => problems::deadline_not_applied(),
             Place::Provisional(_) => problems::provisional_unknown(),
             Place::Proposing(group) => engines.paxos.why_late(group, id),
             Place::Leaderless(_) if waiting.is_query() => problems::deadline_not_applied(),

@@ -1,30 +1,55 @@
-//! Forwarding of requests to a group's leader on another node: sending, retrying, and relaying the answer.
+//! Forwarding of requests to a group's leader or replica on another node: sending, retrying, and relaying the answer.
 
 use storage::Store;
 use types::{
     Applied, ErrorCode, FORWARD_SILENCE_MS, GroupId, Guarantee, NodeId, Now, Phase, Phases, Problem,
-    limits::FRAME_BYTES_MAX,
+    ReplicaId, limits::FRAME_BYTES_MAX,
 };
 use wire::{
-    PeerBody,
+    PeerBody, PeerMessage,
     message::{Forward, ForwardReply},
 };
 
-use super::{Router, codec, routing::may_come_by};
+use super::{Router, codec, routing::may_come_by, waiting::PendingRequest};
 use crate::{
-    api::{NodeConfig, Options, Reply, ReplyBody, Request},
+    api::{
+        BlockResponse, NodeConfig, Op, Output, Reply, ReplyBody, Request, blocks::BlockContent,
+        replica::ReplicaOp,
+    },
     directory::{Directory, META_NAME},
     outbox::Outbox,
     problems,
-    raft::RaftGroups,
+    raft::{RaftGroups, staleness::DRIFT},
     request::{FORWARD_TIMEOUT_MS_MAX, ForwardId, Origin, Place, Submission, forward_timeout_ms},
 };
 
 /// Longest response to a forwarded request, in bytes. The rest of a frame is enough for the message's other fields.
 const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
+/// Most bytes of records in the response to a forwarded fetch. The longest batch has this size too.
+const FETCHED_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// The receiver of a forward.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hop {
+    pub to: NodeId,
+    /// The term of the group's leader, as far as this node knows it.
+    pub term: u64,
+    pub via: Via,
+}
+
+/// The reason for the choice of a forward's receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Via {
+    /// This node's replica, which has this ID, follows the receiver.
+    OwnReplica(ReplicaId),
+    /// The receiver lists itself as the leader. The log was committed up to this index before the forward.
+    LeaderList { commit_index: u64 },
+    /// The receiver has a replica. A bounded read must still meet its bound when the answer arrives.
+    AnyReplica { bound_ms: Option<u64> },
+}
 
 impl Router {
-    /// Sends a request to the leader of its group.
+    /// Sends a request to the leader that this node's replica follows.
     pub fn forward(
         &mut self,
         now: Now,
@@ -34,28 +59,57 @@ impl Router {
         leader: NodeId,
         out: &mut Outbox,
     ) {
+        if let Some(group) = raft.get(group_id) {
+            let hop = Hop { to: leader, term: group.raft().term(), via: Via::OwnReplica(group.own().id) };
+            self.send(now, id, group_id, hop, out);
+        }
+    }
+
+    /// Sends a request to another node.
+    pub fn send(&mut self, now: Now, id: u64, group_id: GroupId, hop: Hop, out: &mut Outbox) {
+        let Hop { to, term, via } = hop;
         // Every attempt gets its own number, since a late or repeated answer to an earlier attempt says nothing about
         // this one.
         let retried = self.get(id).is_some_and(|waiting| waiting.attempts > 1);
         let id = if retried { self.renumber(id).unwrap_or(id) } else { id };
         let Some(waiting) = self.get(id) else { return };
+        let member = match via {
+            Via::OwnReplica(member) => Some(member.0),
+            Via::LeaderList { .. } => {
+                types::mark!("request_routed_by_list");
+                None
+            }
+            Via::AnyReplica { .. } => {
+                types::mark!("read_sent_to_replica");
+                None
+            }
+        };
+        let is_for_replica = matches!(via, Via::AnyReplica { .. });
+        let (request, wait_ms) = if is_for_replica {
+            for_replica(now, waiting)
+        } else {
+            (without_own(&waiting.request, group_id), 0)
+        };
         let forward = Forward {
             id,
             timeout_ms: forward_timeout_ms(now.mono_ms, waiting.deadline_ms),
-            request: codec::encode_request(&without_own(&waiting.request, group_id)).into(),
+            request: codec::encode_request(&request).into(),
             attempt: waiting.attempts,
-            term: raft.get(group_id).map_or(0, |group| group.raft().term()),
+            term,
+            is_routed: member.is_none(),
+            member: member.unwrap_or(0),
+            is_for_replica,
             boot: self.boot,
             span: waiting.request.options.span.as_deref().map(|span| (*span).into()),
         };
         // A long program is silent for seconds, and each repetition would run as long.
         if waiting.is_repeatable() && !waiting.may_take_long() {
             let patience_ms = FORWARD_SILENCE_MS << (waiting.attempts.saturating_sub(1)).min(5);
-            self.forwarded.insert((now.mono_ms + patience_ms, id));
+            self.forwarded.insert((now.mono_ms + wait_ms + patience_ms, id));
         }
-        self.place(id, Place::Forwarded(group_id, leader), Phase::Forward);
-        self.sent(id, now.mono_ms, forward.term);
-        out.send(group_id, leader, PeerBody::Forward(forward));
+        self.place(id, Place::Forwarded(group_id, to), Phase::Forward);
+        self.sent(id, now.mono_ms, term, via);
+        out.send(group_id, to, PeerBody::Forward(forward));
     }
 
     /// Takes the leader's answer to a forwarded request. Returns the result, unless the answer is stale or the request
@@ -80,13 +134,16 @@ impl Router {
         }
         let again_ms = now.mono_ms + 2 * config.timing.tick_ms;
         let waiting = self.waiting.get_mut(reply.id)?;
-        let decoded = codec::decode_reply(&reply.reply, &mut waiting.parts).transpose()?;
-        waiting.stopwatch.include(self.now_us, reply.phases.unwrap_or_default().into());
+        let decoded = codec::decode_reply(&reply.reply, &reply.records, &mut waiting.parts).transpose()?;
+        let at_peer: Phases = reply.phases.unwrap_or_default().into();
+        waiting.stopwatch.include(self.now_us, at_peer);
         let waiting = self.get(reply.id)?;
         match decoded {
             Ok(Err(problem)) if problem.applied == Applied::Unknown && self.awaits_log(reply.id) => None,
             Ok(Err(problem)) if is_misrouted(&problem) => {
-                self.retry(reply.id, again_ms);
+                // A replica that is too old for a read is no sign of a change of leaders.
+                let goes_to_leader = waiting.attempts == 1 && waiting.awaited_leader().is_none();
+                self.retry(reply.id, if goes_to_leader { 0 } else { again_ms });
                 None
             }
             Ok(Err(problem)) if problem.applied == Applied::Unknown => {
@@ -94,13 +151,28 @@ impl Router {
             }
             Ok(mut result) => {
                 if let (Ok(answered), Place::Forwarded(group, _)) = (&mut result, waiting.place) {
-                    let (sent_ms, is_query) = (waiting.sent_ms, waiting.is_query());
-                    if answered.receipt.delivered == Guarantee::Linearizable {
-                        let read_sent_ms = is_query.then_some(sent_ms);
-                        raft.learn(store, group, read_sent_ms, &answered.receipt.session);
+                    let (sent_ms, receipt) = (waiting.sent_ms, &mut answered.receipt);
+                    let index = receipt.session.seen(group);
+                    if receipt.delivered == Guarantee::Linearizable {
+                        // A search answers with the receipt of an earlier write, which proves no age.
+                        let is_read = waiting.is_query() && !waiting.request.op.is_for_replica();
+                        raft.learn(store, group, is_read.then_some(sent_ms), &receipt.session);
+                    } else if let Some(Via::AnyReplica { bound_ms }) = waiting.via {
+                        let trip_ms = trip_ms(now.mono_ms.saturating_sub(sent_ms), at_peer);
+                        receipt.staleness_ms = receipt.staleness_ms.map(|ms| ms.saturating_add(trip_ms));
+                        if bound_ms.zip(receipt.staleness_ms).is_some_and(|(bound_ms, ms)| ms > bound_ms) {
+                            self.retry(reply.id, 0);
+                            return None;
+                        }
                     } else {
                         // The leader got the session without this position.
-                        answered.receipt.session.see(group, waiting.request.options.session.seen(group));
+                        receipt.session.see(group, waiting.request.options.session.seen(group));
+                    }
+                    // Other receipts may repeat a position that a client has made up.
+                    if matches!(receipt.delivered, Guarantee::Linearizable | Guarantee::Causal)
+                        || index > waiting.request.options.session.seen(group)
+                    {
+                        self.routes.on_relayed(group, index);
                     }
                 }
                 Some(result)
@@ -109,6 +181,26 @@ impl Router {
                 out.disconnect(from, format!("a response cannot be decoded: {error}"));
                 None
             }
+        }
+    }
+
+    /// The refusal of a forward that took an outdated route. `None`: it is a duplicate, which gets no answer.
+    fn refuse_without_replica(
+        &mut self,
+        config: &NodeConfig,
+        (from, group): (NodeId, GroupId),
+        forward: &Forward,
+        is_command: bool,
+    ) -> Option<Problem> {
+        types::mark!("forward_without_replica");
+        if !is_command || types::has_bug!(config.has_bug(types::Planted::DuplicateRefusedAfterMove)) {
+            return Some(problems::not_leader(None));
+        }
+        match self.routes.forwards_of_left(group).filter(|left| left.covers(forward.term)) {
+            Some(left) => {
+                left.seen.first_time(from, forward.boot, forward.id).then(|| problems::not_leader(None))
+            }
+            None => Some(problems::replica_left(config.node)),
         }
     }
 
@@ -142,12 +234,12 @@ impl Router {
     }
 }
 
-/// Decodes a peer's request to a group that runs here. Returns the request unless it is refused or a duplicate.
+/// Decodes a peer's request. Returns the request unless it is refused or a duplicate.
 pub(crate) fn admit(
     now: Now,
     config: &NodeConfig,
     directory: &Directory,
-    raft: &mut RaftGroups,
+    (router, raft): (&mut Router, &mut RaftGroups),
     (from, id): (NodeId, GroupId),
     forward: &Forward,
     out: &mut Outbox,
@@ -160,14 +252,39 @@ pub(crate) fn admit(
         }
     };
     let own = request.keyspace == META_NAME && id != GroupId::META;
-    if own || !may_come_by(directory, &request, id) {
+    // Without the group, this node may know only an earlier keyspace of that name.
+    let is_in_keyspace = may_come_by(directory, &request, id);
+    if own || !is_in_keyspace && raft.get(id).is_some() {
         out.disconnect(from, "a forwarded request came by another keyspace's group");
         return None;
     }
     request.options.span = forward.span.map(|span| Box::new(span.into()));
     let is_command = !request.op.is_query();
-    let origin = Origin::Peer(ForwardId { from, boot: forward.boot, id: forward.id, term: forward.term });
-    match raft.admit_forward(config.node, id, from, forward, is_command)? {
+    let is_unfit = if forward.is_for_replica { is_command } else { request.op.is_for_replica() };
+    if is_unfit {
+        out.disconnect(from, "a forwarded request does not fit its kind of forward");
+        return None;
+    }
+    let member = match forward.member {
+        _ if forward.is_routed || forward.is_for_replica => None,
+        0 => directory.topology().replica_of(from),
+        member => Some(ReplicaId(member)),
+    };
+    let Forward { boot, term, is_for_replica, .. } = *forward;
+    let origin = Origin::Peer(ForwardId { from, boot, id: forward.id, term, member, is_for_replica });
+    let admitted = match raft.get(id) {
+        Some(_) => {
+            raft.admit_forward(config.node, id, from, forward, is_command, directory.placement(id).is_some())?
+        }
+        None if matches!(request.op, Op::Superseded { .. })
+            && is_in_keyspace
+            && directory.contains(&request.keyspace) =>
+        {
+            Ok(())
+        }
+        None => Err(router.refuse_without_replica(config, (from, id), forward, is_command)?),
+    };
+    match admitted {
         Ok(()) => {
             let deadline_ms = now.mono_ms + forward.timeout_ms.min(FORWARD_TIMEOUT_MS_MAX);
             Some(Submission {
@@ -210,20 +327,37 @@ pub(crate) fn reply(
     out: &mut Outbox,
 ) {
     let mut encoded = codec::encode_reply(result);
-    let has_parts = matches!(result, Ok(Reply { body: ReplyBody::Redis(_), .. }));
+    let has_parts = matches!(
+        result,
+        Ok(Reply {
+            body: ReplyBody::Redis(_)
+                | ReplyBody::Replica(_)
+                | ReplyBody::Lookup(_)
+                | ReplyBody::Superseded(_),
+            ..
+        })
+    );
     let limit = if has_parts { codec::PARTED_BYTES_MAX } else { REPLY_BYTES_MAX };
     // The link would drop the message, and the client would wait until its deadline. A program with so long a result
     // has changed nothing.
-    if let Ok(Reply { body: ReplyBody::Answer(_) | ReplyBody::Redis(_), receipt }) = result
+    if let Ok(Reply { body, receipt }) = result
+        && (has_parts || matches!(body, ReplyBody::Answer(_)))
         && encoded.len() > limit
     {
         let problem = problems::too_long_to_forward(encoded.len(), limit, receipt.served_by);
         encoded = codec::encode_reply(&Err(problem));
     }
-    let mut send = |encoded: Vec<u8>| {
-        let reply = ForwardReply { id, boot, reply: encoded.into(), phases: Some(phases.into()) };
-        out.send(GroupId::META, to, PeerBody::ForwardReply(reply));
+    let body_of = |encoded: Vec<u8>| {
+        let phases = Some(phases.into());
+        PeerBody::ForwardReply(ForwardReply { id, boot, reply: encoded.into(), phases, ..Default::default() })
     };
+    if let Ok(Reply { body: ReplyBody::Records(located), .. }) = result {
+        let message =
+            PeerMessage { group: GroupId::META.0, body: Some(body_of(encoded)), ..Default::default() };
+        let content = BlockContent::Records(located.clone());
+        return out.push(Output::SendBlock(Box::new(BlockResponse { to, message, content })));
+    }
+    let mut send = |encoded: Vec<u8>| out.send(GroupId::META, to, body_of(encoded));
     if encoded.len() > REPLY_BYTES_MAX && has_parts {
         codec::encode_parts(&encoded).for_each(send);
     } else {
@@ -234,8 +368,33 @@ pub(crate) fn reply(
 /// The request without the session's position in the target group. The leader has reached that position, and its answer
 /// carries the leader's own position.
 fn without_own(request: &Request, group: GroupId) -> Request {
-    let session = request.options.session.clone().without(group);
-    Request { options: Options { session, ..request.options.clone() }, ..request.clone() }
+    let mut request = request.clone();
+    request.options.session = std::mem::take(&mut request.options.session).without(group);
+    request
+}
+
+/// A read as a replica gets it, and the time that it may still wait there.
+fn for_replica(now: Now, waiting: &PendingRequest) -> (Request, u64) {
+    let mut request = Request::clone(&waiting.request);
+    let shorten = |wait_ms: &mut u64| {
+        *wait_ms =
+            wait_ms.saturating_sub(now.mono_ms.saturating_sub(waiting.came_ms)).min(FORWARD_TIMEOUT_MS_MAX);
+        *wait_ms
+    };
+    let wait_ms = match &mut request.op {
+        Op::Fetch(fetch) => {
+            fetch.max_bytes = fetch.max_bytes.min(FETCHED_BYTES_MAX);
+            shorten(&mut fetch.wait_ms)
+        }
+        Op::Replica(ReplicaOp::Changes(read)) => shorten(&mut read.wait_ms),
+        _ => 0,
+    };
+    (request, wait_ms)
+}
+
+/// An upper bound of the time that a request and its answer were in transit, by any clock within [`DRIFT`].
+fn trip_ms(elapsed_ms: u64, at_peer: Phases) -> u64 {
+    (elapsed_ms + 2 * elapsed_ms.div_ceil(DRIFT) + 2).saturating_sub(at_peer.total_us() / 1_000)
 }
 
 /// Whether a problem only says that the request came to the wrong node.

@@ -18,6 +18,8 @@ pub mod positions;
 mod programs;
 mod receipts;
 mod redis_codec;
+mod replica_codec;
+mod routes;
 pub mod routing;
 mod stopwatch;
 mod table;
@@ -42,6 +44,8 @@ pub(crate) struct Router {
     unrouted: BTreeSet<u64>,
     /// Forwarded requests that may be repeated, by the time to do so.
     forwarded: BTreeSet<(u64, u64)>,
+    /// Leaders of the shards that may have no replica here.
+    pub routes: routes::Routes,
     /// Reads of several shards.
     gathers: gather::Gathers,
     /// Requests for locks.

@@ -4,6 +4,8 @@
 //! runs the program only in the term that the forward names, and the entry has the forward's number and the reply. This
 //! node either applies that entry, and answers from it, or applies an entry of a later term first, and sends the program
 //! again. The outcome stays unknown after a snapshot, at the deadline, and without a majority.
+//!
+//! A node without a replica asks the leader of a later term instead, which searches the entries that it has applied.
 
 use types::{
     Contract, ErrorCode, Feature, GroupId, Problem,
@@ -14,12 +16,13 @@ use types::{
 use super::{Router, waiting::PendingRequest};
 use crate::{
     api::{
-        Op, Request,
+        NodeConfig, Op, Reply, ReplyBody, Request,
         redis::{RedisOp, Ticket},
+        replica::{ProgramSearch, ReplicaAnswer, ReplicaOp},
     },
     directory::Directory,
-    raft::early_acks::ack_of,
-    request::{Origin, Place},
+    raft::{early_acks::ack_of, program_refusal},
+    request::{Origin, Place, Submission},
 };
 
 /// What the log of this node can prove about a forwarded request.
@@ -29,6 +32,10 @@ pub(crate) enum LogEvidence {
     None,
     /// The request's entry has this term if there is one, and this replica has not passed it.
     AwaitedIn(u64),
+    /// This node has no log. The request's entry, if there is one, has this term and an index above `after`.
+    Elsewhere { term: u64, after: u64 },
+    /// The leader of a later term is asked for that entry.
+    Searched,
     /// The request is applied, but only the leader can answer it.
     Applied,
 }
@@ -48,7 +55,8 @@ impl PendingRequest {
 impl Router {
     /// Whether the log will decide the outcome of a forwarded request, even if its leader is lost.
     pub fn awaits_log(&self, id: u64) -> bool {
-        self.get(id).is_some_and(|waiting| matches!(waiting.evidence, LogEvidence::AwaitedIn(_)))
+        self.get(id)
+            .is_some_and(|waiting| !matches!(waiting.evidence, LogEvidence::None | LogEvidence::Applied))
     }
 
     /// Notes that this replica has applied a forwarded program. Returns whether that is enough to acknowledge it.
@@ -73,6 +81,66 @@ impl Router {
                 waiting.evidence = LogEvidence::None;
             }
         }
+    }
+
+    /// Stops relying on a replica that ceases to serve, and has applied its log up to `after`.
+    pub fn stop_awaiting_log(&mut self, group: GroupId, after: u64) {
+        for id in self.awaited_before(group, u64::MAX) {
+            if let Some(waiting) = self.waiting.get_mut(id)
+                && let LogEvidence::AwaitedIn(term) = waiting.evidence
+            {
+                waiting.evidence = LogEvidence::Elsewhere { term, after };
+            }
+        }
+    }
+
+    /// Asks the leader of `new_term` for the outcomes of the programs that were sent in earlier terms.
+    pub fn search_programs(&mut self, config: &NodeConfig, group: GroupId, new_term: u64) {
+        for id in self.which(|waiting| waiting.awaited_leader() == Some(group)) {
+            let Some(waiting) = self.waiting.get_mut(id) else { continue };
+            let LogEvidence::Elsewhere { term, after } = waiting.evidence else { continue };
+            if term >= new_term {
+                continue;
+            }
+            waiting.evidence = LogEvidence::Searched;
+            let search = ProgramSearch { forward: (config.node, self.boot, id), term, after };
+            let mut request =
+                Request::new(waiting.request.keyspace.clone(), Op::Replica(ReplicaOp::Search(search)));
+            request.options.session = waiting.request.options.session.clone().without(group);
+            let search = Submission::new(Origin::Search { id }, request, waiting.deadline_ms);
+            types::planted!(if config.has_bug(types::Planted::ProgramResentUnsearched) {
+                self.retry(id, 0);
+                continue;
+            });
+            self.insert(Submission { group: Some(group), ..search });
+        }
+    }
+
+    /// Takes the result of the search for a program. Returns the program's result, if the search has found it.
+    pub fn on_search_answer(
+        &mut self,
+        directory: &Directory,
+        id: u64,
+        result: Result<Reply, Problem>,
+    ) -> Option<Result<Reply, Problem>> {
+        let waiting = self.waiting.get_mut(id).filter(|waiting| waiting.evidence == LogEvidence::Searched)?;
+        waiting.evidence = LogEvidence::None;
+        let mut reply = result.ok()?;
+        reply.receipt.attempts = waiting.attempts;
+        match &reply.body {
+            ReplyBody::Redis(_) => {
+                types::mark!("program_found_by_search");
+                return self.on_program_applied(directory, id).then_some(Ok(reply));
+            }
+            ReplyBody::Outcome(outcome) => return program_refusal(outcome).map(Err),
+            ReplyBody::Replica(ReplicaAnswer::ResultLost) => waiting.evidence = LogEvidence::Applied,
+            ReplyBody::Replica(ReplicaAnswer::NotRun) => {
+                types::mark!("program_resent_after_search");
+                self.retry(id, 0);
+            }
+            _ => {}
+        }
+        None
     }
 
     fn awaited_before(&self, group: GroupId, term: u64) -> Vec<u64> {

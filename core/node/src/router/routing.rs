@@ -41,7 +41,17 @@ impl PendingRequest {
     /// Whether the fallback of a Raft shard sees the request before the Raft engine does.
     pub fn is_for_fallback(&self, engines: &Engines, group: GroupId) -> bool {
         let is_clients = matches!(self.origin, Origin::Client { .. } | Origin::Gather { .. });
+        let is_clients = is_clients || matches!(self.request.op, Op::Provisional(_));
         is_clients && is_for_fallback(engines, &self.request, group)
+    }
+
+    /// Whether a replica that does not lead may answer, if the request is a read whose level allows that.
+    pub fn may_read_anywhere(&self) -> bool {
+        match self.origin {
+            Origin::Peer(peer) => peer.is_for_replica,
+            Origin::KeyspaceList { .. } | Origin::Probe { .. } | Origin::ReadIndex { .. } => false,
+            _ => true,
+        }
     }
 
     /// The request as the Raft engine takes it.
@@ -50,13 +60,7 @@ impl PendingRequest {
             request: self.request.clone(),
             deadline_ms: self.deadline_ms,
             from_peer: if let Origin::Peer(peer) = self.origin { Some(peer) } else { None },
-            may_read_here: !matches!(
-                self.origin,
-                Origin::Peer(_)
-                    | Origin::KeyspaceList { .. }
-                    | Origin::Probe { .. }
-                    | Origin::ReadIndex { .. }
-            ),
+            may_read_here: self.may_read_anywhere(),
             is_first: self.attempts == 1 && matches!(self.origin, Origin::Client { .. }),
         }
     }
@@ -110,6 +114,7 @@ pub(crate) fn group_of(
         }
         Op::Provisional(lookup) => lookup.shard(sharding),
         Op::Fetch(_) | Op::Superseded { .. } => Ok(0),
+        Op::Replica(_) => unreachable!("the node names the shard of its own reads"),
         Op::Copies(_) if shards > 1 => Err(cannot(
             "count copies in several shards",
             "use a keyspace with one shard; receipts state how many copies each write has",
@@ -145,6 +150,9 @@ pub(crate) fn only_group_of(directory: &Directory, request: &Request) -> Option<
 /// Whether a request that a peer forwarded belongs to this group. True if this node does not know the keyspace.
 pub(super) fn may_come_by(directory: &Directory, request: &Request, group: GroupId) -> bool {
     let Some(keyspace) = directory.get(&request.keyspace) else { return true };
+    if request.op.is_for_replica() {
+        return keyspace.groups().any(|of_shard| of_shard == group);
+    }
     match placement(&request.op, keyspace.contract.sharding()) {
         _ if spread::is_addressable(&request.op) => keyspace.groups().any(|of_shard| of_shard == group),
         Some(Ok(Placement::One(shard))) => keyspace.group.shard(shard) == group,

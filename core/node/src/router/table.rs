@@ -15,6 +15,8 @@ struct Table {
     deadlines: BTreeSet<(u64, u64)>,
     /// Ticket and number of each wait of a blocked client.
     waits: BTreeSet<(Ticket, u64)>,
+    /// Number of reads for watches.
+    change_reads: usize,
 }
 
 /// All waiting requests. A request stays in its table, so a lane gets its requests by a move of that table.
@@ -33,9 +35,9 @@ impl Tables {
         iter::once(&mut self.own).chain(&mut self.lanes)
     }
 
-    /// Number of requests, without the waits of blocked clients.
+    /// Number of requests, without the waits of blocked clients and of watches.
     pub fn len(&self) -> usize {
-        self.all().map(|table| table.waiting.len() - table.waits.len()).sum()
+        self.all().map(|table| table.waiting.len() - table.waits.len() - table.change_reads).sum()
     }
 
     /// Number of waits of blocked clients.
@@ -53,6 +55,7 @@ impl Tables {
     pub fn insert(&mut self, id: u64, waiting: PendingRequest) {
         self.own.deadlines.insert((waiting.deadline_ms, id));
         self.own.waits.extend(waiting.ticket_of_wait().map(|ticket| (ticket, id)));
+        self.own.change_reads += usize::from(waiting.is_change_read());
         self.own.waiting.insert(id, waiting);
     }
 
@@ -69,6 +72,7 @@ impl Tables {
         self.all_mut().find_map(|table| {
             let waiting = table.waiting.remove(&id)?;
             table.deadlines.remove(&(waiting.deadline_ms, id));
+            table.change_reads -= usize::from(waiting.is_change_read());
             if let Some(ticket) = waiting.ticket_of_wait() {
                 table.waits.remove(&(ticket, id));
             }

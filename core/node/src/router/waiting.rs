@@ -7,9 +7,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use types::{GroupId, NodeId, Phase};
 
-use super::{Router, programs::LogEvidence, stopwatch::Stopwatch};
+use super::{Router, forwarding::Via, programs::LogEvidence, stopwatch::Stopwatch};
 use crate::{
-    api::{Op, Request},
+    api::{Op, Request, replica::ReplicaOp},
     request::{Origin, Place, Submission},
 };
 
@@ -22,6 +22,10 @@ pub(crate) struct PendingRequest {
     /// The group that the request was forwarded or addressed to; `None`: the group of its keys.
     pub group: Option<GroupId>,
     pub deadline_ms: u64,
+    /// Time of its arrival in the router.
+    pub came_ms: u64,
+    /// The way in which it was last forwarded.
+    pub via: Option<Via>,
     /// Time at which it was last sent to the leader.
     pub sent_ms: u64,
     /// Earliest time of the next routing, so that a request does not spin between nodes that disagree about the
@@ -42,6 +46,16 @@ pub(crate) struct PendingRequest {
 impl PendingRequest {
     pub(crate) fn is_query(&self) -> bool {
         self.request.op.is_query()
+    }
+
+    pub(super) fn is_change_read(&self) -> bool {
+        matches!(self.request.op, Op::Replica(ReplicaOp::Changes(_)))
+    }
+
+    /// The group to whose leader the request is forwarded.
+    pub(super) fn awaited_leader(&self) -> Option<GroupId> {
+        let Place::Forwarded(group, _) = self.place else { return None };
+        (!matches!(self.via, Some(Via::AnyReplica { .. }))).then_some(group)
     }
 
     /// Whether the request is a write with an idempotency key, which is safe to retry even if an earlier attempt was
@@ -72,6 +86,8 @@ impl Router {
             request: Arc::new(request),
             group,
             deadline_ms,
+            came_ms: self.now_us / 1_000,
+            via: None,
             sent_ms: 0,
             not_before_ms: 0,
             attempts,
@@ -111,11 +127,14 @@ impl Router {
     }
 
     /// Notes that a request is forwarded to the leader of this term now.
-    pub(super) fn sent(&mut self, id: u64, now_ms: u64, term: u64) {
+    pub(super) fn sent(&mut self, id: u64, now_ms: u64, term: u64, via: Via) {
         if let Some(waiting) = self.waiting.get_mut(id) {
-            waiting.sent_ms = now_ms;
+            (waiting.sent_ms, waiting.via) = (now_ms, Some(via));
             if matches!(&waiting.request.op, Op::Redis(op) if op.may_write()) {
-                waiting.evidence = LogEvidence::AwaitedIn(term);
+                waiting.evidence = match via {
+                    Via::LeaderList { commit_index } => LogEvidence::Elsewhere { term, after: commit_index },
+                    _ => LogEvidence::AwaitedIn(term),
+                };
             }
         }
     }
@@ -169,12 +188,6 @@ impl Router {
         self.waiting.due(by_ms)
     }
 
-    /// Writes that were forwarded to a leader of the group, and may not be repeated.
-    pub(super) fn forwarded_for_good(&self, group: GroupId) -> Vec<u64> {
-        let sent = |waiting: &PendingRequest| matches!(waiting.place, Place::Forwarded(of, _) if of == group);
-        self.which(|waiting| sent(waiting) && !waiting.is_repeatable())
-    }
-
     /// The parts of a read of all shards.
     pub(super) fn of_gather(&self, id: u64) -> Vec<u64> {
         self.which(|waiting| matches!(waiting.origin, Origin::Gather { id: of, .. } if of == id))
@@ -189,7 +202,7 @@ impl Router {
     }
 
     /// Requests that `wanted` picks.
-    pub(super) fn which(&self, wanted: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
+    pub(crate) fn which(&self, wanted: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
         self.waiting.which(wanted)
     }
 

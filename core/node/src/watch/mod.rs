@@ -9,9 +9,13 @@
 //! newest revisions share a cache of them (`recent`). Watches that are behind read the history from the store, in
 //! bounded pages. Data in flight to a client is bounded by credit, which the driver gives back as the client takes it.
 //! A poll visits only the watches that may need an event (`due`).
+//!
+//! Without a replica that serves here, a watch reads its changes from other nodes (`remote`, `change_reads`).
 
+mod change_reads;
 mod recent;
 mod registry;
+mod remote;
 mod schedule;
 mod selections;
 
@@ -32,6 +36,7 @@ use registry::{ServeOutcome, Sources, Watcher};
 use selections::Selections;
 
 pub use crate::api::watch::{WatchEvent, WatchRequest};
+pub(crate) use change_reads::ChangeReads;
 pub(crate) use registry::Watches;
 
 /// Most pages of history read in one poll, by all watches together. It bounds how long they hold up other work.
@@ -87,14 +92,18 @@ impl Watches {
         now: Now,
         replicas: Replicas<'_>,
         clock: &mut NodeClock,
-        out: &mut Outbox,
+        notify: &mut dyn FnMut(u64, WatchEvent),
     ) -> Result<(), Fatal> {
         let mut pages = PAGES_MAX;
         for id in self.groups() {
+            if replicas.serving(id).is_none() {
+                self.leave_replica(id);
+                continue;
+            }
             let state = replicas.store.state(id);
             let Some(mut watched) = self.take_due(id, state.revision) else { continue };
-            let served = self.serve_group(now, replicas, clock, (id, &mut watched), &mut pages, out);
-            self.put_back(id, watched);
+            let served = self.serve_group(now, replicas, clock, (id, &mut watched), &mut pages, notify);
+            self.put_back(now.mono_ms, id, watched);
             served?;
         }
         Ok(())
@@ -107,7 +116,7 @@ impl Watches {
         clock: &mut NodeClock,
         (id, watched): (GroupId, &mut registry::GroupWatches),
         pages: &mut usize,
-        out: &mut Outbox,
+        notify: &mut dyn FnMut(u64, WatchEvent),
     ) -> Result<(), Fatal> {
         let Replicas { config, store, raft, .. } = replicas;
         let state = store.state(id);
@@ -147,7 +156,7 @@ impl Watches {
                     types::mark!("watch_began_too_late");
                     watched.remove(token);
                     self.forget(token);
-                    out.notify(token, WatchEvent::Ended(problems::compacted(floor, from)));
+                    notify(token, WatchEvent::Ended(problems::compacted(floor, from)));
                     continue;
                 }
                 watcher.begin(from, now.mono_ms);
@@ -155,12 +164,12 @@ impl Watches {
                 let facts = raft.watch_facts(store, config, now, id);
                 let receipt =
                     Box::new(replicas.receipt(clock.answer_hlc(config), keyspace, session, 1, facts));
-                out.notify(token, WatchEvent::Started { from, receipt });
+                notify(token, WatchEvent::Started { from, receipt });
             }
             types::planted!(if let Some(position) = &mut watcher.position {
                 *position = crate::planted::watch_position(config, *position, watched.recent.from(), floor);
             });
-            let served = watcher.serve(&watched.recent, &mut sources, |event| out.notify(token, event))?;
+            let served = watcher.serve(&watched.recent, &mut sources, |event| notify(token, event))?;
             watched.unfinished |= served == ServeOutcome::Behind;
             if served == ServeOutcome::Ended {
                 watched.remove(token);
@@ -168,10 +177,10 @@ impl Watches {
                 continue;
             }
             while let Some(reached) = watcher.reached(now.mono_ms, state.revision) {
-                out.notify(token, reached);
+                notify(token, reached);
             }
             if let Some(progress) = watcher.progress(now.mono_ms) {
-                out.notify(token, progress);
+                notify(token, progress);
             }
             watcher.schedule(token, now.mono_ms, &watched.recent, &mut watched.due);
         }

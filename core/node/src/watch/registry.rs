@@ -15,18 +15,23 @@ use types::GroupId;
 use super::{
     PAGE_EVENTS_MAX, WatchEvent, WatchRequest,
     recent::RecentRevisions,
+    remote::RemoteWatches,
     schedule::WatchSchedule,
     selections::{SelectedChanges, Selections},
 };
 use crate::problems;
 
 /// Longest time in which a watch receives nothing though there are new revisions.
-const PROGRESS_MS: u64 = 1_000;
+pub(super) const PROGRESS_MS: u64 = 1_000;
+/// Time for which a group's recent revisions stay cached for the next read of another node's watch.
+const CACHE_KEPT_MS: u64 = 1_000;
 
 /// All watches, by group.
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
     groups: BTreeMap<GroupId, GroupWatches>,
+    pub(super) remote: RemoteWatches,
+    /// The group of each watch, whether it is remote or not.
     tokens: BTreeMap<u64, GroupId>,
     /// Groups in which a watch waits for a position that may not exist.
     pub(super) groups_behind: BTreeSet<GroupId>,
@@ -46,6 +51,8 @@ pub(super) struct GroupWatches {
     pub(super) unfinished: bool,
     /// Token of the watch that is served first. It rotates, so that no watch is always last when pages run out.
     first: u64,
+    /// Time until which the group is kept without a watch.
+    kept_until_ms: u64,
 }
 
 /// A watch, and how far it is.
@@ -60,13 +67,13 @@ pub(super) struct Watcher {
     /// Whether the watch only waits for new changes. Polls skip it meanwhile, so its `position` is out of date.
     is_idle: bool,
     /// The revision that the client knows to be complete.
-    known: u64,
+    pub(super) known: u64,
     /// Time of the last event to the watch.
     last_event_ms: u64,
     /// Bytes that may still be sent; below 0 after a larger revision.
-    credit: i64,
+    pub(super) credit: i64,
     /// Number of unanswered requests for progress.
-    asked: u32,
+    pub(super) asked: u32,
 }
 
 // The limit on watches assumes this size. Names, keys and the map's nodes add to it.
@@ -109,6 +116,7 @@ impl Watches {
 
     pub(crate) fn remove(&mut self, token: u64) {
         let Some(group) = self.tokens.remove(&token) else { return };
+        self.remote.remove(token);
         if let Some(watched) = self.groups.get_mut(&group) {
             watched.remove(token);
             if watched.watchers.is_empty() {
@@ -120,7 +128,9 @@ impl Watches {
     /// Removes the watches of a group, and returns their tokens.
     pub(super) fn end_group(&mut self, group: GroupId) -> Vec<u64> {
         let watched = self.groups.remove(&group);
-        let tokens: Vec<u64> = watched.into_iter().flat_map(|watched| watched.watchers.into_keys()).collect();
+        let mut tokens: Vec<u64> =
+            watched.into_iter().flat_map(|watched| watched.watchers.into_keys()).collect();
+        tokens.extend(self.remote.end_group(group));
         tokens.iter().for_each(|token| self.forget(*token));
         tokens
     }
@@ -130,26 +140,49 @@ impl Watches {
         self.tokens.remove(&token);
     }
 
-    pub(crate) fn credit(&mut self, token: u64, bytes: u64) {
-        let Some(watched) = self.tokens.get(&token).and_then(|group| self.groups.get_mut(group)) else {
-            return;
-        };
-        let Some(watcher) = watched.watchers.get_mut(&token) else { return };
-        let most = watcher.request.buffer_bytes as i64;
-        watcher.credit = watcher.credit.saturating_add_unsigned(bytes).min(most);
+    /// Turns the watches of a group into remote watches.
+    pub(super) fn leave_replica(&mut self, group: GroupId) {
+        let Some(watched) = self.groups.remove(&group) else { return };
+        for (token, mut watcher) in watched.watchers {
+            watcher.wake(watched.idle_from);
+            self.remote.insert(group, token, watcher, watched.revision);
+        }
+    }
+
+    /// Removes a watch that is likely to return, and returns its position.
+    pub(super) fn suspend(&mut self, now_ms: u64, group: GroupId, token: u64) -> Option<u64> {
+        self.forget(token);
+        let watched = self.groups.get_mut(&group)?;
+        let watcher = watched.watchers.get_mut(&token)?;
+        watcher.wake(watched.idle_from);
+        let position = watcher.position;
+        watched.remove(token);
+        watched.kept_until_ms = now_ms + CACHE_KEPT_MS;
+        position
+    }
+
+    /// A watch, which the next poll then visits.
+    fn visit(&mut self, token: u64) -> Option<&mut Watcher> {
+        if let Some(watcher) = self.remote.visit(token) {
+            return Some(watcher);
+        }
+        let watched = self.groups.get_mut(self.tokens.get(&token)?)?;
         watched.unfinished = true;
         watched.due.at_next_poll(token);
+        watched.watchers.get_mut(&token)
+    }
+
+    pub(crate) fn credit(&mut self, token: u64, bytes: u64) {
+        if let Some(watcher) = self.visit(token) {
+            let most = watcher.request.buffer_bytes as i64;
+            watcher.credit = watcher.credit.saturating_add_unsigned(bytes).min(most);
+        }
     }
 
     /// Notes a client's request for the progress of a watch.
     pub(crate) fn ask(&mut self, token: u64) {
-        let Some(watched) = self.tokens.get(&token).and_then(|group| self.groups.get_mut(group)) else {
-            return;
-        };
-        if let Some(watcher) = watched.watchers.get_mut(&token) {
+        if let Some(watcher) = self.visit(token) {
             watcher.asked = watcher.asked.saturating_add(1);
-            watched.unfinished = true;
-            watched.due.at_next_poll(token);
         }
     }
 
@@ -178,8 +211,8 @@ impl Watches {
         Some(watched)
     }
 
-    pub(super) fn put_back(&mut self, group: GroupId, watched: GroupWatches) {
-        if !watched.watchers.is_empty() {
+    pub(super) fn put_back(&mut self, now_ms: u64, group: GroupId, watched: GroupWatches) {
+        if !watched.watchers.is_empty() || now_ms < watched.kept_until_ms {
             self.groups.insert(group, watched);
         }
     }
@@ -343,7 +376,7 @@ impl Watcher {
         Some(event)
     }
 
-    fn change(&mut self, revision: Arc<Revision>) -> WatchEvent {
+    pub(super) fn change(&mut self, revision: Arc<Revision>) -> WatchEvent {
         self.known = revision.revision;
         let event = WatchEvent::Changed(revision);
         self.credit = self.credit.saturating_sub_unsigned(event.bytes());

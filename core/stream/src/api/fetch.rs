@@ -1,11 +1,12 @@
-//! Reads of batches. The replica of the node that is asked always answers them.
+//! Reads of batches. Any replica can answer them.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::{Bounds, Partition, Refusal};
 
 /// A read of batches from several partitions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {
     pub parts: Vec<FetchPart>,
     /// The fetch waits until this many bytes are available or a part is refused, for at most `wait_ms`.
@@ -17,7 +18,7 @@ pub struct Fetch {
     pub committed: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchPart {
     pub at: Partition,
     pub offset: u64,
@@ -25,7 +26,7 @@ pub struct FetchPart {
 }
 
 /// The batches of one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchedBatches {
     /// ID of the stream.
     pub id: u64,

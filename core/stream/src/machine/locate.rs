@@ -214,6 +214,40 @@ impl LocatedBlocks {
     }
 }
 
+/// The results of a fetch between nodes, their partitions, `useful_bytes` and `is_cut`.
+type LoadedFetch = (FetchResults, Vec<u32>, u64, bool);
+
+impl LocatedBlocks {
+    /// Like [`LocatedBlocks::load`], for a reader on another node.
+    pub fn load_encoded(self) -> Vec<u8> {
+        let partitions =
+            self.parts.iter().map(|part| part.as_ref().map_or(0, |part| part.partition)).collect();
+        let (useful_bytes, is_cut) = (self.useful_bytes, self.is_cut);
+        let loaded: LoadedFetch = (self.load(), partitions, useful_bytes, is_cut);
+        crate::encode(&loaded, Vec::new())
+    }
+
+    /// The blocks in memory that [`LocatedBlocks::load_encoded`] has read. `None` if the bytes are anything else.
+    pub fn decode_loaded(encoded: &[u8]) -> Option<LocatedBlocks> {
+        let (results, partitions, useful_bytes, is_cut) = crate::decode::<LoadedFetch>(encoded).ok()?;
+        let batches = || results.iter().flatten().flat_map(|fetched| &fetched.batches);
+        let are_whole =
+            batches().all(|batch| Header::parse(batch).is_ok_and(|head| head.bytes == batch.len()));
+        if !are_whole || results.len() != partitions.len() {
+            return None;
+        }
+        let (bytes, blocks) = (batches().map(|batch| batch.len() as u64).sum::<u64>(), batches().count());
+        let parts = results.into_iter().zip(partitions).map(|(result, partition)| {
+            result.map(|mut fetched| {
+                let sources = vec![Source::Memory(std::mem::take(&mut fetched.batches))];
+                Part { fetched, partition, from: 0, until: u64::MAX, max_bytes: u64::MAX, sources }
+            })
+        });
+        let (max_bytes, useful_bytes) = (FETCH_BYTES_MAX, useful_bytes.min(FETCH_BYTES_MAX));
+        Some(LocatedBlocks { parts: parts.collect(), max_bytes, bytes, useful_bytes, blocks, is_cut })
+    }
+}
+
 impl Part {
     /// `taken` counts the bytes of all parts.
     fn load(self, taken: &mut u64, max_bytes: u64) -> Result<FetchedBatches, Refusal> {

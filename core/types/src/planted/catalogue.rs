@@ -358,6 +358,14 @@ catalogue! {
     UnchangedAnsweredEarly,
     /// A forwarded program is sent again before its term has ended.
     ProgramResentInSameTerm,
+    /// A node without a replica sends a program to the next leader without asking for the first try's outcome.
+    ProgramResentUnsearched,
+    /// The forward of a node without a replica counts as a confirmation of the leader.
+    RouteConfirmsRead,
+    /// A node whose replica has left refuses the duplicate of a write that the replica has carried out.
+    DuplicateRefusedAfterMove,
+    /// A watch without a replica continues at the replica's revision, although its page ended earlier.
+    RemoteWatchSkips,
     /// A woken waiter pops although its client has left. A bug in the driver of blocking commands.
     PopForClosedConnection,
     /// No further waiter is woken when a woken waiter leaves or is passed over.

@@ -44,6 +44,7 @@ pub(super) fn is_write(op: &Op) -> bool {
         | Op::Lost(_)
         | Op::Superseded { .. }
         | Op::Copies(_)
+        | Op::Replica(_)
         | Op::Provisional(_)
         | Op::Fetch(_) => false,
     }
@@ -94,6 +95,7 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
         | Op::Superseded { .. }
         | Op::Each(_)
         | Op::Copies(_)
+        | Op::Replica(_)
         | Op::Provisional(_)
         | Op::Redis(_)
         | Op::Script(ScriptOp::Store(_) | ScriptOp::Read(_))
@@ -213,7 +215,9 @@ pub(super) fn strictness(request: &Request, contract: Option<Contract>) -> Stric
     let is_strict = administrative_action(&request.op).is_some()
         || match &request.op {
             Op::Catalog(_) | Op::Lost(_) | Op::Script(_) => read.is_none_or(|read| read == Read::Strong),
-            Op::Superseded { .. } | Op::Copies(_) | Op::Provisional(_) | Op::Fetch(_) => false,
+            Op::Superseded { .. } | Op::Copies(_) | Op::Replica(_) | Op::Provisional(_) | Op::Fetch(_) => {
+                false
+            }
             op @ (Op::Command(_)
             | Op::Once(..)
             | Op::Query(_)

@@ -226,7 +226,7 @@ impl<'a> Walk<'a, '_> {
                     LockLease::Ttl(_) => {}
                 }
             }
-            Op::Superseded { .. } => self.whole(Need::Copy),
+            Op::Superseded { .. } | Op::Replica(_) => self.whole(Need::Copy),
             Op::Each(ops) => {
                 ops.iter().for_each(|op| self.op(op));
                 self.whole(Need::Visible);

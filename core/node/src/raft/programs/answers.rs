@@ -1,13 +1,13 @@
 //! Answers to programs: after their entry is applied, or after a confirmation of the leader if they have no entry.
 
 use keyspace::{Outcome, TxnOutcome, program};
-use redis::ProgramResult;
 use storage::{ReadRows, StoreError};
-use types::{Acks, Entry, ErrorCode, Guarantee, LogPosition, Phase, Problem, Role};
+use types::{Acks, Entry, ErrorCode, LogPosition, Phase, Problem, Role};
 
+use super::search::{AppliedProgram, logged_answer};
 use crate::{
     api::{Op, ReplyBody, redis::RedisAnswer},
-    engine::{Effect, EngineContext, ReceiptFacts},
+    engine::{Effect, EngineContext},
     raft::{
         RaftGroups, group::Group, members, reads::Replicas, requests::Stage, strong_reads::ConfirmedReads,
     },
@@ -25,7 +25,7 @@ pub(crate) struct HeldAnswer {
 }
 
 /// The error of a program whose entry has this outcome, if the entry has no effect.
-fn refusal(outcome: &Outcome) -> Option<Problem> {
+pub(crate) fn refusal(outcome: &Outcome) -> Option<Problem> {
     let unfit = || {
         let message = "the command's changes do not fit the stored data";
         Problem::not_applied(
@@ -49,31 +49,27 @@ impl Group {
         if !program::is_program_entry(&entry.data) {
             return self.programs.waiters.note_unknown_changes();
         }
-        let is_own =
-            |origin: &program::Origin| (origin.node, origin.boot) == (context.config.node, context.boot);
-        let Some(origin) = program::origin_in(&entry.data).filter(is_own) else { return };
-        if self.differs().is_some() {
-            return context.effects.push(Effect::LogSkipped { group: self.id() });
-        }
-        if let Some(problem) = refusal(outcome) {
-            return context.refuse(origin.number, problem);
-        }
+        let Some(origin) = program::origin_in(&entry.data) else { return };
+        let (id, problem) = (origin.number, refusal(outcome));
         let acks = members::confirmed_by(self.committers(entry.index, entry.term));
-        let acks = Acks { durable: acks.got, ..acks };
-        let facts = ReceiptFacts {
-            revision: Some(outcome.revision()),
-            staleness_ms: Some(0),
-            term: entry.term,
-            ..self.facts_at(
-                entry.index,
-                ReceiptFacts::new(Guarantee::Linearizable, Guarantee::Linearizable, acks),
-            )
+        let applied = AppliedProgram {
+            forward: (origin.node, origin.boot, id),
+            index: entry.index,
+            revision: outcome.revision(),
+            acks: Acks { durable: acks.got, ..acks },
+            refused: problem.is_some().then(|| Box::new(outcome.clone())),
         };
-        let result = Some(origin.result)
-            .filter(|result| !result.is_empty())
-            .and_then(|result| ProgramResult::decode(result).ok());
-        let answer = result.map(|result| (ReplyBody::Redis(RedisAnswer::Ran(result)), Box::new(facts)));
-        context.effects.push(Effect::ProgramApplied { id: origin.number, answer });
+        if (origin.node, origin.boot) == (context.config.node, context.boot) {
+            context.effects.push(match problem {
+                _ if self.differs().is_some() => Effect::LogSkipped { group: self.id() },
+                Some(problem) => Effect::Refuse { id, problem },
+                None => {
+                    let facts = Box::new(self.facts_of_program(&applied, entry.term));
+                    Effect::ProgramApplied { id, answer: logged_answer(origin).map(|body| (body, facts)) }
+                }
+            });
+        }
+        self.forwarded_programs.push(applied);
     }
 
     /// Returns the confirmed programs whose entries are applied by now to the confirmed reads.

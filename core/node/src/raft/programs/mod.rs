@@ -10,6 +10,7 @@
 //! | `long` | programs that run in a job |
 //! | `transient` | keys that existed only within a program, for `WATCH` |
 //! | `answers` | answers after an entry or a confirmation |
+//! | `search` | outcomes for senders without a replica |
 //! | `reads` | programs that any replica runs on its applied rows |
 //! | `waiters`, `wake` | the queues of blocked clients, and their requests |
 //! | `expiry` | the leader's deletion of due keys and dropped pages |
@@ -24,6 +25,7 @@ mod planted;
 mod reads;
 mod run;
 mod scripts;
+mod search;
 mod transient;
 mod waiters;
 mod wake;
@@ -34,8 +36,10 @@ use keyspace::{Pending, program};
 use storage::{ReadRows, Store};
 use types::LogPosition;
 
+pub(crate) use self::answers::refusal;
 pub(super) use self::{
     answers::HeldAnswer, budget::WorkBudget, reads::refuse_records, scripts::ScriptEngines,
+    search::ForwardedPrograms,
 };
 use self::{expiry::Cleanup, long::LongProgram, transient::TransientKeys, waiters::Waiters};
 use super::{
@@ -129,7 +133,7 @@ impl Group {
         self.programs.waiters.note_request_from(node);
         match op {
             RedisOp::Run { .. } if op.as_read().is_some() => {
-                self.take_read(context, id, node, &asked.request);
+                self.take_read(context, id, asked.from_peer, &asked.request);
                 Some(Stage::Reading)
             }
             RedisOp::Run { .. } => {

@@ -291,7 +291,7 @@ impl RaftGroups {
             if let Some(ActiveRequest { request, from_peer, stage, .. }) = self.requests.get_mut(id) {
                 *stage = Stage::Reading;
                 context.enter(id, Phase::Quorum);
-                group.take_read(context, id, from_peer.map(|peer| peer.from), request);
+                group.take_read(context, id, *from_peer, request);
             }
         }
     }

@@ -395,6 +395,7 @@ impl RaftGroups {
             }
         }
         context.effects.push(Effect::LogSkipped { group: group.id() });
+        group.forwarded_programs = crate::raft::programs::ForwardedPrograms::after(position.index);
         let IncomingSnapshot { from, transfer, next, staging, .. } = receiving;
         group.snapshot.installing =
             Some(Installation { position, from, transfer, last: next - 1, held: Vec::new() });

@@ -14,7 +14,7 @@ use wire::{PeerBody, PeerMessage, message::SegmentBlock};
 
 use super::budget::ByteBudget;
 use crate::{
-    api::{BlockResponse, Fatal, NodeEvent, Output},
+    api::{BlockResponse, Fatal, NodeEvent, Output, blocks::BlockContent},
     engine::{Effect, EngineContext},
     goal::Goal,
     raft::{RaftGroups, group::Group},
@@ -209,7 +209,11 @@ impl RaftGroups {
                 PeerMessage { group: id.0, body: Some(PeerBody::Block(message)), ..Default::default() };
             let (read, is_leader) =
                 (context.store.block(id, block), self.groups[id].raft.role() == Role::Leader);
-            let response = Box::new(BlockResponse { to: from, message, read, is_leader });
+            let response = Box::new(BlockResponse {
+                to: from,
+                message,
+                content: BlockContent::Block { read, is_leader },
+            });
             context.effects.push(Effect::Output(Output::SendBlock(response)));
             return Ok(());
         };

@@ -6,7 +6,7 @@
 
 use raft_group::ReadError;
 use storage::ReadRows;
-use types::{Acks, NodeId, Role};
+use types::{Acks, Role};
 
 use super::{ConfirmedReads, ReadEvidence, blocked_reads::ends_wait};
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
         RaftGroups, apply::AckSummary, group::Group, members, programs::refuse_records, renewals::LeaseWait,
         shared_keep_alives,
     },
+    request::ForwardId,
 };
 
 /// ReadIndex rounds under way per group. Reads that come meanwhile share the next round.
@@ -36,7 +37,7 @@ impl Group {
         &mut self,
         context: &EngineContext<'_>,
         id: u64,
-        sender: Option<NodeId>,
+        sender: Option<ForwardId>,
         request: &Request,
     ) {
         // With read leases, reads must go through the queue, since they renew the lease.
@@ -51,9 +52,12 @@ impl Group {
         self.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids: vec![id], backing });
     }
 
-    /// Whether this leader and the sender of a read are a quorum. The sender's node number may still stand for an
-    /// earlier disk in the members, and then does not count.
-    fn is_quorum_with(&self, context: &EngineContext<'_>, sender: NodeId) -> bool {
+    /// Whether this leader and the sender of a read are a quorum. The sender counts only if its forward names the replica
+    /// that the members have on its node.
+    fn is_quorum_with(&self, context: &EngineContext<'_>, forward: ForwardId) -> bool {
+        let (sender, Some(member)) = (forward.from, forward.member) else {
+            return types::has_bug!(context.has_bug(types::Planted::RouteConfirmsRead));
+        };
         let members = self.raft.members();
         types::planted!(if context.has_bug(types::Planted::FollowerIsMajority)
             || (context.has_bug(types::Planted::LearnerConfirmsRead) && !members.is_voter(sender))
@@ -61,7 +65,7 @@ impl Group {
             return true;
         });
         members.is_quorum(|node| node == context.config.node || node == sender)
-            && members.replica_of(sender) == context.directory.topology().replica_of(sender)
+            && members.replica_of(sender) == Some(member)
     }
 }
 

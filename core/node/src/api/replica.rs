@@ -1,0 +1,61 @@
+//! Reads that a node without a replica sends to a replica on its own behalf. No client can make them.
+
+use std::sync::Arc;
+
+use keyspace::{KeyRange, history::Revision};
+use serde::{Deserialize, Serialize};
+use types::NodeId;
+
+/// A read of a Raft shard's replica. Only the node can construct it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaOp {
+    /// Reads the next changes for a watch.
+    Changes(ChangeRead),
+    /// Finds the outcome of a forwarded program. A program with an entry gets its usual answer, or the outcome with
+    /// which the entry was refused.
+    Search(ProgramSearch),
+}
+
+/// A read that waits for changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangeRead {
+    pub(crate) range: KeyRange,
+    /// The first revision; `None`: the replica's next revision.
+    pub(crate) from: Option<u64>,
+    pub(crate) prev: bool,
+    /// The page ends with the revision that reaches this size.
+    pub(crate) bytes_max: u64,
+    /// Longest wait for a change.
+    pub(crate) wait_ms: u64,
+}
+
+/// The forward of a program whose term has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProgramSearch {
+    /// The sender, its boot number, and the number of the forward.
+    pub(crate) forward: (NodeId, u64, u64),
+    /// The only term in which the program can have run.
+    pub(crate) term: u64,
+    /// The program's entry, if there is one, has a higher index.
+    pub(crate) after: u64,
+}
+
+/// The answer to a [`ReplicaOp`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaAnswer {
+    /// All changes of the keys in a range of revisions.
+    Changes {
+        /// The first revision of the range.
+        from: u64,
+        /// The first revision after the range.
+        next: u64,
+        /// The revisions with such changes.
+        revisions: Vec<Arc<Revision>>,
+    },
+    /// The program has no entry, and will never have one.
+    NotRun,
+    /// The program is applied, but the log lacks its result.
+    ResultLost,
+    /// The replica no longer knows the entries in question.
+    Forgotten,
+}
