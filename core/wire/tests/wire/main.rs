@@ -2,3 +2,4 @@
 
 mod frame;
 mod hello;
+mod leaders;

@@ -590,3 +590,8 @@ fn refusing_deletes_on_nearly_full_disks_is_caught() {
 fn not_noticing_room_on_the_disk_is_caught() {
     is_caught(Planted::RoomNeverNoticed, "healed_cluster_comes_together");
 }
+
+#[test]
+fn sleeping_after_the_leaders_restart_is_caught() {
+    is_caught(Planted::SleepsAfterLeaderRestart, "sleep_delays_nothing");
+}
