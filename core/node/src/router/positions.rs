@@ -133,13 +133,15 @@ impl KnownPositions<'_> {
         else {
             return true;
         };
-        let own = if stores { only_group_of(self.directory, request) } else { Some(keyspace.group) };
-        self.correct(
-            &mut request.options.session,
-            came_ms,
-            |group| (Some(group) == own) == waits && !self.is_elsewhere(group),
-            to_ask,
-        )
+        let own = if stores { only_group_of(self.directory, request) } else { None };
+        let shard = request.options.shard;
+        let is_fetched = |group| {
+            (0..).zip(keyspace.groups()).any(|(at, id)| id == group && shard.is_none_or(|shard| shard == at))
+        };
+        let matters = |group| {
+            (if stores { Some(group) != own } else { is_fetched(group) }) && !self.is_elsewhere(group)
+        };
+        self.correct(&mut request.options.session, came_ms, matters, to_ask)
     }
 
     /// Whether a group has had no leader for so long that requests are refused.
