@@ -41,6 +41,7 @@
 //! | `spread` | streams in several shards: the split of requests, and the copies of the list of streams |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version and its nodes |
 //! | [`steering`] | the automatic steps of a change of the nodes, for the topology and for each Raft group |
+//! | [`placer`] | the nodes and preferred leaders of the shards of balanced keyspaces |
 //! | `engines` | all engines of a node, and the choice among them |
 //! | `raft`, [`paxos`], [`leaderless`] | an engine for each kind of replication; its head describes a write's path |
 //! | [`degrade`] | the fallback of a Raft shard without a majority: old reads and provisional writes |
@@ -71,6 +72,7 @@ mod members;
 mod node;
 mod outbox;
 pub mod paxos;
+pub mod placer;
 #[cfg(feature = "planted")]
 mod planted;
 mod problems;

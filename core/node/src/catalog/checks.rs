@@ -5,7 +5,7 @@ use storage::{ReadRows, Store};
 use types::{
     Contract, ErrorCode, Feature, GroupId, Now, Problem, Role, SYSTEM_KEYSPACE,
     contract::check_name,
-    limits::{GROUPS_MAX, KEYSPACES_MAX, SHARDS_MAX},
+    limits::{GROUPS_MAX, KEYSPACES_MAX, SHARDS_MAX, VOTERS_MAX},
     versions,
 };
 
@@ -105,5 +105,7 @@ pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32, versi
         SYSTEM_KEYSPACE => versions::require("the audit log", Feature::Users.since(), version),
         _ => check_name(name),
     };
+    // The write that sets the replicas of a balanced keyspace counts its nodes.
+    let nodes = if contract.is_placed() { VOTERS_MAX as u32 } else { nodes };
     checked.and_then(|()| contract.admit(nodes, version)).err()
 }

@@ -11,11 +11,13 @@ pub mod facts;
 pub mod first_revisions;
 mod fixed_replicas;
 pub(crate) mod placements;
+mod placing;
 pub mod records;
 mod refusals;
 mod requests;
 pub(crate) mod scripts;
 pub mod topology;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 

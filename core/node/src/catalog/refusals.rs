@@ -51,6 +51,12 @@ pub(super) fn fixed(found: &KeyspaceInfo, field: &str, reason: &str) -> Problem 
             "stop the writers, back up, and run quorate restore --as NEW with --shards or --hash; then name NEW \
              in clients and configurations"
         }
+        _ if field == "placement" && found.contract.is_placed() => {
+            "for more replicas, run quorate keyspace place NAME --replicas N"
+        }
+        _ if field == "placement" || (field == "replicas" && found.contract.is_placed()) => {
+            "run quorate keyspace place NAME --replicas N"
+        }
         true => {
             "create a keyspace with the other contract, and copy the keys (quorate export, quorate import)"
         }

@@ -6,31 +6,36 @@
 //! here and knows a leader, so that its client can use it at once. A creation also succeeds if a keyspace of that name
 //! exists with an equal contract, so a creation whose outcome is unknown can be repeated.
 
-use keyspace::{Command, Outcome, Query, QueryAnswer};
+use keyspace::{Command, Outcome, Query, QueryAnswer, TxnOutcome};
 use storage::{ReadRows, Row, Store};
 use types::{
     Applied, Feature, GroupId, Now, Problem, Receipt, Topology,
     contract::{Read, Replication},
     limits::RANGE_ITEMS_MAX,
-    topology::ChangeFacts,
+    topology::{ChangeFacts, TopologyChange},
     versions,
 };
 
 use super::{
     Catalog,
     checks::refuse_contract,
-    cluster_version, facts, records,
+    cluster_version, facts, placements,
+    placing::{Order, PlacingStep, PlacingTask},
+    records,
     refusals::{changed_meanwhile, configured, fixed, other_contract, other_version, upgraded_meanwhile},
     topology::{self, TaskStep, TopologyTask},
+    view::MetaView,
 };
 use crate::{
     api::{
         NodeConfig, Op, Options, Reply, ReplyBody, Request,
         catalog::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, TopologyOp},
+        placer::PlacerOp,
     },
     clock::NodeClock,
     directory::{Directory, META_NAME},
     outbox::Outbox,
+    placer::PlacerFacts,
     problems::{self, not_understood},
     raft::RaftGroups,
     request::{Origin, Submission},
@@ -53,6 +58,8 @@ pub(super) struct Task {
     fixed_replicas: Option<u32>,
     /// The state of a request about the topology.
     topology: Option<Box<TopologyTask>>,
+    /// The state of a request that places shards.
+    placing: Option<Box<PlacingTask>>,
     /// Answer to give once this node follows the change.
     done: Option<(CatalogAnswer, Receipt)>,
 }
@@ -68,11 +75,11 @@ enum CatchUpState {
 
 impl Catalog {
     /// Accepts a client's [`Op::Catalog`] in a cluster with this many nodes. Returns the first request to the meta
-    /// group. Only a request about the topology needs `facts`.
+    /// group. Only requests about the topology and about placements need facts.
     pub fn take(
         &mut self,
         config: &NodeConfig,
-        (nodes, facts): (u32, ChangeFacts),
+        (nodes, mut facts, placer): (u32, ChangeFacts, PlacerFacts),
         clock: &mut NodeClock,
         token: u64,
         request: Request,
@@ -109,16 +116,21 @@ impl Catalog {
             let problem = problems::overloaded("requests waiting on this node", limit);
             return Err(problem);
         }
+        let mut creation = || records::Creation {
+            revisions_from: self.revisions_from_now(clock),
+            version: config.newest_version,
+        };
+        let order = match &op {
+            CatalogOp::Create(contract) if contract.is_placed() => Some(Order::Create(*contract, creation())),
+            CatalogOp::Placer(op) => Some(Order::Placer(*op)),
+            _ => None,
+        };
         let asked = match &op {
-            CatalogOp::Create(contract) => Op::Command(records::create(
-                &name,
-                contract,
-                fixed_replicas.is_some(),
-                records::Creation {
-                    revisions_from: self.revisions_from_now(clock),
-                    version: config.newest_version,
-                },
-            )),
+            CatalogOp::Create(_) if order.is_some() => MetaView::query(),
+            CatalogOp::Placer(_) => MetaView::query(),
+            CatalogOp::Create(contract) => {
+                Op::Command(records::create(&name, contract, fixed_replicas.is_some(), creation()))
+            }
             CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. } => {
                 Op::Query(Query::Get { key: records::keyspace_key(&name) })
             }
@@ -126,20 +138,25 @@ impl Catalog {
             CatalogOp::Fact(op) => facts::asked(&name, op),
             CatalogOp::Upgrade(op) => Op::Query(Query::Get { key: cluster_version::key_of(*op) }),
             CatalogOp::Topology(op) if **op == TopologyOp::Show => topology::query(),
-            CatalogOp::Topology(_) => {
-                versions::require(
-                    "the change of nodes",
-                    Feature::NodeChanges.since(),
-                    self.cluster_version(),
-                )?;
-                list_keyspaces()
+            CatalogOp::Topology(op) => {
+                let (subject, feature) = match **op {
+                    TopologyOp::Change { change: TopologyChange::AddData { .. }, .. } => {
+                        ("a data node", Feature::Placement)
+                    }
+                    _ => ("the change of nodes", Feature::NodeChanges),
+                };
+                versions::require(subject, feature.since(), self.cluster_version())?;
+                MetaView::query()
             }
         };
+        let placing = order.map(|order| {
+            Box::new(PlacingTask::new(order, self.cluster_version(), std::mem::take(&mut facts), placer))
+        });
         let (only_reads, topology) = match &op {
             CatalogOp::Topology(op) => {
                 (**op == TopologyOp::Show, Some(Box::new(TopologyTask::new((**op).clone(), facts))))
             }
-            op => (matches!(op, CatalogOp::Show | CatalogOp::List), None),
+            op => (matches!(op, CatalogOp::Show | CatalogOp::List | CatalogOp::Placer(PlacerOp::Show)), None),
         };
         let read = options.read.filter(|read| *read == Read::Eventual && only_reads);
         let task = Task {
@@ -152,6 +169,7 @@ impl Catalog {
             noted: false,
             fixed_replicas,
             topology,
+            placing,
             done: None,
         };
         Ok(self.ask_meta(task, asked))
@@ -209,6 +227,22 @@ impl Catalog {
             }
             return None;
         }
+        if let Some(placing) = &mut task.placing {
+            match placing.step(config, &task.name, body) {
+                Ok(PlacingStep::Ask(op)) => return Some(self.ask_meta(task, op)),
+                Ok(PlacingStep::Exists) => {
+                    let key = records::keyspace_key(&task.name);
+                    return Some(
+                        self.ask_meta(Task { placing: None, ..task }, Op::Query(Query::Get { key })),
+                    );
+                }
+                Ok(PlacingStep::Answer(answer)) => {
+                    self.insert(Task { done: Some((answer, receipt)), ..task });
+                }
+                Err(problem) => out.reply(task.token, Err(problem)),
+            }
+            return None;
+        }
         let answer = match (&task.op, body) {
             (
                 CatalogOp::Create(contract),
@@ -260,7 +294,14 @@ impl Catalog {
                 self.insert(task);
                 return None;
             }
-            (CatalogOp::Delete { .. }, ReplyBody::Outcome(Outcome::Deleted { .. })) => {
+            (
+                CatalogOp::Delete { .. },
+                ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded: false, revision, .. })),
+            ) => Err(changed_meanwhile(&task.name, revision)),
+            (
+                CatalogOp::Delete { .. },
+                ReplyBody::Outcome(Outcome::Deleted { .. } | Outcome::Txn(TxnOutcome::Done { .. })),
+            ) => {
                 let (keyspace, _) = task.found.take().expect("its record was read first");
                 task.done = Some((CatalogAnswer::Deleted(keyspace), receipt));
                 self.insert(task);
@@ -280,7 +321,10 @@ impl Catalog {
             }
             (CatalogOp::Create(contract), ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. })) => {
                 match info_of(known, &task.name, &row) {
-                    Ok(existing) if existing.contract == *contract => {
+                    Ok(existing)
+                        if existing.contract
+                            == contract.with_placement_of(&existing.contract, known.size()) =>
+                    {
                         let answer = CatalogAnswer::Created { keyspace: existing, created: false };
                         task.done = Some((answer, receipt));
                         self.insert(task);
@@ -339,14 +383,17 @@ impl Catalog {
             return Err(other_version(&found, row.mod_revision));
         }
         let CatalogOp::Alter { to, .. } = &task.op else {
-            let command = records::delete(&task.name, row.mod_revision);
+            let command = match found.contract.is_placed() {
+                true => placements::delete(&found, row.mod_revision),
+                false => records::delete(&task.name, row.mod_revision),
+            };
             task.found = Some((found, Vec::new()));
             return Ok(Some(command));
         };
         let nodes = known.size();
         let wanted = match to {
             ContractChange::But(changes) => changes.apply(found.contract),
-            ContractChange::Whole(contract) => *contract,
+            ContractChange::Whole(contract) => contract.with_placement_of(&found.contract, nodes),
         };
         if let Some((field, reason)) = found.contract.refuses_change(&wanted.resolved(nodes)) {
             return Err(fixed(&found, field, reason));
@@ -386,7 +433,8 @@ impl Catalog {
             let task = self.tasks.remove(&id).expect("its number was just listed");
             let (answer, receipt) = task.done.expect("only those that are done were listed");
             let result = match (followed, answer) {
-                (CatchUpState::Yes, answer) | (CatchUpState::NotYet, answer @ CatalogAnswer::Topology(_)) => {
+                (CatchUpState::Yes, answer)
+                | (CatchUpState::NotYet, answer @ (CatalogAnswer::Topology(_) | CatalogAnswer::Placer(_))) => {
                     Ok(Reply { body: ReplyBody::Catalog(answer), receipt })
                 }
                 (CatchUpState::Deleted, _) => Err(problems::keyspace_deleted(&task.name, Applied::Applied)),
@@ -411,6 +459,11 @@ fn follows(directory: &Directory, store: &Store, raft: &RaftGroups, answer: &Cat
             return CatchUpState::Yes;
         }
         CatalogAnswer::Topology(answer) if directory.topology().revision >= answer.topology.revision => {
+            return CatchUpState::Yes;
+        }
+        CatalogAnswer::Placer(answer)
+            if !answer.is_changed || directory.placed.revision >= answer.revision =>
+        {
             return CatchUpState::Yes;
         }
         _ => return CatchUpState::NotYet,
@@ -454,7 +507,9 @@ fn of_change(op: &CatalogOp, problem: Problem) -> Problem {
         }
         CatalogOp::Fact(_) => "read the record again: its revision shows whether the change was applied",
         CatalogOp::Upgrade(_) => "check the result with quorate upgrade status",
-        CatalogOp::Topology(_) => "repeat the command: this is safe, and shows the result",
+        CatalogOp::Topology(_) | CatalogOp::Placer(_) => {
+            "repeat the command: this is safe, and shows the result"
+        }
         CatalogOp::Show | CatalogOp::List => return problem,
     };
     Problem { next_step: next_step.into(), ..problem }

@@ -3,10 +3,10 @@
 //! A change reads the row, checks itself against it, and writes it by a compare-and-set. After a conflict the change
 //! begins again, so concurrent operators lose nothing, and each change is checked against all earlier changes.
 //!
-//! The keyspaces are read from a majority too, since a lagging node would overlook the shards of a new keyspace. The
+//! The same read returns the keyspaces and their placements, since a lagging node would overlook new shards. The
 //! losses with a disk are listed before the row is written, so no crash leaves a loss unlisted.
 
-use keyspace::{Command, Expect, Item, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome};
+use keyspace::{Command, Expect, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome};
 use storage::{ReadRows, Row, Store};
 use types::{
     Contract, GroupId, NodeId, Problem, Topology,
@@ -14,14 +14,14 @@ use types::{
     topology::{ChangeFacts, NodeState, ShardReplicas, TopologyChange},
 };
 
-use super::{facts, records};
+use super::{facts, view::MetaView};
 use crate::{
     api::{
         Fatal, Op, ReplyBody,
         catalog::{KeyspaceInfo, TopologyAnswer, TopologyOp},
         lost_writes::RecoveryRisks,
     },
-    directory::META_NAME,
+    directory::{META_NAME, Placements},
     problems::not_understood,
 };
 
@@ -33,7 +33,7 @@ pub fn encode(topology: &Topology) -> Vec<u8> {
     serde_json::to_vec(topology).expect("a topology is plain data")
 }
 
-fn decode(row: Option<&Row>, founders: &[NodeId]) -> Result<Topology, String> {
+pub(super) fn decode(row: Option<&Row>, founders: &[NodeId]) -> Result<Topology, String> {
     let Some(row) = row else { return Ok(Topology::founding(founders)) };
     let topology: Topology = serde_json::from_slice(&row.value)
         .map_err(|error| format!("the topology cannot be read: {error}"))?;
@@ -75,10 +75,15 @@ pub(super) fn written_by(write: &Command) -> Option<Topology> {
 pub(crate) fn shards(
     topology: &Topology,
     keyspaces: &[KeyspaceInfo],
+    placed: &Placements,
     facts: &ChangeFacts,
 ) -> Vec<ShardReplicas> {
-    let replicas = |name: &str, group: GroupId, contract: Contract, fixed: Option<u32>| {
-        topology.shard_replicas(name, group, contract, fixed, facts.members.get(&group))
+    let replicas = |name: &str, group: GroupId, contract: Contract, fixed: Option<u32>| match placed
+        .shards
+        .get(&group)
+    {
+        Some(placement) => placement.shard_replicas(topology, name, group, contract, &facts.reachable),
+        None => topology.shard_replicas(name, group, contract, fixed, facts.members.get(&group)),
     };
     let mut shards = vec![replicas(META_NAME, GroupId::META, Contract::default(), None)];
     for KeyspaceInfo { name, group, contract, fixed_replicas, .. } in keyspaces {
@@ -101,8 +106,6 @@ pub(super) struct TopologyTask {
     change: Option<TopologyChange>,
     is_dry_run: bool,
     facts: ChangeFacts,
-    /// The keyspaces' records.
-    records: Vec<Item>,
     /// Items for the list of lost writes, which precede the write of the topology.
     unlisted: Vec<TxnOp>,
     /// The topology that is being written.
@@ -125,15 +128,14 @@ impl TopologyTask {
                 (Some(change), is_dry_run, ChangeFacts { addresses, ..facts })
             }
         };
-        TopologyTask { change, is_dry_run, facts, records: Vec::new(), unlisted: Vec::new(), writing: None }
+        TopologyTask { change, is_dry_run, facts, unlisted: Vec::new(), writing: None }
     }
 
-    /// The topology after the change, which is checked against the shards of the topology `found`.
-    fn check(&mut self, found: &Topology) -> Result<Option<Topology>, Problem> {
+    /// The topology after the change, which is checked against the shards of this view.
+    fn check(&mut self, view: &MetaView) -> Result<Option<Topology>, Problem> {
         let Some(change) = &self.change else { return Ok(None) };
-        let keyspaces = records::infos(&self.records, found).map_err(not_understood)?;
-        self.facts.shards = shards(found, &keyspaces, &self.facts);
-        found.changed(change, &self.facts).map(Some)
+        self.facts.shards = shards(&view.topology, &view.keyspaces, &view.placed, &self.facts);
+        view.topology.changed(change, &self.facts).map(Some)
     }
 
     /// Prepares an item for each keyspace that may lose writes with a disk that the change declares lost.
@@ -168,13 +170,13 @@ impl TopologyTask {
     /// Takes the meta group's answer.
     pub fn step(&mut self, founders: &[NodeId], body: ReplyBody) -> Result<TaskStep, Problem> {
         let (topology, is_changed) = match (body, self.writing.take()) {
-            (ReplyBody::Answer(QueryAnswer::Range { items, .. }), _) => {
-                self.records = items;
-                return Ok(TaskStep::Ask(query()));
-            }
             (ReplyBody::Answer(QueryAnswer::Get { row, .. }), _) => {
-                let found = decode(row.as_ref(), founders).map_err(not_understood)?;
-                match self.check(&found)?.filter(|changed| *changed != found) {
+                (decode(row.as_ref(), founders).map_err(not_understood)?, false)
+            }
+            (ReplyBody::Answer(QueryAnswer::Txn(outcome)), _) => {
+                let view = MetaView::decode(outcome, founders).map_err(not_understood)?;
+                let (changed, found) = (self.check(&view)?, view.topology);
+                match changed.filter(|changed| *changed != found) {
                     None => (found, false),
                     Some(changed) if self.is_dry_run => (changed, true),
                     Some(changed) => {
@@ -191,7 +193,7 @@ impl TopologyTask {
             }
             (ReplyBody::Outcome(Outcome::Conflict { .. }), _) => {
                 types::mark!("topology_change_repeated");
-                return Ok(TaskStep::Ask(query()));
+                return Ok(TaskStep::Ask(MetaView::query()));
             }
             _ => return Err(not_understood("the meta group's answer is to another question".into())),
         };

@@ -12,6 +12,7 @@
 //! | `keyspaces` | start and stop of groups |
 //! | `replicas` | start, report and erasure of the replicas of placed shards |
 //! | `topology` | nodes that join and leave |
+//! | `placer` | the facts for the placer, and the writes of its steps |
 //! | `inspect`, `operations` | read-only access, and operators' commands |
 
 mod arrivals;
@@ -21,6 +22,7 @@ mod inspect;
 mod keyspaces;
 mod lanes;
 mod operations;
+mod placer;
 mod poll;
 mod read;
 mod remote;
@@ -83,6 +85,7 @@ pub struct Node {
     steering: topology::Steering,
     /// Time at which the replicas of placed shards are next examined.
     replicas_due_ms: u64,
+    placer: placer::PlacerTimes,
     watches: Watches,
     change_reads: ChangeReads,
     outbox: Outbox,
@@ -117,6 +120,7 @@ impl Node {
             peers: Peers::new(&config.timing),
             steering: topology::Steering::default(),
             replicas_due_ms: 0,
+            placer: placer::PlacerTimes::default(),
             watches: Watches::default(),
             change_reads: ChangeReads::default(),
             outbox: Outbox::default(),

@@ -10,11 +10,15 @@ use types::{Acks, GroupId, Guarantee, Hlc, Now, Phase, Phases, Problem, topology
 
 use super::Node;
 use crate::{
-    api::{Fatal, Op, Reply, ReplyBody, Request, catalog::CatalogOp, participation::Participation},
+    api::{
+        Fatal, Op, Reply, ReplyBody, Request, catalog::CatalogOp, participation::Participation,
+        placer::PlacerOp,
+    },
     catalog::scripts,
     degrade::Step,
     disk::pacing::{COMMAND_BYTES_MIN, PACED_WRITES_MAX},
     engine::{EngineContext, ReceiptFacts},
+    placer::PlacerFacts,
     problems,
     raft::{RaftGroups, lost_writes, reads::Replicas},
     request::{Origin, Place, Submission},
@@ -28,14 +32,20 @@ impl Node {
     pub(super) fn submit_client(&mut self, now: Now, token: u64, request: Request, deadline_ms: u64) {
         let facts = match &request.op {
             Op::Catalog(_) if self.standing == Participation::Refused => None,
-            Op::Catalog(CatalogOp::Topology(_)) => Some(self.change_facts(now)),
-            Op::Catalog(_) => Some(ChangeFacts::default()),
+            Op::Catalog(CatalogOp::Topology(_)) => Some((self.change_facts(now), PlacerFacts::default())),
+            Op::Catalog(CatalogOp::Placer(PlacerOp::Place { .. })) => {
+                Some((self.change_facts(now), self.placer_facts(now)))
+            }
+            Op::Catalog(CatalogOp::Placer(_) | CatalogOp::Create(_)) => {
+                Some((ChangeFacts::default(), self.placer_facts(now)))
+            }
+            Op::Catalog(_) => Some(Default::default()),
             _ => None,
         };
-        let Some(facts) = facts else {
+        let Some((facts, placer)) = facts else {
             return self.submit(Submission::new(Origin::Client { token }, request, deadline_ms));
         };
-        let cluster = (self.directory.topology().size(), facts);
+        let cluster = (self.directory.topology().size(), facts, placer);
         match self.catalog.take(&self.config, cluster, &mut self.clock, token, request, deadline_ms) {
             Ok(step) => self.admit(step),
             Err(problem) => self.outbox.reply(token, Err(problem)),

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use types::{
-    DiskId, GroupId, NodeId, Now, Replica, ReplicaId, Role, Topology,
+    ClusterVersion, DiskId, Feature, GroupId, NodeId, Now, Replica, ReplicaId, Role, Topology,
     contract::Replication,
     topology::{ChangeFacts, NodeReport, NodeState, TopologyChange},
 };
@@ -93,7 +93,8 @@ impl Node {
 
     /// Binds an empty disk if it has an invitation. The driver repeats the input until the disk is bound.
     pub(super) fn on_applicant(&mut self, now: Now, node: NodeId, disk: DiskId, invitation: u64) {
-        let facts = ChangeFacts { wall_ms: now.wall_ms, ..ChangeFacts::default() };
+        let has_placement = self.cluster_version().has(Feature::Placement);
+        let facts = ChangeFacts { wall_ms: now.wall_ms, has_placement, ..ChangeFacts::default() };
         let known = self.directory.topology();
         let bound = known.changed(&TopologyChange::Bind { node, disk, invitation }, &facts);
         if let Some(bound) = bound.ok().filter(|bound| bound != &**known) {
@@ -117,7 +118,7 @@ impl Node {
         }
     }
 
-    fn reachable(&self, now: Now) -> BTreeSet<NodeId> {
+    pub(super) fn reachable(&self, now: Now) -> BTreeSet<NodeId> {
         let is_reachable = |node: &NodeId| {
             *node == self.config.node
                 || (self.peers.seems_there(now, *node)
@@ -137,6 +138,7 @@ impl Node {
             reports: self.steering.reports.of(reachable.iter().copied()),
             reachable,
             members: informed.map(|group| (group.id(), group.raft().members().clone())).collect(),
+            has_placement: self.cluster_version().has(Feature::Placement),
             unknown_from: Some(self.directory.topology().next_replica),
             ..ChangeFacts::default()
         };
@@ -145,7 +147,10 @@ impl Node {
             KeyspaceInfo { name: name.to_owned(), group, version, contract, fixed_replicas }
         };
         let keyspaces: Vec<KeyspaceInfo> = self.directory.iter().map(info).collect();
-        ChangeFacts { shards: topology::shards(self.directory.topology(), &keyspaces, &facts), ..facts }
+        ChangeFacts {
+            shards: topology::shards(self.directory.topology(), &keyspaces, &self.directory.placed, &facts),
+            ..facts
+        }
     }
 
     /// The conditions that the changes under way wait for.
@@ -162,6 +167,7 @@ impl Node {
 
     /// Updates this node's report, and takes the next automatic step if this node leads the meta group.
     pub(super) fn tick_topology(&mut self, now: Now) -> Result<(), Fatal> {
+        self.tick_placer(now);
         let revision = self.directory.topology().revision;
         let is_durable = self.disk.store().checkpointed(GroupId::META).revision >= revision;
         if revision == 0 || now.mono_ms < self.steering.next_report_ms || !is_durable || self.is_joining() {
@@ -179,7 +185,9 @@ impl Node {
             return Ok(());
         }
         let reports = self.steering.reports.of(self.reachable(now).into_iter());
-        if let Some(next) = next_step(self.directory.topology(), &reports, self.directory.all_holders())
+        let is_empty = |node| self.directory.placements().all(|(_, placement)| placement.on(node).is_none());
+        if let Some(next) =
+            next_step(self.directory.topology(), &reports, self.directory.all_holders(), is_empty)
             && (next.is_moving || !self.has_lost_acceptors(now))
             && self.engines.raft.propose_own(GroupId::META, &topology::write(&next))
         {

@@ -15,17 +15,24 @@ use types::{
 };
 
 /// The topology after the next automatic step; `None` if no step is due. `reports` are those of the nodes that can
-/// be reached, and `holders` those of all groups without a log.
+/// be reached, and `holders` those of all groups without a log. A node `is_empty` if no placement names it.
 pub fn next_step<'a>(
     topology: &Topology,
     reports: &BTreeMap<NodeId, NodeReport>,
     mut holders: impl Iterator<Item = &'a Holders>,
+    is_empty: impl Fn(NodeId) -> bool,
 ) -> Option<Topology> {
     let report = |node: NodeId| reports.get(&node).filter(|report| report.revision == topology.revision);
     let has_handed_over = |node| report(node).is_some_and(|report| report.has_handed_over);
     let is_lost = |node| topology.nodes.get(&node).is_none_or(|record| record.state == NodeState::Lost);
     let mut next = topology.clone();
-    let ready = learners_to_promote(topology, |node| report(node).is_some_and(NodeReport::is_caught_up));
+    let is_caught_up = |node| report(node).is_some_and(NodeReport::is_caught_up);
+    for (node, record) in &mut next.nodes {
+        if record.state == NodeState::Learner && record.promotion.is_data && is_caught_up(*node) {
+            record.state = NodeState::Data;
+        }
+    }
+    let ready = nodes_to_promote(topology, is_caught_up);
     if !ready.is_empty() {
         ready.into_iter().for_each(|node| next.promote(node));
     } else if topology.is_moving {
@@ -40,11 +47,12 @@ pub fn next_step<'a>(
         let voters = topology.last_stage().iter().map(|replica| replica.node);
         if is_majority(voters, |node| report(node).is_some_and(NodeReport::is_settled)) {
             let is_drained = |replica: &Replica| report(replica.node).is_some_and(|report| report.is_drained);
-            next.lost.extend(topology.in_state(NodeState::Lost));
+            next.lost.extend(topology.in_state(NodeState::Lost).filter(|lost| is_empty(lost.node)));
             for replica in topology
                 .in_state(NodeState::Leaving)
                 .filter(is_drained)
                 .chain(topology.in_state(NodeState::Lost))
+                .filter(|replica| is_empty(replica.node))
             {
                 next.nodes.remove(&replica.node);
             }
@@ -57,13 +65,15 @@ pub fn next_step<'a>(
     (next != *topology).then_some(next)
 }
 
-/// The learners that are promoted without an operator.
-fn learners_to_promote(topology: &Topology, is_caught_up: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+/// The learners and data nodes that become voters without an operator.
+fn nodes_to_promote(topology: &Topology, is_caught_up: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let (mut after, mut ready, mut has_successor) = (Cow::Borrowed(topology), Vec::new(), false);
-    for Replica { node, .. } in topology.in_state(NodeState::Learner) {
+    let learners = topology.in_state(NodeState::Learner).filter(|learner| !topology.is_data(learner.node));
+    for Replica { node, .. } in learners.chain(topology.in_state(NodeState::Data)) {
         let promotion = topology.nodes[&node].promotion;
+        let is_next = !promotion.is_data || promotion.replaces.is_some() || after.has_unclaimed_place();
         // An earlier learner may have taken the last place, or that of the same node.
-        if !promotion.is_manual && is_caught_up(node) && after.has_place(promotion) {
+        if !promotion.is_manual && is_next && is_caught_up(node) && after.has_place(promotion) {
             after.to_mut().promote(node);
             ready.push(node);
             has_successor |= promotion.replaces.is_some();

@@ -64,7 +64,7 @@ pub(crate) fn is_settled(topology: &Topology, reports: &BTreeMap<NodeId, NodeRep
     let goal = topology.goal_voters();
     !topology.is_moving
         && topology.invitations.is_empty()
-        && topology.nodes.len() == goal.len()
+        && topology.nodes.len() == topology.hosts().count()
         && topology.last_stage() == goal
         && reports.values().all(NodeReport::is_settled)
 }
@@ -76,7 +76,7 @@ pub fn of(topology: &Topology, facts: &ChangeFacts) -> Vec<ChangeWait> {
     }
     let bound = topology.nodes.iter().filter_map(|(&node, record)| {
         let wait = match record.state {
-            NodeState::Lost => for_lost(facts, node),
+            NodeState::Lost => for_lost(facts, node).or_else(|| for_placer(facts, node)),
             state if facts.reachable.contains(&node) => for_running(topology, facts, node, state),
             state => for_silent(topology, facts, node, state),
         };
@@ -101,6 +101,17 @@ fn holds(shard: &ShardReplicas, node: NodeId) -> bool {
     shard.all().any(|holder| holder == node)
 }
 
+/// The wait of a departing node for the moves of its balanced shards.
+fn for_placer(facts: &ChangeFacts, node: NodeId) -> Option<(WaitReason, String)> {
+    let placed = facts.shards.iter().filter(|shard| shard.contract.is_placed());
+    let kept = placed.filter(|shard| holds(shard, node) || shard.former.contains(&node));
+    let (count, names) = (kept.clone().count(), name_keyspaces(kept)?);
+    Some((
+        WaitReason::Handover,
+        format!("still has {count} of the replicas of {names}; see `quorate placer show`"),
+    ))
+}
+
 fn for_lost(facts: &ChangeFacts, node: NodeId) -> Option<(WaitReason, String)> {
     let is_stuck =
         |shard: &&ShardReplicas| holds(shard, node) && shard.judge(&[], &facts.reachable).needs_recovery;
@@ -123,6 +134,7 @@ fn for_silent(
     let needs_node = |shard: &&ShardReplicas| {
         let lacks_quorum = holds(shard, node) && shard.judge(&[], &facts.reachable).spare_nodes.is_none();
         match shard.contract.replication {
+            Replication::Raft if shard.contract.is_placed() => lacks_quorum,
             Replication::Raft => lacks_quorum || (state == NodeState::Active && !holds(shard, node)),
             // A leaving replica is drained once every holder has its changes.
             Replication::Leaderless if !shard.is_moving() => {
@@ -133,7 +145,7 @@ fn for_silent(
     };
     let need = match name_keyspaces(facts.shards.iter().filter(needs_node)) {
         Some(names) => format!(", and is needed for {names}"),
-        None if state == NodeState::Active => return None,
+        None if matches!(state, NodeState::Active | NodeState::Data) => return None,
         None => String::new(),
     };
     let is_vital =
@@ -174,6 +186,11 @@ fn for_running(
     if !report.is_settled() {
         let state = format!("has the final voters in {} of {} groups", report.groups_settled, report.groups);
         return Some((WaitReason::Voters, state));
+    }
+    if state == NodeState::Leaving
+        && let Some(wait) = for_placer(facts, node)
+    {
+        return Some(wait);
     }
     let drains = state == NodeState::Leaving && !topology.is_moving && !report.is_drained;
     drains.then(|| (WaitReason::Handover, "hands over the writes and records that only it has".to_owned()))

@@ -80,7 +80,12 @@ impl Cluster {
     }
 
     fn next(&self, reports: &BTreeMap<NodeId, NodeReport>) -> Option<Topology> {
-        next_step(&self.topology, reports, [self.topology.holders(GroupId::of_keyspace(1), None)].iter())
+        next_step(
+            &self.topology,
+            reports,
+            [self.topology.holders(GroupId::of_keyspace(1), None)].iter(),
+            |_| true,
+        )
     }
 
     /// Takes an automatic step. Returns whether a step was due.

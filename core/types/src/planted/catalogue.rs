@@ -348,6 +348,10 @@ catalogue! {
     RecoveryPicksShorterLog,
     /// The check of a lost disk ignores the replicas from which a shard still moves.
     MoveNotJudged,
+    /// The placer counts a node's replicas without the moves under way.
+    MovesNotCounted,
+    /// The placer replaces a replica without regard to zones.
+    RepairIgnoresZones,
     /// A loss that an operator has accepted is not put on the list of lost writes.
     AcceptedLossNotListed,
     /// A Redis program does not see the unapplied entries of other commands.

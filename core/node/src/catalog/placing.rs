@@ -1,0 +1,310 @@
+//! Clients' requests that place shards: the creation of a balanced keyspace, and the orders to the placer.
+//!
+//! A request reads the meta group, and writes by one transaction that compares the rows it depends on. After a conflict
+//! it begins again. A request that sets a number of replicas also rewrites the topology, so that a concurrent removal of
+//! a node is checked again.
+
+use keyspace::{Outcome, QueryAnswer, TxnOp, TxnOutcome};
+use types::{
+    ClusterVersion, Contract, ErrorCode, Feature, GroupId, NodeId, Problem, Replica,
+    contract::{Placement, Replication},
+    topology::{ChangeFacts, MoveReason, NodeState, PlacedReplica, ReplicaState, ShardMove, ShardPlacement},
+    versions,
+};
+
+use super::{placements, records, topology, view::MetaView};
+use crate::{
+    api::{
+        NodeConfig, Op, ReplyBody,
+        catalog::{CatalogAnswer, KeyspaceInfo},
+        placer::{PlacerAnswer, PlacerOp},
+    },
+    directory::PlacerSettings,
+    placer::{self, PlacerFacts},
+    problems::not_understood,
+};
+
+/// The subject of a [`PlacingTask`].
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Order {
+    Create(Contract, records::Creation),
+    Placer(PlacerOp),
+}
+
+/// A request between the meta group's answers.
+#[derive(Debug)]
+pub(super) struct PlacingTask {
+    order: Order,
+    version: u32,
+    nodes: ChangeFacts,
+    facts: PlacerFacts,
+    /// The state after the write that is under way.
+    writing: Option<MetaView>,
+}
+
+/// The next need of a [`PlacingTask`].
+pub(super) enum PlacingStep {
+    Ask(Op),
+    /// The name to create is taken.
+    Exists,
+    Answer(CatalogAnswer),
+}
+
+/// A transaction that is being built, and the state after it.
+struct Draft {
+    view: MetaView,
+    unchanged: Vec<(Vec<u8>, u64)>,
+    writes: Vec<TxnOp>,
+}
+
+impl Draft {
+    fn put(&mut self, key: Vec<u8>, revision: u64, value: Vec<u8>) {
+        self.unchanged.push((key.clone(), revision));
+        self.writes.push(TxnOp::put(key, value));
+    }
+
+    /// Writes a keyspace's record, and the topology.
+    fn put_record(&mut self, name: &str, revision: u64, value: Vec<u8>) {
+        self.put(records::keyspace_key(name), revision, value);
+        self.writes.push(TxnOp::put(topology::KEY, topology::encode(&self.view.topology)));
+    }
+
+    fn set_shard(&mut self, group: GroupId, next: ShardPlacement) {
+        if self.view.placed.shards.get(&group) != Some(&next) {
+            self.put(placements::key(group), next.revision, placements::encode(&next));
+            // No report refers to the new row yet.
+            self.view.placed.shards.insert(group, ShardPlacement { revision: u64::MAX, ..next });
+        }
+    }
+
+    fn set_settings(&mut self, mut next: PlacerSettings) {
+        if next == self.view.placed.settings {
+            return;
+        }
+        let on_voters = self.view.keyspaces.iter().filter(|keyspace| !keyspace.contract.is_placed());
+        next.leaders.retain(|group, _| {
+            on_voters.clone().any(|own| own.group.create_revision() == group.create_revision())
+        });
+        let value = serde_json::to_vec(&next).expect("the settings are plain data");
+        self.put(placements::SETTINGS.to_vec(), next.revision, value);
+        self.view.placed.settings = next;
+    }
+
+    /// The groups of one shard of a Raft keyspace, or of all its shards. The keyspace must stay as it is.
+    fn select(&mut self, name: &str, shard: Option<u32>) -> Result<Vec<GroupId>, Problem> {
+        let (KeyspaceInfo { group, contract, .. }, record) = self.view.keyspace(name)?;
+        self.unchanged.push((records::keyspace_key(name), record.mod_revision));
+        match shard {
+            _ if contract.replication != Replication::Raft => Err(invalid(
+                format!("keyspace {name:?} has replication = {}", contract.replication),
+                "name a Raft keyspace",
+            )),
+            Some(shard) if shard >= contract.shards => Err(invalid(
+                format!("keyspace {name:?} has no shard {shard}"),
+                &format!("use a number from 0 to {}", contract.shards - 1),
+            )),
+            Some(shard) => Ok(vec![group.shard(shard)]),
+            None => Ok((0..contract.shards).map(|shard| group.shard(shard)).collect()),
+        }
+    }
+
+    fn unpin(&mut self, groups: &[GroupId]) {
+        let mut settings = self.view.placed.settings.clone();
+        for group in groups {
+            settings.leaders.remove(group);
+            if let Some(shard) = self.view.placed.shards.get(group).cloned() {
+                self.set_shard(*group, ShardPlacement { is_pinned: false, is_leader_pinned: false, ..shard });
+            }
+        }
+        self.set_settings(settings);
+    }
+
+    fn prefer_leader(&mut self, name: &str, mut groups: Vec<GroupId>, node: NodeId) -> Result<(), Problem> {
+        groups.retain(|group| match self.view.placed.shards.get(group) {
+            Some(shard) => shard.voters().any(|voter| voter == node),
+            None => self.view.topology.in_state(NodeState::Active).any(|voter| voter.node == node),
+        });
+        if groups.is_empty() {
+            let message = format!("node {node} votes in none of these shards of keyspace {name:?}");
+            return Err(invalid(message, "use a node that `quorate status` lists for them"));
+        }
+        let (mut settings, shards) =
+            (self.view.placed.settings.clone(), self.view.keyspace(name)?.0.contract.shards);
+        for group in groups {
+            if let Some(shard) = self.view.placed.shards.get(&group).cloned() {
+                self.set_shard(
+                    group,
+                    ShardPlacement { preferred_leader: node, is_leader_pinned: true, ..shard },
+                );
+            } else if shards > 1 {
+                settings.leaders.insert(group, node);
+            }
+        }
+        self.set_settings(settings);
+        Ok(())
+    }
+}
+
+fn invalid(message: String, next_step: &str) -> Problem {
+    Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
+}
+
+impl PlacingTask {
+    /// A task in a cluster of this version. Its first request is [`MetaView::query`].
+    pub fn new(order: Order, version: u32, nodes: ChangeFacts, facts: PlacerFacts) -> PlacingTask {
+        PlacingTask { order, version, nodes, facts, writing: None }
+    }
+
+    /// Takes the meta group's answer.
+    pub fn step(&mut self, config: &NodeConfig, name: &str, body: ReplyBody) -> Result<PlacingStep, Problem> {
+        match (body, self.writing.take()) {
+            (ReplyBody::Answer(QueryAnswer::Txn(outcome)), _) => {
+                let mut view = MetaView::decode(outcome, &config.founders).map_err(not_understood)?;
+                if matches!(self.order, Order::Create(..)) && view.keyspace(name).is_ok() {
+                    return Ok(PlacingStep::Exists);
+                }
+                view.topology = view.topology.with_zones(&config.zones);
+                let mut draft = Draft { view, unchanged: Vec::new(), writes: Vec::new() };
+                self.decide(name, &mut draft)?;
+                let Draft { view, mut unchanged, writes } = draft;
+                if writes.is_empty() {
+                    return Ok(self.answer(name, &view, false));
+                }
+                versions::require("the placer", Feature::Placement.since(), self.version)?;
+                unchanged.push((topology::KEY.to_vec(), view.topology.revision));
+                self.writing = Some(view);
+                Ok(PlacingStep::Ask(Op::Command(placements::transaction(unchanged, writes))))
+            }
+            (ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded: false, .. })), _) => {
+                Ok(PlacingStep::Ask(MetaView::query()))
+            }
+            (ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { revision, .. })), Some(mut view)) => {
+                view.revision = revision;
+                Ok(self.answer(name, &view, true))
+            }
+            _ => Err(not_understood("the meta group's answer is to another question".into())),
+        }
+    }
+
+    fn answer(&self, name: &str, view: &MetaView, is_changed: bool) -> PlacingStep {
+        PlacingStep::Answer(match self.order {
+            Order::Create(contract, _) => {
+                let (name, group) = (name.to_owned(), GroupId::of_keyspace(view.revision));
+                let keyspace =
+                    KeyspaceInfo { name, group, version: 1, contract, fixed_replicas: contract.replicas };
+                CatalogAnswer::Created { keyspace, created: true }
+            }
+            Order::Placer(_) => {
+                let status = placer::status(&view.placer_input(&self.facts));
+                CatalogAnswer::Placer(Box::new(PlacerAnswer { revision: view.revision, is_changed, status }))
+            }
+        })
+    }
+
+    fn decide(&self, name: &str, draft: &mut Draft) -> Result<(), Problem> {
+        let op = match self.order {
+            Order::Placer(op) => op,
+            Order::Create(contract, creation) => {
+                self.admit(&contract, &draft.view)?;
+                let shards = placer::first_members(&draft.view.placer_input(&self.facts), &contract);
+                draft.put_record(name, 0, records::encode_record(&contract, false, creation, &shards));
+                return Ok(());
+            }
+        };
+        match op {
+            PlacerOp::Show => {}
+            PlacerOp::Hold(is_held) => {
+                draft.set_settings(PlacerSettings { is_held, ..draft.view.placed.settings.clone() })
+            }
+            PlacerOp::Place { replicas } => self.place(name, replicas, draft)?,
+            PlacerOp::Move { shard, from, to } => {
+                let group = draft.select(name, Some(shard))?[0];
+                let next = placer::moved(&draft.view.placer_input(&self.facts), group, from, to)?;
+                draft.set_shard(group, next);
+            }
+            PlacerOp::Unpin { shard } => {
+                let groups = draft.select(name, shard)?;
+                draft.unpin(&groups);
+            }
+            // Leaders stay where they are in such a cluster.
+            PlacerOp::PreferLeader { .. } if !self.version.has(Feature::LeaderLists) => {}
+            PlacerOp::PreferLeader { shard, node } => {
+                let groups = draft.select(name, shard)?;
+                draft.prefer_leader(name, groups, node)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn admit(&self, contract: &Contract, view: &MetaView) -> Result<(), Problem> {
+        if !view.topology.can_place() {
+            let message = "a founder's number is too high for balanced keyspaces".to_owned();
+            return Err(invalid(message, "restore a backup into a cluster whose nodes are numbered from 0"));
+        }
+        contract.admit(view.topology.size_for(contract), self.version)
+    }
+
+    /// Changes the contract. The placer then adds or removes the replicas.
+    fn place(&self, name: &str, replicas: Option<u32>, draft: &mut Draft) -> Result<(), Problem> {
+        let (found, record) = draft.view.keyspace(name)?;
+        let replicas = replicas.or(found.fixed_replicas);
+        let contract = Contract { placement: Placement::Balanced, replicas, ..found.contract };
+        let contract = contract.resolved(draft.view.topology.size());
+        if contract == found.contract {
+            return Ok(());
+        }
+        self.admit(&contract, &draft.view).map_err(|problem| match problem.code {
+            ErrorCode::InvalidArgument if draft.view.topology.can_place() => invalid(
+                problem.message,
+                "place a Raft keyspace with on_partition = reject, on 3 to 7 existing nodes",
+            ),
+            _ => problem,
+        })?;
+        let wanted = KeyspaceInfo { contract, ..found.clone() };
+        draft.put_record(name, record.mod_revision, records::altered(&wanted, &record));
+        if !found.contract.is_placed() {
+            for shard in 0..contract.shards {
+                let placement = self.converted(&draft.view, &found, shard);
+                draft.set_shard(found.group.shard(shard), placement);
+            }
+        }
+        draft
+            .view
+            .keyspaces
+            .iter_mut()
+            .filter(|own| own.name == name)
+            .for_each(|own| own.contract = contract);
+        Ok(())
+    }
+
+    /// The placement of a shard on all voters. It names every node that may have a replica, since only an entry in the
+    /// placement gets a replica erased.
+    fn converted(&self, view: &MetaView, keyspace: &KeyspaceInfo, shard: u32) -> ShardPlacement {
+        let (topology, group) = (&view.topology, keyspace.group.shard(shard));
+        let holders = topology.nodes.iter().filter(|(_, record)| !record.promotion.is_data);
+        let replicas = holders.map(|(node, record)| PlacedReplica {
+            member: Replica { node: *node, id: record.replica },
+            state: if record.state == NodeState::Active {
+                ReplicaState::Voter
+            } else {
+                ReplicaState::Leaving
+            },
+        });
+        let before = topology.shard_replicas(
+            &keyspace.name,
+            group,
+            keyspace.contract,
+            None,
+            self.nodes.members.get(&group),
+        );
+        let earlier_voters =
+            [before.current, before.outgoing].into_iter().filter(|set| !set.is_empty()).collect();
+        let voters = topology.goal_voters();
+        let turn = (group.create_revision() + u64::from(shard)) % voters.len() as u64;
+        ShardPlacement {
+            replicas: replicas.collect(),
+            moving: Some(ShardMove { reason: MoveReason::Resize, targets: Vec::new(), earlier_voters }),
+            ..ShardPlacement::first(&voters, voters[turn as usize].node)
+        }
+    }
+}
