@@ -71,7 +71,7 @@ const OWN_CLOCK: Treatment = OfOldCluster("the backup has the remaining times in
 /// The beginnings of names. The longest match counts.
 const NAMES: &[(Place, &[&str], Treatment)] = &[
     (Place::Meta, &["keyspaces/", "lost/", "lost-bound/", "lost-more/", "lost-recovery/"], BackedUp),
-    (Place::Meta, &["topology", "keyspaces/(cluster version)"], OWN_NODES),
+    (Place::Meta, &["topology", "placement/", "placer/", "keyspaces/(cluster version)"], OWN_NODES),
     (Place::Meta, &["keyspaces/quorate.system"], LeftOut(AUDIT_LOG)),
     (Place::Meta, &["scripts/"], OWN_CACHE),
     (Place::Fact, &["redis-scripts-flushed"], OWN_CACHE),

@@ -162,6 +162,11 @@ impl Directory {
         }
     }
 
+    /// The other nodes that may have replicas of the keyspaces on all voters.
+    pub fn full_peers(&self, own: NodeId) -> impl Iterator<Item = NodeId> + Clone {
+        self.topology.peers_of(own).filter(|peer| !self.topology.is_data(*peer))
+    }
+
     /// The node that should lead a Raft group. A keyspace on all voters prefers them in turn, if it has several shards.
     pub fn preferred_leader(&self, group: GroupId) -> Option<NodeId> {
         if let Some(placement) = self.placement(group) {

@@ -7,6 +7,7 @@ use types::{GroupId, Hlc, NodeId, Role, Timing};
 
 pub use crate::api::redis::RedisStatus;
 use crate::{
+    api::placer::PlacerStatus,
     api::provisional::ProvisionalStatus,
     catalog::cluster_version::UpgradeStatus,
     disk::space::DiskStatus,
@@ -63,6 +64,8 @@ pub struct NodeStatus {
     pub decided_anew: u64,
     /// The conditions that changes of the nodes wait for.
     pub change_waits: Vec<ChangeWait>,
+    /// The placement of the balanced keyspaces.
+    pub placer: PlacerStatus,
 }
 
 impl NodeStatus {

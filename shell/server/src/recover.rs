@@ -92,6 +92,10 @@ fn open(
     node_config.replica = roster.replica();
     node_config.keyspaces.clone_from(&config.keyspaces);
     node_config.timing = config.timing.timing();
+    node_config.repair_after_s = config.timing.repair_after_s();
+    let zones =
+        config.members.iter().filter_map(|member| Some((types::NodeId(member.node), member.zone.clone()?)));
+    node_config.zones = zones.collect();
     node_config.limits = limits;
     node_config.lanes = config.limits.lanes();
     node_config.scripts = Some(node::ScriptsFactory::new(move |cpu_ms| {

@@ -199,6 +199,8 @@ pub fn search(bug: Planted) -> Search {
         | Planted::ErasedBeforeSettled
         | Planted::ErasedByAbsence
         | Planted::StartedBeforeCheckpoint => Worlds("placement_crashes"),
+        Planted::MovesNotCounted => Breach(Promise::Safety, "placement_balance"),
+        Planted::RepairIgnoresZones => Breach(Promise::Safety, "placement_zones"),
         Planted::FirstNodeFoundsAgain => Outcomes("topology_growth"),
         Planted::RecoveryReusesNumbers | Planted::RecoveryPicksShorterLog => {
             Outcomes("topology_recovery_lagging")

@@ -35,7 +35,7 @@ pub struct NodeConfig {
     pub finalize_after_s: u64,
     /// Seconds for which a node has to be silent until the placer replaces its replicas.
     pub repair_after_s: u64,
-    /// The configured zones of this node and of others. The topology records them once a keyspace is balanced.
+    /// The configured zones of the founders. The topology records them once a keyspace is balanced.
     pub zones: BTreeMap<NodeId, String>,
     /// Seeds every random choice. Differs on every start of a real node.
     pub seed: u64,

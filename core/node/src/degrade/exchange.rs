@@ -119,7 +119,7 @@ impl Fallback {
         replica: &Replica,
     ) -> Result<(), StoreError> {
         let (durable, directory) = (self.log.durable(), context.directory);
-        for to in directory.topology().peers_of(context.config.node) {
+        for to in directory.full_peers(context.config.node) {
             let peer = self.exchange.peers.entry(to).or_default();
             if peer
                 .unacknowledged

@@ -70,10 +70,8 @@ impl Fallback {
 
 /// The nodes that this node cannot reach.
 fn absent(context: &EngineContext<'_>) -> Vec<UnreachableNode> {
-    let peers = context
-        .peers
-        .status(context.now, context.directory.topology().peers_of(context.config.node))
-        .into_iter();
+    let peers =
+        context.peers.status(context.now, context.directory.full_peers(context.config.node)).into_iter();
     let limit_ms = context.config.timing.no_quorum_after_ms;
     let absent = peers.filter(|peer| {
         peer.silent_ms.is_none_or(|ms| ms >= limit_ms) || !context.peers.seems_there(context.now, peer.node)

@@ -11,7 +11,7 @@ pub(super) fn conditions(context: &EngineContext<'_>, trusts_clock: bool) -> Con
     let is_short = |peer: &NodeId| context.peer_room(*peer) < SpaceLevel::Everything;
     let topology = context.directory.topology();
     let is_topology_durable = context.store.checkpointed(GroupId::META).revision >= topology.revision;
-    let peers = topology.peers_of(context.config.node);
+    let peers = context.directory.full_peers(context.config.node);
     let room = match context.room() {
         SpaceLevel::Everything => DiskAllowance::Everything,
         // No node accepts puts any more. Deletes wait behind the last puts, so these are stored in the reserve.

@@ -33,7 +33,13 @@ impl Layout<'_> {
                 && !shard.has_step()
                 && !self.is_complete()
             {
-                self.exchange(at, Some(lost.node), None, MoveReason::Lost);
+                // The replica that a lost target was to replace must not be erased.
+                let mut leaving = shard.placement.in_state(ReplicaState::Leaving);
+                let kept = leaving.find(|old| {
+                    !self.is_gone(*old)
+                        && shard.placement.earlier_voters().first().is_some_and(|set| set.contains(&old.node))
+                });
+                self.exchange(at, Some(lost.node), kept.map(|old| old.node), MoveReason::Lost);
             }
         }
     }

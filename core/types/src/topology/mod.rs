@@ -292,10 +292,14 @@ impl Topology {
         self.nodes.get(&node)?.addresses.zone.as_deref()
     }
 
-    /// This topology, with these zones for the nodes that have none.
+    /// This topology, with these zones for the founders that have none.
     pub fn with_zones(&self, zones: &BTreeMap<NodeId, String>) -> Topology {
         let mut next = self.clone();
-        for (node, record) in next.nodes.iter_mut().filter(|(_, record)| record.addresses.zone.is_none()) {
+        for (node, record) in next
+            .nodes
+            .iter_mut()
+            .filter(|(_, record)| record.disk.is_none() && record.addresses.zone.is_none())
+        {
             record.addresses.zone = zones.get(node).cloned();
         }
         next

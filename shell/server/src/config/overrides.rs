@@ -154,6 +154,9 @@ pub struct TimingConfig {
     pub election_ticks: Option<u64>,
     /// See [`Timing::no_quorum_after_ms`].
     pub no_quorum_after_ms: Option<u64>,
+    /// Seconds for which a node has to be silent until the placer replaces its replicas. The value on the leader of
+    /// `meta` applies, so give all nodes the same value.
+    pub repair_after_s: Option<u64>,
 }
 
 impl TimingConfig {
@@ -168,6 +171,11 @@ impl TimingConfig {
         }
     }
 
+    /// The value of `repair_after_s`, or its default.
+    pub fn repair_after_s(&self) -> u64 {
+        self.repair_after_s.unwrap_or(node::api::REPAIR_AFTER_S)
+    }
+
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let timing = self.timing();
         if timing.election_ticks <= timing.heartbeat_ticks {
@@ -178,6 +186,7 @@ impl TimingConfig {
             ("timing.tick_ms", timing.tick_ms),
             ("timing.heartbeat_ticks", timing.heartbeat_ticks),
             ("timing.no_quorum_after_ms", timing.no_quorum_after_ms),
+            ("timing.repair_after_s", self.repair_after_s()),
         ];
         at_least_one(&positive)
     }

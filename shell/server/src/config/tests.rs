@@ -95,6 +95,7 @@ fn every_key_that_can_be_written_can_be_read() {
         heartbeat_ticks: Some(timing.heartbeat_ticks),
         election_ticks: Some(timing.election_ticks),
         no_quorum_after_ms: Some(timing.no_quorum_after_ms),
+        repair_after_s: Some(node::api::REPAIR_AFTER_S),
     };
     let text = toml::to_string(&config).unwrap();
     assert_eq!(ServerConfig::from_toml(&text).unwrap(), config);

@@ -81,7 +81,8 @@ const LIMITS: &[&str] = &[
     "memory_reserve_bytes",
     "lanes",
 ];
-const TIMING: &[&str] = &["tick_ms", "heartbeat_ticks", "election_ticks", "no_quorum_after_ms"];
+const TIMING: &[&str] =
+    &["tick_ms", "heartbeat_ticks", "election_ticks", "no_quorum_after_ms", "repair_after_s"];
 
 /// Rejects the first unknown key.
 pub(super) fn check(table: &Table) -> Result<(), ConfigError> {

@@ -39,7 +39,7 @@ pub use mismatch::Mismatch;
 pub use replacement::{DiskKnowledge, GroupReport, REFUSED_MS_MIN, Replacement, ReplacementError, Report};
 
 /// Number of peers beyond which the roster keeps no refused hello of a further node.
-const PEERS_MAX: usize = 64;
+const PEERS_MAX: usize = 2 * types::limits::NODES_MAX;
 
 /// One peer's disk, as this node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
