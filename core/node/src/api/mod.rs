@@ -3,6 +3,7 @@
 pub(crate) mod blocks;
 pub(crate) mod catalog;
 mod config;
+mod fatal;
 pub(crate) mod locks;
 pub(crate) mod long_jobs;
 pub(crate) mod lost_writes;
@@ -36,6 +37,7 @@ use wire::PeerMessage;
 pub use self::{
     blocks::BlockResponse,
     config::{NodeConfig, REPAIR_AFTER_S},
+    fatal::Fatal,
     options::{CLIENT_BYTES_MAX, Options},
     spans::ForwardedSpan,
 };
@@ -566,42 +568,5 @@ pub enum NodeEvent {
     Checkpointed {
         /// Per group.
         applied: BTreeMap<GroupId, u64>,
-    },
-}
-
-/// The replica must stop: continuing could violate a guarantee. Keep its files and look at the reason.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fatal {
-    /// The state store failed or is damaged.
-    #[error(transparent)]
-    Store(#[from] storage::StoreError),
-    /// A committed entry cannot be understood: written by a newer version, or damaged.
-    #[error("group {group} entry {index} cannot be applied: {reason}; start a newer release")]
-    Entry {
-        /// The group.
-        group: GroupId,
-        /// The entry.
-        index: u64,
-        /// The reason.
-        reason: String,
-    },
-    /// This release does not know the cluster's version.
-    #[error(
-        "the cluster was upgraded to cluster version {found}, and this release knows versions up to {newest}: start the newer \
-         release again; see docs/operating/upgrade.md"
-    )]
-    ClusterVersion {
-        /// The cluster's version.
-        found: u32,
-        /// The newest that this release knows.
-        newest: u32,
-    },
-    /// The log and the checkpoint on disk do not fit together.
-    #[error("group {group} cannot be recovered: {reason}")]
-    Recover {
-        /// The group.
-        group: GroupId,
-        /// The reason.
-        reason: String,
     },
 }

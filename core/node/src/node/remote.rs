@@ -137,12 +137,11 @@ impl Node {
             (Arc::clone(&waiting.request), waiting.came_ms, waiting.deadline_ms);
         let (is_peers, leads) =
             (matches!(waiting.origin, Origin::Peer(_)), replica.raft().role() == Role::Leader);
-        if matches!(request.op, Op::Fetch(_)) && !is_peers && replica.raft().leader().is_some() {
-            // Another replica may have served the fetch before.
-            self.raise_session(id, group, self.relayed_index(group));
-            return true;
-        }
         if !is_peers && !matches!(request.op, Op::Replica(_)) {
+            if matches!(request.op, Op::Fetch(_)) && replica.raft().leader().is_some() {
+                // Another replica may have served the fetch before.
+                self.raise_session(id, group, self.relayed_index(group));
+            }
             return true;
         }
         let known_index = replica.known_index();

@@ -51,3 +51,4 @@ mod waiters;
 mod wall_clocks;
 mod watches;
 mod without_leader;
+mod without_replica;

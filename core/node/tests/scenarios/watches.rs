@@ -24,22 +24,22 @@ pub fn of_prefix(prefix: &str, from: Option<u64>) -> WatchRequest {
 }
 
 impl Cluster {
-    fn tell(&mut self, at: NodeId, input: Input) {
+    pub fn tell(&mut self, at: NodeId, input: Input) {
         let machine = self.machines.get_mut(&at).expect("it runs");
         machine.node.handle(self.now, input).expect("no node fails");
         self.settle();
     }
 
-    fn watch(&mut self, at: NodeId, token: u64, request: WatchRequest) {
+    pub fn watch(&mut self, at: NodeId, token: u64, request: WatchRequest) {
         self.tell(at, Input::Watch { token, request });
     }
 
-    fn received(&self, at: NodeId, token: u64) -> &[WatchEvent] {
+    pub fn received(&self, at: NodeId, token: u64) -> &[WatchEvent] {
         self.machines[&at].watched.get(&token).map_or(&[], Vec::as_slice)
     }
 
     /// The revisions that a watch received, with their keys.
-    fn changes(&self, at: NodeId, token: u64) -> Vec<(u64, String)> {
+    pub fn changes(&self, at: NodeId, token: u64) -> Vec<(u64, String)> {
         let keys = |revision: &Revision| -> Vec<String> {
             revision.events.iter().map(|event| String::from_utf8_lossy(&event.key).into_owned()).collect()
         };
@@ -50,14 +50,14 @@ impl Cluster {
         changed.collect()
     }
 
-    fn started(&self, at: NodeId, token: u64) -> Option<u64> {
+    pub fn started(&self, at: NodeId, token: u64) -> Option<u64> {
         match self.received(at, token).first() {
             Some(WatchEvent::Started { from, .. }) => Some(*from),
             _ => None,
         }
     }
 
-    fn ended(&self, at: NodeId, token: u64) -> Option<&Problem> {
+    pub fn ended(&self, at: NodeId, token: u64) -> Option<&Problem> {
         match self.received(at, token).last() {
             Some(WatchEvent::Ended(problem)) => Some(problem),
             _ => None,

@@ -14,6 +14,9 @@ pub(super) fn log_event(event: &NodeEvent) {
             let leader = leader.map(|node| node.0);
             tracing::info!(%group, role = role.name(), term, leader, "role or leader changed");
         }
+        NodeEvent::RemoteLeader { group, leader, term } => {
+            tracing::debug!(%group, term, leader = leader.map(|node| node.0), "the leader of a remote shard changed");
+        }
         NodeEvent::Topology(topology) => {
             let nodes = topology.nodes.iter().map(|(node, record)| format!("{node} ({:?})", record.state));
             let nodes = join(nodes).to_lowercase();
