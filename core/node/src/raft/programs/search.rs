@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Most outcomes that a replica keeps.
-const OUTCOMES_MAX: usize = 65_536;
+const FORWARDED_PROGRAMS_MAX: usize = 65_536;
 
 /// Invariant: `outcomes` has every applied program that was forwarded and whose index is above `complete_after`.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl ForwardedPrograms {
     }
 
     pub(super) fn push(&mut self, applied: AppliedProgram) {
-        if self.outcomes.len() == OUTCOMES_MAX
+        if self.outcomes.len() == FORWARDED_PROGRAMS_MAX
             && let Some(oldest) = self.outcomes.pop_front()
         {
             self.complete_after = oldest.index;
