@@ -147,7 +147,7 @@ impl World {
                 })
             };
             let flaws = [
-                (goal.len() != row.replicas.len() || !is_at_goal, "still moves"),
+                (row.moving.is_some() || goal.len() != row.replicas.len() || !is_at_goal, "still moves"),
                 (row.is_pinned, "is pinned"),
                 (goal.len() != shard.replicas, "has the wrong number of replicas"),
                 (shard.voters().any(|node| !staying.contains(&node)), "is on a node that does not stay"),
