@@ -171,7 +171,6 @@ impl Survivor<'_> {
             if index <= tail.last.index || term <= tail.term || revision <= store.state(group).revision {
                 return Err(RecoveryError::Edited("the plan is not ahead of this node's data"));
             }
-            let may_spread = inspect::cluster_version(store)?.has(Feature::SpreadStreams);
             let jump = Jump {
                 position: LogPosition { index, term },
                 revision,
