@@ -36,7 +36,7 @@ pub struct Explanation {
 
 /// Explains the behaviour under failures in a cluster of this many nodes.
 pub fn explain(contract: &Contract, nodes: u32) -> Explanation {
-    let replicas = contract.replicas.unwrap_or(nodes).max(1);
+    let replicas = contract.resolved(nodes).replicas.unwrap_or(nodes).max(1);
     let size = planned(contract, replicas, &Faults::default(), |case| Size {
         replicas,
         majority: case.reach().majority() as u32,
@@ -51,12 +51,19 @@ pub fn explain(contract: &Contract, nodes: u32) -> Explanation {
         two_failures: failures(contract, 2, size),
         partition: partition(contract, size),
         slow_node: slow(contract, size),
-        notes: elsewhere(replicas, nodes).into_iter().chain(notes(contract, size)).collect(),
+        notes: elsewhere(contract, replicas, nodes).into_iter().chain(notes(contract, size)).collect(),
     }
 }
 
 /// Consequence of having replicas on some nodes only.
-fn elsewhere(replicas: u32, nodes: u32) -> Option<String> {
+fn elsewhere(contract: &Contract, replicas: u32, nodes: u32) -> Option<String> {
+    if contract.is_placed() {
+        return Some(format!(
+            "Each shard has its own {replicas} nodes, and the failures above count for each shard: the other shards \
+             continue when one stops. Nodes without a replica forward requests. The placer replaces the replicas of a \
+             node that stays silent, if their shards have a majority and another node has room."
+        ));
+    }
     (replicas < nodes).then(|| {
         format!(
             "{replicas} of {nodes} nodes have a replica of each shard; the others forward requests to them. A \

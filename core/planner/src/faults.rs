@@ -123,6 +123,11 @@ impl Faults {
         self.lost.contains(&node) || self.destroyed.contains(&node)
     }
 
+    /// Whether two nodes run, and can communicate.
+    pub(crate) fn links(&self, one: NodeId, other: NodeId) -> bool {
+        !self.is_down(one) && !self.is_down(other) && (one == other || !self.cut.contains(&pair(one, other)))
+    }
+
     /// The faults that concern only these nodes.
     pub fn among(mut self, nodes: &BTreeSet<NodeId>) -> Faults {
         self.lost.retain(|node| nodes.contains(node));

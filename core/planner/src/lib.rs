@@ -9,7 +9,8 @@
 //! operations requested after the faults began; `wait_ms` and `within_ms` say how much longer they take at first.
 //! Latencies are in addition to those of the healthy cluster.
 //!
-//! The replicas are the voters. [`Resize`] predicts whether the cluster accepts a change of them.
+//! The replicas are the voters, or the nodes of one shard. [`Resize`] predicts whether the cluster accepts a change of
+//! its nodes.
 
 mod degrade;
 mod explain;
@@ -17,6 +18,7 @@ mod faults;
 mod losses;
 mod operation;
 mod outcome;
+mod placed;
 mod reach;
 mod resize;
 mod shards;
@@ -34,6 +36,7 @@ pub use faults::{FaultError, Faults, SLOW_MS_MAX};
 pub use losses::Loss;
 pub use operation::Operation;
 pub use outcome::{Outcome, Staleness};
+pub use placed::assumed_replicas;
 pub use reach::UNEVEN_NODES_MAX;
 use reach::{Leaders, Reachability};
 pub use resize::{Resize, ResizePlan};
@@ -141,6 +144,14 @@ impl Case<'_> {
     /// If the faults do not match these nodes, or too many nodes see different parts of the cluster.
     pub fn plan(&self) -> Result<Plan, FaultError> {
         self.faults.check(self.replicas)?;
+        self.predict()
+    }
+
+    /// Like [`Case::plan`], for checked faults of a larger cluster. All replicas may be down.
+    ///
+    /// # Errors
+    /// If too many nodes see different parts of the cluster.
+    pub fn predict(&self) -> Result<Plan, FaultError> {
         let reach = self.reach();
         if !reach.is_even() && self.replicas.len() > UNEVEN_NODES_MAX {
             return Err(FaultError {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use types::{NodeId, Timing};
 
-use crate::faults::{Faults, pair};
+use crate::faults::Faults;
 
 /// Most nodes for which a partition without clear sides is planned, since all combinations of failures are tried
 /// then.
@@ -43,8 +43,7 @@ impl Reachability<'_> {
 
     /// Whether two running nodes can communicate.
     pub fn linked(&self, one: NodeId, other: NodeId) -> bool {
-        let up = self.is_up(one) && self.is_up(other);
-        up && (one == other || !self.faults.cut.contains(&pair(one, other)))
+        self.faults.links(one, other)
     }
 
     /// Additional delay of a message and its response between two nodes.

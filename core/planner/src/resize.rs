@@ -8,7 +8,8 @@ use types::{
     DiskId, ErrorCode, NodeId, Problem, Topology,
     members::is_majority,
     topology::{
-        ChangeFacts, Departure, KeyspaceLoss, NodeAddresses, NodeReport, ShardReplicas, TopologyChange,
+        ChangeFacts, Departure, KeyspaceLoss, NodeAddresses, NodeReport, NodeState, ShardReplicas,
+        TopologyChange,
     },
 };
 
@@ -22,6 +23,8 @@ pub struct Resize {
     pub add: Vec<NodeId>,
     /// The nodes that leave.
     pub remove: Vec<NodeId>,
+    /// The present data nodes; `None` if the cluster's version allows none.
+    pub data_nodes: Option<BTreeSet<NodeId>>,
 }
 
 /// Prediction for a change of the nodes.
@@ -33,6 +36,9 @@ pub struct ResizePlan {
     pub refusal: Option<Problem>,
     /// The voters after the change; the present voters if a step would be refused.
     pub voters: BTreeSet<NodeId>,
+    /// The data nodes at that time.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub data_nodes: BTreeSet<NodeId>,
     /// The prediction as sentences.
     pub says: Vec<String>,
 }
@@ -41,15 +47,18 @@ impl Resize {
     /// Predicts the change of these voters. `shards` are the shards of all keyspaces.
     ///
     /// # Errors
-    /// If a removed node is no voter, or an added node is one.
+    /// If a removed node is neither a voter nor a data node, or an added node is.
     pub fn plan(
         &self,
         voters: &BTreeSet<NodeId>,
         faults: &Faults,
         shards: &[ShardReplicas],
     ) -> Result<ResizePlan, FaultError> {
+        let data_nodes = self.data_nodes.clone().unwrap_or_default();
         let known = || format!("the voters are {}", list(voters.iter()));
-        if let Some(node) = self.remove.iter().find(|node| !voters.contains(node)) {
+        if let Some(node) =
+            self.remove.iter().find(|node| !voters.contains(node) && !data_nodes.contains(node))
+        {
             return Err(FaultError::new(
                 format!("node {node} is not a voter, and cannot be removed"),
                 known(),
@@ -58,18 +67,40 @@ impl Resize {
         if let Some(node) = self.add.iter().find(|node| voters.contains(node)) {
             return Err(FaultError::new(format!("node {node} is a voter already"), known()));
         }
+        if let Some(node) = self.add.iter().find(|node| data_nodes.contains(node)) {
+            return Err(FaultError::new(
+                format!("node {node} is a data node already"),
+                "add an unused number",
+            ));
+        }
         let reachable = self.reachable(voters, faults);
         let caught_up = NodeReport { groups: 1, groups_caught_up: 1, ..NodeReport::default() };
         let reports = reachable.iter().map(|node| (*node, caught_up)).collect();
-        let facts = ChangeFacts { reachable, reports, shards: shards.to_vec(), ..ChangeFacts::default() };
-        Ok(match self.voters_after(voters, faults, &facts) {
-            Ok(after) => {
+        let facts = ChangeFacts {
+            reachable,
+            reports,
+            shards: shards.to_vec(),
+            has_placement: self.data_nodes.is_some(),
+            ..ChangeFacts::default()
+        };
+        Ok(match self.topology_after(voters, faults, &facts) {
+            Ok(topology) => {
+                let [after, data_nodes] = [NodeState::Active, NodeState::Data]
+                    .map(|state| BTreeSet::from_iter(topology.in_state(state).map(|replica| replica.node)));
                 let mut says = self.describe(&after, &facts.reachable);
+                if !data_nodes.is_empty() {
+                    says.push(format!("The data nodes become {}.", list(data_nodes.iter())));
+                    if after.len() < voters.len() {
+                        says.push(
+                            "A data node that was added without --data then takes a free vote.".to_owned(),
+                        );
+                    }
+                }
                 let lost = self.remove.iter().copied().filter(|node| faults.destroyed.contains(node));
                 let losses = KeyspaceLoss::of(shards, &Vec::from_iter(lost));
                 says.extend((!losses.is_empty()).then(|| "The change needs --accept-data-loss.".to_owned()));
                 says.extend(losses.iter().map(describe_loss));
-                ResizePlan { accepted: true, refusal: None, voters: after, says }
+                ResizePlan { accepted: true, refusal: None, voters: after, data_nodes, says }
             }
             Err(refusal) => {
                 let cost = if refusal.code == ErrorCode::NoQuorum { " for lack of a quorum" } else { "" };
@@ -77,7 +108,13 @@ impl Resize {
                     format!("The change would be refused{cost}: {}.", refusal.message),
                     format!("Next: {}.", refusal.next_step),
                 ];
-                ResizePlan { accepted: false, refusal: Some(refusal), voters: voters.clone(), says }
+                ResizePlan {
+                    accepted: false,
+                    refusal: Some(refusal),
+                    voters: voters.clone(),
+                    data_nodes,
+                    says,
+                }
             }
         })
     }
@@ -85,19 +122,24 @@ impl Resize {
     /// The nodes that the best connected voter reaches.
     fn reachable(&self, voters: &BTreeSet<NodeId>, faults: &Faults) -> BTreeSet<NodeId> {
         let reached_by = |from: &NodeId| {
-            let running = voters.iter().chain(&self.add).copied().filter(|node| !faults.is_down(*node));
+            let running = voters
+                .iter()
+                .chain(&self.add)
+                .chain(self.data_nodes.iter().flatten())
+                .copied()
+                .filter(|node| !faults.is_down(*node));
             running.filter(|node| !faults.cut.contains(&pair(*from, *node))).collect::<BTreeSet<NodeId>>()
         };
         let sides = voters.iter().filter(|node| !faults.is_down(**node)).map(reached_by);
         sides.max_by_key(|side| (side.intersection(voters).count(), side.len())).unwrap_or_default()
     }
 
-    fn voters_after(
+    fn topology_after(
         &self,
         voters: &BTreeSet<NodeId>,
         faults: &Faults,
         facts: &ChangeFacts,
-    ) -> Result<BTreeSet<NodeId>, Problem> {
+    ) -> Result<Topology, Problem> {
         if !is_majority(voters.iter().copied(), |node| facts.reachable.contains(&node)) {
             let message =
                 format!("the voters {} have no majority that could record a change", list(voters.iter()));
@@ -105,33 +147,31 @@ impl Resize {
             return Err(Problem::not_applied(ErrorCode::NoQuorum, message, next_step));
         }
         let founders: Vec<NodeId> = voters.iter().copied().collect();
-        let mut steps = self.steps(faults).into_iter();
-        let after =
-            steps.try_fold(Topology::founding(&founders), |topology, step| topology.changed(&step, facts))?;
-        Ok(after.goal_voters().iter().map(|replica| replica.node).collect())
-    }
-
-    /// The requests of an operator who accepts each risk that a flag can accept.
-    fn steps(&self, faults: &Faults) -> Vec<TopologyChange> {
-        let departure = |node: &NodeId| Departure {
-            is_lost: faults.destroyed.contains(node),
+        let mut topology = Topology::founding(&founders);
+        for node in self.data_nodes.iter().flatten() {
+            topology = joined(&topology, *node, true, facts)?;
+        }
+        // The operator accepts each risk that a flag can accept.
+        let departure = |node: NodeId| Departure {
+            is_lost: faults.destroyed.contains(&node),
             accepts_data_loss: true,
             allows_below_three: true,
         };
-        let mut leaving = self.remove.iter();
-        let mut steps = Vec::new();
+        let mut leaving = self.remove.iter().copied();
         for &node in &self.add {
-            let addresses =
-                NodeAddresses { peer: Some(format!("node-{node}:1")), ..NodeAddresses::default() };
-            steps.push(TopologyChange::Add { node, addresses, is_learner: true, invitation: 1 });
-            steps.push(TopologyChange::Bind { node, disk: DiskId([0; 16]), invitation: 1 });
-            if let Some(old) = leaving.next() {
-                steps.push(TopologyChange::Replace { node: *old, with: node, departure: departure(old) });
+            let old = leaving.next();
+            let lacks_place = facts.has_placement && !topology.has_unclaimed_place();
+            let is_data = old.map_or(lacks_place, |old| topology.is_data(old));
+            let replacement =
+                old.map(|old| TopologyChange::Replace { node: old, with: node, departure: departure(old) });
+            topology = joined(&topology, node, is_data, facts)?;
+            for step in replacement.into_iter().chain((!is_data).then_some(TopologyChange::Promote(node))) {
+                topology = topology.changed(&step, facts)?;
             }
-            steps.push(TopologyChange::Promote(node));
         }
-        steps.extend(leaving.map(|node| TopologyChange::Remove(*node, departure(node))));
-        steps
+        leaving.try_fold(topology, |topology, node| {
+            topology.changed(&TopologyChange::Remove(node, departure(node)), facts)
+        })
     }
 
     fn describe(&self, after: &BTreeSet<NodeId>, reachable: &BTreeSet<NodeId>) -> Vec<String> {
@@ -158,6 +198,26 @@ impl Resize {
     }
 }
 
+/// The topology once a new node has caught up, as a data node or as a learner.
+fn joined(
+    topology: &Topology,
+    node: NodeId,
+    is_data: bool,
+    facts: &ChangeFacts,
+) -> Result<Topology, Problem> {
+    let addresses = NodeAddresses { peer: Some(format!("node-{node}:1")), ..NodeAddresses::default() };
+    let add = match is_data {
+        true => TopologyChange::AddData { node, addresses, invitation: 1 },
+        false => TopologyChange::Add { node, addresses, is_learner: true, invitation: 1 },
+    };
+    let bind = TopologyChange::Bind { node, disk: DiskId([0; 16]), invitation: 1 };
+    let mut next = topology.changed(&add, facts)?.changed(&bind, facts)?;
+    if is_data {
+        next.nodes.entry(node).and_modify(|record| record.state = NodeState::Data);
+    }
+    Ok(next)
+}
+
 #[cfg(test)]
 mod tests {
     use types::{Contract, contract::Replication};
@@ -169,7 +229,9 @@ mod tests {
     }
 
     fn plan(voters: &[u64], add: &[u64], remove: &[u64], faults: &Faults) -> ResizePlan {
-        Resize { add: nodes(add), remove: nodes(remove) }.plan(&nodes(voters), faults, &[]).unwrap()
+        Resize { add: nodes(add), remove: nodes(remove), data_nodes: None }
+            .plan(&nodes(voters), faults, &[])
+            .unwrap()
     }
 
     /// A leaderless keyspace on some of five nodes.
@@ -186,7 +248,7 @@ mod tests {
     fn two_lost_disks_of_five_are_judged_for_each_shard() {
         let (five, faults) =
             (nodes(&[0, 1, 2, 3, 4]), Faults { destroyed: nodes(&[1, 2]), ..Faults::default() });
-        let shrink = Resize { add: Vec::new(), remove: nodes(&[1, 2]) };
+        let shrink = Resize { add: Vec::new(), remove: nodes(&[1, 2]), data_nodes: None };
         let says = shrink.plan(&five, &faults, &carts(3, &faults)).unwrap().says.join(" ");
         assert!(says.contains("needs --accept-data-loss. Keyspace carts"), "{says}");
         let mut moving = carts(5, &faults);
@@ -196,6 +258,14 @@ mod tests {
         moving[0].outgoing = nodes(&[0, 1, 2]);
         assert!(shrink.plan(&five, &faults, &moving).unwrap().says[1].contains("quorate recover"));
         assert!(crate::shard_risks(&moving, &five, &faults)[1].contains("quorate recover"));
+    }
+
+    #[test]
+    fn an_eighth_node_and_the_successor_of_a_data_node_are_data_nodes() {
+        let resize = Resize { add: nodes(&[8, 9]), remove: nodes(&[7]), data_nodes: Some(nodes(&[7])) };
+        let seven = nodes(&[0, 1, 2, 3, 4, 5, 6]);
+        let plan = resize.plan(&seven, &Faults::default(), &[]).unwrap();
+        assert_eq!((plan.voters, plan.data_nodes), (seven, nodes(&[8, 9])), "{:?}", plan.says);
     }
 
     fn code(plan: &ResizePlan) -> Option<ErrorCode> {
@@ -234,7 +304,7 @@ mod tests {
         assert!(plan(&[0], &[1, 2], &[], &none).accepted);
         assert!(plan(&[0, 1, 2], &[], &[2], &none).says[1].contains("--below-three"));
         assert!(!plan(&seven, &[7], &[], &none).accepted && plan(&seven, &[7], &[0], &none).accepted);
-        let shrink = Resize { add: Vec::new(), remove: nodes(&[3]) };
+        let shrink = Resize { add: Vec::new(), remove: nodes(&[3]), data_nodes: None };
         let fixed = shrink.plan(&nodes(&[0, 1, 2, 3]), &none, &carts(4, &none)).unwrap();
         assert!(fixed.says[0].contains("\"carts\" has 4 replicas"), "{:?}", fixed.says);
         assert!(shrink.plan(&nodes(&[0, 1, 2]), &none, &[]).is_err());

@@ -13,15 +13,21 @@ use types::{
     topology::ShardReplicas,
 };
 
-use crate::{newest_meta, suspects};
+use crate::{hears, newest_meta, suspects};
 
 /// The cluster that the faults are applied to, running or described.
 #[derive(Debug, Default)]
 pub struct Cluster {
     /// The voters.
     pub nodes: BTreeSet<NodeId>,
-    /// The other members, which count for no quorum.
+    /// The other members, which count only for the quorums of balanced keyspaces.
     pub learners: BTreeSet<NodeId>,
+    /// The data nodes among the other members.
+    pub data_nodes: BTreeSet<NodeId>,
+    /// The zone of each member that has one.
+    pub zones: BTreeMap<NodeId, String>,
+    /// Whether the shards of balanced keyspaces are [assumed](Cluster::assume_placement).
+    pub is_assumed: bool,
     /// The contract of each keyspace.
     pub contracts: BTreeMap<String, Contract>,
     /// The leader of each keyspace. A keyspace is missing if its leader is unknown or its shards have several
@@ -56,7 +62,7 @@ impl Cluster {
             Some(voters) => voters.iter().copied().map(NodeId).collect(),
             None => members.clone().collect(),
         };
-        let learners = members.filter(|node| !nodes.contains(node)).collect();
+        let learners: BTreeSet<NodeId> = members.filter(|node| !nodes.contains(node)).collect();
         let api::Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = any.timing;
         let timing = Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms };
         let led = led_groups(statuses);
@@ -72,7 +78,7 @@ impl Cluster {
         // A new leader has not yet heard from every follower, so a node that leads another group is not silent.
         let leads = |node: &NodeId| led.values().any(|group| group.leader == *node);
         let silent = led.values().flat_map(|group| group.silent.iter().copied());
-        let silent = match led.is_empty() {
+        let mut silent: BTreeSet<NodeId> = match led.is_empty() {
             true => nodes
                 .iter()
                 .copied()
@@ -80,9 +86,26 @@ impl Cluster {
                 .collect(),
             false => silent.filter(|node| nodes.contains(node) && !leads(node)).collect(),
         };
-        let leaders =
-            leaders.into_iter().filter_map(one).filter(|(_, leader)| nodes.contains(leader)).collect();
-        Cluster { nodes, learners, contracts, leaders, timing, silent, shards: Vec::new() }
+        let is_up =
+            |node: &NodeId| statuses.iter().any(|status| status.node == node.0 || hears(status, node.0));
+        if contracts.values().any(Contract::is_placed) {
+            silent.extend(learners.iter().filter(|node| !is_up(node)));
+        }
+        // The responding nodes may lead only some shards of a balanced keyspace.
+        let is_whole = |name: &String| contracts.get(name).is_none_or(|it| !it.is_placed() || it.shards == 1);
+        let members = statuses.iter().flat_map(|status| &status.members);
+        let zones = members.filter_map(|member| Some((NodeId(member.node), member.zone.clone()?))).collect();
+        let leaders = leaders
+            .into_iter()
+            .filter_map(one)
+            .filter(|(name, leader)| nodes.contains(leader) && is_whole(name))
+            .collect();
+        Cluster { nodes, learners, contracts, leaders, timing, silent, zones, ..Cluster::default() }
+    }
+
+    /// Takes the data nodes from a list that may also have invited nodes.
+    pub fn set_data_nodes(&mut self, listed: &[u64]) {
+        self.data_nodes = self.learners.iter().copied().filter(|node| listed.contains(&node.0)).collect();
     }
 
     /// Takes the shards from a node's list. The cluster's own groups use Raft, as the default contract does.
@@ -103,6 +126,42 @@ impl Cluster {
         self.shards = listed.shards.iter().map(replicas).collect();
     }
 
+    /// All members.
+    pub fn members(&self) -> BTreeSet<NodeId> {
+        &self.nodes | &self.learners
+    }
+
+    /// Replaces the shards of each balanced keyspace with the [least lucky shard](planner::assumed_replicas).
+    pub fn assume_placement(&mut self, faults: &Faults) {
+        let nodes = &self.nodes | &self.data_nodes;
+        self.shards.retain(|shard| !shard.contract.is_placed());
+        for (name, contract) in self.contracts.iter().filter(|(_, contract)| contract.is_placed()) {
+            let contract = contract.resolved(nodes.len() as u32);
+            let current =
+                planner::assumed_replicas(contract.replicas.unwrap_or(0), &nodes, &self.zones, faults);
+            let shard = ShardReplicas::settled(name, GroupId::of_keyspace(1), contract, current);
+            self.shards.push(ShardReplicas { fixed_replicas: contract.replicas, ..shard });
+        }
+        self.is_assumed = true;
+    }
+
+    /// Adds the nodes of a zone to the lost nodes.
+    ///
+    /// # Errors
+    /// If no node is in the zone.
+    pub fn lose_zone(&self, zone: &str, faults: &mut Faults) -> Result<(), FaultError> {
+        let known: BTreeSet<&str> = self.zones.values().map(String::as_str).collect();
+        if !known.contains(zone) {
+            let next_step = match known.is_empty() {
+                true => "give the nodes zones, or describe a cluster with --nodes and --zones".to_owned(),
+                false => format!("the zones are {}", Vec::from_iter(known).join(", ")),
+            };
+            return Err(FaultError { message: format!("no node is in zone {zone:?}"), next_step });
+        }
+        faults.lost.extend(self.zones.iter().filter(|(_, own)| *own == zone).map(|(node, _)| *node));
+        Ok(())
+    }
+
     /// The [exceptions](planner::shard_risks) to the plans of the keyspaces.
     pub fn shard_risks(&self, faults: &Faults) -> Vec<String> {
         let planned = self.shards.iter().filter(|shard| self.contracts.contains_key(&shard.keyspace));
@@ -116,11 +175,12 @@ impl Cluster {
         faults.slow.retain(|node, _| !self.silent.contains(node));
     }
 
-    /// Predicts each keyspace under faults of the voters.
+    /// Predicts each keyspace under faults of the members.
     ///
     /// # Errors
-    /// If the faults or a contract do not match the voters.
+    /// If the faults or a contract do not match the members.
     pub fn plans(&self, faults: &Faults) -> Result<Plans, FaultError> {
+        faults.check(&self.members())?;
         let mut plans = Plans::default();
         for (name, contract) in &self.contracts {
             match self.is_planned(contract) {
@@ -133,13 +193,14 @@ impl Cluster {
 
     fn is_planned(&self, contract: &Contract) -> bool {
         let everywhere = contract.replicas.is_none_or(|replicas| replicas as usize >= self.nodes.len());
-        everywhere
+        (everywhere || contract.is_placed())
             && (contract.replication != Replication::Leaderless
                 || contract.on_partition == OnPartition::Accept)
     }
 
     fn plan(&self, name: &str, contract: &Contract, faults: &Faults) -> Result<Plan, FaultError> {
-        let count = self.nodes.len() as u32;
+        let serving = &self.nodes | &self.data_nodes;
+        let count = if contract.is_placed() { serving.len() } else { self.nodes.len() } as u32;
         contract.check(count).map_err(|refusal| FaultError {
             message: format!("keyspace {name}: {}", refusal.reason),
             next_step: format!("nearest valid contract: {}", refusal.changes.join(", ")),
@@ -155,7 +216,13 @@ impl Cluster {
             timing: self.timing,
             faults,
         };
-        case.plan()
+        if contract.is_placed() {
+            let shards = Vec::from_iter(self.shards.iter().filter(|shard| shard.keyspace == name));
+            return Case { replicas: &serving, ..case }.plan_placed(&shards, self.is_assumed);
+        }
+        let mut plan = Case { faults: &faults.clone().among(&self.nodes), ..case }.predict()?;
+        plan.add_forwarders(&self.data_nodes, faults);
+        Ok(plan)
     }
 }
 

@@ -33,6 +33,7 @@ pub fn tolerance(observer: u64, statuses: &[&Status], shards: &[ShardReplicas]) 
         Some(1) => format!("{despite} keeps its majority if any one node fails."),
         Some(count) => format!("{despite} keeps its majority if any {count} nodes fail."),
     };
+    let faults = present_faults(statuses, &shards.iter().flat_map(ShardReplicas::all).collect());
     let is_weaker = |shard: &&ShardReplicas| {
         shard.needs_quorum() && planner::spare_nodes(shard, &faults) < failures.map(|count| count as usize)
     };

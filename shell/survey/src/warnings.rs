@@ -5,6 +5,9 @@ use serde_json::Value;
 
 use crate::provisional;
 
+/// Start of a warning about the placement of shards. All nodes report these warnings.
+pub const PLACER: &str = "placer: ";
+
 /// The nodes' own warnings, then their suspicions, their slow logs, and the degradation of keyspaces.
 pub fn of(statuses: &[&Status]) -> Vec<Warning> {
     let kinds: [fn(&Status) -> Vec<String>; 3] = [own, suspicions, slow_log];
@@ -15,6 +18,15 @@ pub fn of(statuses: &[&Status]) -> Vec<Warning> {
             warnings.extend(kind(status).into_iter().map(warning));
         }
     }
+    let of_placer = |status: &&Status| {
+        Vec::from_iter(status.warnings.iter().filter(|warning| warning.starts_with(PLACER)).cloned())
+    };
+    // The leader of the meta group runs the placer, so its view counts.
+    let rank = |status: &&&Status| {
+        status.groups.first().map(|meta| (meta.leader.is_some(), meta.term, meta.role == "leader"))
+    };
+    let messages = statuses.iter().max_by_key(rank).map(of_placer).unwrap_or_default();
+    warnings.extend(messages.into_iter().map(|message| Warning { node: None, keyspace: None, message }));
     for (name, state) in provisional::of(statuses.iter().copied()) {
         warnings.extend(state.lines(&name).into_iter().map(|line| Warning {
             node: None,
@@ -26,7 +38,12 @@ pub fn of(statuses: &[&Status]) -> Vec<Warning> {
 }
 
 fn own(status: &Status) -> Vec<String> {
-    status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node)).collect()
+    status
+        .warnings
+        .iter()
+        .filter(|warning| !warning.starts_with(PLACER))
+        .map(|warning| format!("node {}: {warning}", status.node))
+        .collect()
 }
 
 fn suspicions(status: &Status) -> Vec<String> {
