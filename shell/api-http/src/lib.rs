@@ -45,6 +45,7 @@ mod params;
 mod past;
 mod path;
 mod pipeline;
+mod placer;
 mod problem;
 mod provisional;
 mod receipt;
@@ -100,6 +101,7 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
         locks::routes(),
         lost::routes(),
         nodes::routes(),
+        placer::routes(),
         past::routes(),
         rewind::routes(),
         pipeline::routes(),

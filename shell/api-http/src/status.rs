@@ -21,7 +21,7 @@ use types::{NodeId, Timing, limits::VALUE_BYTES_MAX, topology::NodeState};
 
 use super::{HttpApi, HttpProblem, RequestState, disk_space};
 use crate::{
-    idempotency, params, path, replicas,
+    idempotency, nodes, params, path, placer, replicas,
     route::{Content, Route, parameters::KEYSPACE},
 };
 
@@ -44,19 +44,28 @@ async fn leaders(state: RequestState, uri: Uri) -> Result<Json<ShardLeaders>, Ht
     let keyspace = path::keyspace(&uri)?;
     params::Query::of(&uri)?.end("none")?;
     let status = state.node()?.under(vec![Need::Visible(keyspace.clone().into())]).status().await?;
+    Ok(Json(ShardLeaders { leaders: leaders_of(&status, &keyspace) }))
+}
+
+fn leaders_of(status: &NodeStatus, keyspace: &str) -> Vec<Option<u64>> {
     let own = |shard| status.groups.iter().find(|group| group.keyspace == keyspace && group.shard == shard);
-    let leaders = (0..).map_while(|shard| match status.remote_shard(&keyspace, shard) {
+    let leaders = (0..).map_while(|shard| match status.remote_shard(keyspace, shard) {
         Some(remote) => Some(remote.leader),
         None => Some(own(shard)?.leader),
     });
-    Ok(Json(ShardLeaders { leaders: leaders.map(|leader| leader.map(|leader| leader.0)).collect() }))
+    leaders.map(|leader| leader.map(|leader| leader.0)).collect()
 }
 
 /// `GET /v1/status`.
 async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem> {
     let status = state.node()?.status().await?;
     let disk_usage = disk_space::usage(&status.disk);
-    Ok(Json(StatusInDetail { status: in_body(&state.api, status), disk_usage }))
+    let view = state.view()?;
+    let data_nodes = nodes::data_nodes(&view.topology().borrow());
+    let is_data = data_nodes.contains(&status.node.0);
+    let spread = view.contracts().into_iter().filter(|(_, contract)| is_data || contract.is_placed());
+    let shard_leaders = spread.map(|(name, _)| (name.clone(), leaders_of(&status, &name))).collect();
+    Ok(Json(StatusInDetail { status: in_body(&state.api, status), disk_usage, data_nodes, shard_leaders }))
 }
 
 /// This node's status, for clients and for peers.
@@ -71,6 +80,7 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(state.access_warnings());
     warnings.extend(state.shards_warning());
     warnings.extend(stalled_changes(&status));
+    warnings.extend(placer::warnings(state, &status));
     warnings.extend(status.idempotency.iter().filter_map(idempotency::short_window));
     let NodeStatus {
         node,
@@ -93,10 +103,11 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         upgrade: _,
         decided_anew: _,
         change_waits: _,
+        placer: _,
     } = status;
     let Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = timing;
     let LogStatus { sync_us, hand_overs, last_hand_over_ms } = log;
-    let group = groups.iter().find(|group| group.keyspace == KEYSPACE_DEFAULT);
+    let group = groups.iter().find(|group| group.keyspace == KEYSPACE_DEFAULT && group.shard == 0);
     let remote = remote_shards.iter().find(|shard| shard.keyspace == KEYSPACE_DEFAULT && group.is_none());
     let announced = state.members();
     let own = |id: NodeId| announced.iter().find(move |member| member.node == id.0);

@@ -49,6 +49,10 @@ pub struct ClusterInDetail {
     /// Further facts about each item of `keyspaces`, in the same order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keyspace_details: Vec<KeyspaceDetails>,
+    /// The members and invited nodes that are data nodes; absent if there are none. A data node keeps only shards of
+    /// balanced keyspaces, and its membership stays `learner`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub data_nodes: Vec<u64>,
 }
 
 /// The streams and the present fault tolerance of a keyspace.
@@ -57,8 +61,8 @@ pub struct ClusterInDetail {
 pub struct KeyspaceDetails {
     /// Name of the keyspace.
     pub name: String,
-    /// Size of the records of its streams on the observer, in bytes. It can be null until the first checkpoint under
-    /// cluster version 9.
+    /// Size of the records of its streams in one replica of each shard, in bytes. It is null if a shard's size is
+    /// unknown, as before the first checkpoint under cluster version 9.
     pub stream_bytes: Option<u64>,
     /// Number of further nodes that may fail while each shard keeps a majority; null if the observer knows of no
     /// majority for a shard.

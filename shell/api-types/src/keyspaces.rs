@@ -91,6 +91,9 @@ pub struct Contract {
 fn later_settings(schema: &mut Schema) {
     let description = "The hash that maps keys to shards. A response omits `xxh3`.";
     schema.ensure_object()["properties"]["hash"] = json!({"description": description, "type": "string"});
+    let description = "The nodes that keep each Raft shard: all voters, or as many nodes as `replicas` says, balanced \
+        over the cluster. A response omits `voters`.";
+    schema.ensure_object()["properties"]["placement"] = json!({"description": description, "type": "string"});
     let description = "Whether a keyspace with the name `redis-N` is database N of the Redis API. A response omits `false`.";
     schema.ensure_object()["properties"]["redis_database"] =
         json!({"description": description, "type": "boolean"});

@@ -32,6 +32,7 @@ pub mod locks;
 pub mod lost_writes;
 pub mod nodes;
 pub mod pipeline;
+pub mod placer;
 pub mod plan;
 pub mod problem;
 pub mod provisional;

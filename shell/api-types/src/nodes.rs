@@ -61,6 +61,10 @@ pub struct NodesInDetail {
     /// The replicas of each shard; absent without the parameter `shards`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<ShardPlacement>,
+    /// The members and invited nodes that are data nodes; absent if there are none. A data node keeps only shards of
+    /// balanced keyspaces, and its membership stays `learner`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub data_nodes: Vec<u64>,
 }
 
 /// One condition that a change of nodes waits for.
@@ -251,6 +255,28 @@ pub struct NewNode {
     /// Checks the change and describes its result, but does not make it.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub dry_run: bool,
+}
+
+/// A request to invite a node.
+// Programs may construct a `NewNode`, so it cannot get a field.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "NewNode")]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct NewNodeInDetail {
+    /// The part that release 0.3.0 accepts too.
+    #[serde(flatten)]
+    pub node: NewNode,
+    /// Makes the node a data node, which keeps only shards of balanced keyspaces.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub data: bool,
+}
+
+impl NewNode {
+    /// The request to invite this node as a data node.
+    pub fn for_data(self) -> NewNodeInDetail {
+        NewNodeInDetail { node: self, data: true }
+    }
 }
 
 /// A request to change a node's addresses. An absent field keeps its value.

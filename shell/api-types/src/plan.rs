@@ -69,7 +69,7 @@ pub struct KeyspacePrediction {
     pub failures_tolerated: Option<u32>,
     /// The possible loss of acknowledged writes, for each acknowledgement level.
     pub losses: Vec<PredictedLoss>,
-    /// The responses of each voter.
+    /// The responses of each voter. For a balanced keyspace, these are the replicas of its weakest shard.
     pub nodes: Vec<NodePrediction>,
 }
 

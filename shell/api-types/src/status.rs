@@ -1,6 +1,6 @@
 //! Status of a node, and of the cluster as the node sees it.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -84,6 +84,14 @@ pub struct StatusInDetail {
     /// The content of the disk at the last checkpoint; absent before the first checkpoint under cluster version 9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_usage: Option<DiskUsage>,
+    /// The members and invited nodes that are data nodes; absent if there are none. A data node keeps only shards of
+    /// balanced keyspaces, and its membership stays `learner`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub data_nodes: Vec<u64>,
+    /// The known leader of each shard, for the keyspaces of which this node need not have every shard; absent if there
+    /// are none. The list is empty for a keyspace without leaders.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shard_leaders: BTreeMap<String, Vec<Option<u64>>>,
 }
 
 /// Free space of a node's disk, and the writes that it suffices for.

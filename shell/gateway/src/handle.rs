@@ -530,7 +530,11 @@ impl NodeHandle {
             // A node whose disk is full can still give up its leaderships.
             let call = Administration { action: "transfer leadership", resource, frees_space: true };
             let need = Need::AdminOrOperator(keyspace.clone().into());
-            self.pass.administer(call, need, self.node.link.transfer_leadership(keyspace, to)).await
+            self.pass
+                .administer(call, need, self.node.link.transfer_leadership(keyspace.clone(), to))
+                .await?;
+            self.keep_leader(keyspace, to).await;
+            Ok(())
         })
     }
 }

@@ -31,6 +31,7 @@ mod observe;
 pub mod own_wakes;
 pub mod pauses;
 mod peers;
+mod placer;
 pub mod receipt_json;
 pub mod rejected_body;
 mod replicas;

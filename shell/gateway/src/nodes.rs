@@ -148,7 +148,10 @@ impl NodeHandle {
         time_limit: Duration,
     ) -> Result<(TopologyAnswer, Receipt), Problem> {
         let running = self.running();
-        let invites = matches!(change, TopologyChange::Add { .. } | TopologyChange::AddNext { .. });
+        let invites = matches!(
+            change,
+            TopologyChange::Add { .. } | TopologyChange::AddData { .. } | TopologyChange::AddNext { .. }
+        );
         if invites && !running.members.has_peer_port() {
             self.pass().check_own("change nodes", Need::Cluster(Action::Operate)).await?;
             return Err(no_peer_port());

@@ -21,6 +21,7 @@ from permissions import (
     LOCK,
     MANAGE_GROUP,
     MONITOR,
+    MONITOR_OR_OPERATE,
     OPERATE,
     OTHER_KEY,
     READ_GROUP,
@@ -48,7 +49,7 @@ from rows import DEFAULT, FOREIGN, Api, Options, Reply, Row, Shop, quoted
 PROVISIONAL_ID = "p-0-0-9f3a2c10b7e4-17"
 # The values of the paths' parameters, unless a sample has its own.
 PARAMETERS = {"keyspace": "default", "key": KEY, "name": LOCK, "lease": "a1", "stream": STREAM, "group": GROUP}
-PARAMETERS |= {"id": PROVISIONAL_ID, "node": "0", "user": "clerk", "role": "clerks", "code": "CONFLICT"}
+PARAMETERS |= {"id": PROVISIONAL_ID, "node": "0", "user": "clerk", "role": "clerks", "code": "CONFLICT", "shard": "0"}
 
 
 def row(
@@ -273,6 +274,13 @@ ROWS = [
     row("POST /v1/nodes/{node}/promote", OPERATE, body=f"{{{DRY}}}"),
     row("POST /v1/nodes/{node}/remove", OPERATE, body=f"{{{DRY}}}", error="400"),
     row("POST /v1/nodes/{node}/replace", OPERATE, body=f"{{{DRY}, new_disk: true}}", error="400"),
+    row("GET /v1/placer", MONITOR_OR_OPERATE),
+    row("PUT /v1/placer/hold", OPERATE),
+    row("DELETE /v1/placer/hold", OPERATE),
+    row("POST ~/place", OPERATE, error="422"),
+    row("POST ~/shards/{shard}/move", OPERATE, body="{from: 0, to: 1}", error="422"),
+    row("PUT ~/shards/{shard}/leader", OPERATE, body="{node: 0}"),
+    row("DELETE ~/shards/{shard}/pin", OPERATE),
     row("GET /v1/backup", BACKUP),
     row("GET /v1/backup?read=eventual", BACKUP, case="without a majority"),
     row("PUT /v1/backup/last", BACKUP),

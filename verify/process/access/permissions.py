@@ -122,6 +122,11 @@ VISIBLE = Permission(
 COPY = copy_of("default")
 MONITOR, AUDIT, OPERATE = map(of_cluster, ("monitor", "audit", "operate"))
 BACKUP = of_cluster("backup")
+MONITOR_OR_OPERATE = Permission(
+    "`monitor` or `operate`",
+    MONITOR.sufficient + OPERATE.sufficient,
+    ((grant("admin", "*"), *elsewhere("monitor", "operate")),),
+)
 BACKUP_OR_MONITOR = Permission(
     "`backup` or `monitor`",
     BACKUP.sufficient + MONITOR.sufficient,

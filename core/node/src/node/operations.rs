@@ -20,7 +20,12 @@ impl Node {
     /// groups.
     pub fn transfer_leadership(&mut self, keyspace: &str, to: NodeId) -> Result<(), Problem> {
         let groups = self.keyspace_groups(keyspace)?;
-        if !self.directory.topology().goal_voters().iter().any(|voter| voter.node == to) {
+        let topology = self.directory.topology();
+        let votes = |group: &GroupId| match self.directory.placement(*group) {
+            Some(placement) => placement.voters().any(|voter| voter == to),
+            None => topology.goal_voters().iter().any(|voter| voter.node == to),
+        };
+        if !groups.iter().any(votes) {
             let message = format!("node {to} is not a member of this cluster, or has no vote");
             let next_step = "use a node that `quorate status` lists";
             return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step));

@@ -19,7 +19,7 @@ use quorate_api::{
     nodes::{Node, Nodes},
     plan::{PlanRequest, PredictionInDetail},
 };
-use types::{Contract, SYSTEM_KEYSPACE};
+use types::{Contract, SYSTEM_KEYSPACE, contract::Replication};
 
 use crate::{
     HttpProblem, RequestState, keyspaces, nodes, params,
@@ -56,14 +56,18 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
     let status = node.status().await?;
     params::Query::of(&uri)?.end("none")?;
     let upgrade = upgrade::in_body(status.upgrade.clone());
-    let stream_bytes = stream_bytes(&status);
     let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
     let (Nodes { nodes, changing, progress, .. }, shards) = nodes::known(&state, TOPOLOGY_WAIT).await?;
     let (observer, statuses) = (state.node_id().0, snapshot.statuses());
     let mut summaries = survey::keyspaces::summaries(&statuses);
     let meta = summaries.remove(node::META_NAME).unwrap_or_default();
     let summary = |(name, contract): (String, Contract)| {
-        let summary = summaries.remove(name.as_str()).unwrap_or_default();
+        let mut summary = summaries.remove(name.as_str()).unwrap_or_default();
+        if contract.replication == Replication::Raft {
+            // A shard whose replicas are all silent is in no status.
+            let led: u32 = summary.replicas.iter().map(|replica| replica.leads).sum();
+            summary.shards_without_leader = contract.shards.saturating_sub(led);
+        }
         KeyspaceSummary { name, contract: keyspaces::settings(contract), ..summary }
     };
     let keyspaces: Vec<KeyspaceSummary> = contracts(&node).into_iter().map(summary).collect();
@@ -74,9 +78,9 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
     warnings.truncate(WARNINGS_MAX);
     let tolerance = survey::tolerance(observer, &statuses, &shards);
     let tolerances = survey::keyspace_tolerances(&statuses, &shards);
-    let details = |KeyspaceSummary { name, .. }: &KeyspaceSummary| KeyspaceDetails {
+    let details = |summary @ KeyspaceSummary { name, .. }: &KeyspaceSummary| KeyspaceDetails {
         name: name.clone(),
-        stream_bytes: stream_bytes.get(name).copied().unwrap_or(Some(0)),
+        stream_bytes: stream_bytes(&snapshot, summary),
         failures_tolerated: tolerances.get(name.as_str()).copied().unwrap_or(tolerance.failures),
     };
     let keyspace_details = keyspaces.iter().map(details).collect();
@@ -95,17 +99,21 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
         warnings,
         warnings_omitted,
     };
-    Ok(Json(ClusterInDetail { status, keyspace_details }))
+    let data_nodes = nodes::data_nodes(&node.topology().borrow());
+    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes }))
 }
 
-/// The size of the streams of each Raft keyspace, if it is known for all shards.
-fn stream_bytes(status: &node::NodeStatus) -> BTreeMap<String, Option<u64>> {
-    let mut sizes = BTreeMap::new();
-    for group in &status.groups {
-        let sum = sizes.entry(group.keyspace.clone()).or_insert(Some(0));
-        *sum = sum.zip(group.stream_bytes).map(|(sum, bytes)| sum + bytes);
+/// The size of a keyspace's streams, if it is known for all shards. This node's replicas come first.
+fn stream_bytes(
+    snapshot: &Snapshot,
+    KeyspaceSummary { name, contract, .. }: &KeyspaceSummary,
+) -> Option<u64> {
+    if contract.replication.as_deref() != Some(Replication::Raft.name()) {
+        return Some(0);
     }
-    sizes
+    let samples = || [&*snapshot.own].into_iter().chain(snapshot.current());
+    let of_shard = |shard| samples().find_map(|sample| sample.stream_bytes.get(name)?.get(&shard).copied());
+    (0..contract.shards?).map(of_shard).sum()
 }
 
 /// The contracts of the keyspaces that `GET /v1/keyspaces` lists.

@@ -21,7 +21,7 @@ use types::{ErrorCode, NodeId, Problem};
 use crate::{HttpProblem, RequestState, body, nodes, params};
 
 /// Largest request, in bytes. It has room for every link of the largest cluster.
-const REQUEST_BYTES_MAX: usize = 16 * 1024;
+const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 pub(super) async fn predict(
     state: RequestState,
@@ -46,7 +46,8 @@ pub(super) async fn predict(
     }
     let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
     let (_, shards) = nodes::known(&state, super::TOPOLOGY_WAIT).await?;
-    let cluster = Cluster { shards, ..Cluster::running(&snapshot.statuses(), contracts) };
+    let mut cluster = Cluster { shards, ..Cluster::running(&snapshot.statuses(), contracts) };
+    cluster.set_data_nodes(&nodes::data_nodes(&node.topology().borrow()));
     // A partial partition of many keyspaces takes the planner a while.
     let predicted = spawn_blocking(move || prediction(&cluster, &request)).await.map_err(|_| {
         Problem::not_applied(ErrorCode::Unavailable, "the planner ended without a result", "use another node")
@@ -74,9 +75,8 @@ fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<PredictionInDe
         })?;
     }
     cluster.add_silent(&mut faults);
-    faults.check(&cluster.nodes.union(&cluster.learners).copied().collect())?;
     let shard_risks = cluster.shard_risks(&faults);
-    let plans = cluster.plans(&faults.among(&cluster.nodes))?;
+    let plans = cluster.plans(&faults)?;
     let has_all = request.keyspace.is_some();
     let prediction = Prediction {
         nodes: numbers(&cluster.nodes),

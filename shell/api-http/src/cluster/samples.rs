@@ -40,11 +40,21 @@ pub(super) struct Sample {
     pub(super) links: Vec<PeerLink>,
     pub(super) requests: RequestCounts,
     pub(super) lost_writes: u64,
+    /// The known sizes of the streams in complete replicas, by keyspace and shard.
+    #[serde(default)]
+    pub(super) stream_bytes: BTreeMap<String, BTreeMap<u32, u64>>,
 }
 
 impl Sample {
     fn new(api: &HttpApi, status: NodeStatus) -> Sample {
         let lost_writes = status.lost_writes;
+        let mut stream_bytes = BTreeMap::<String, BTreeMap<u32, u64>>::new();
+        for group in status.settled_groups() {
+            stream_bytes
+                .entry(group.keyspace.clone())
+                .or_default()
+                .extend(group.stream_bytes.map(|bytes| (group.shard, bytes)));
+        }
         let status = status::in_body(api, status);
         let transport = api.gateway.metrics().peers().get().map(|peers| peers.links()).unwrap_or_default();
         let link = |&PeerStatus { node, silent_ms, suspected, .. }: &PeerStatus| {
@@ -56,7 +66,7 @@ impl Sample {
         let links = status.peers.iter().map(link).collect();
         let Traffic { total, failed, latency_us, latency_buckets } = api.gateway.traffic();
         let requests = RequestCounts { total, failed, latency_us, latency_buckets };
-        Sample { status, links, requests, lost_writes }
+        Sample { status, links, requests, lost_writes, stream_bytes }
     }
 }
 
@@ -126,9 +136,10 @@ impl PeerSamples {
 
     /// The samples of all nodes, given this node's status. It waits briefly, and only for peers that this node hears.
     pub(super) async fn gather(&self, api: &HttpApi, node: &NodeHandle, status: NodeStatus) -> Snapshot {
+        let remote_shards = status.remote_shards.len();
         let (own, now) = (Arc::new(Sample::new(api, status)), Instant::now());
         let status = &own.status;
-        let shards = status.groups.len() + status.leaderless.len() + status.paxos.len();
+        let shards = remote_shards + status.groups.len() + status.leaderless.len() + status.paxos.len();
         let every = ROUND_EVERY + ROUND_EVERY_PER_SHARD * shards as u32;
         let is_gathered = node.cluster_version().has(Feature::PeerQuestions);
         if is_gathered {

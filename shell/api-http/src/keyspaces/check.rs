@@ -71,11 +71,12 @@ async fn check(
         let (found, _) = node.keyspace(Scope::new(keyspace, time_left()).with(options)).await?;
         existing = Some(found.contract);
     }
-    let nodes = node.show_nodes(true, time_left()).await?.0.topology.size();
+    let topology = node.show_nodes(true, time_left()).await?.0.topology;
     let version = state.view()?.cluster_version();
 
     let before = existing.unwrap_or_default();
     let wanted = changes.apply(before);
+    let nodes = topology.size_for(&wanted);
     let resolved = wanted.resolved(nodes);
     let refusal = bad_name
         .map(|problem| refused(problem.message, problem.next_step))
@@ -84,7 +85,7 @@ async fn check(
     Ok(Json(ContractChecked {
         explanation: refusal.is_none().then(|| explained(planner::explain(&resolved, nodes))),
         refusal,
-        changes: before.resolved(nodes).differences(&resolved),
+        changes: before.resolved(topology.size()).differences(&resolved),
         contract: settings(resolved),
         choices: choices(),
     }))

@@ -89,7 +89,8 @@ pub(super) fn nodes(state: &RequestState, answer: &TopologyAnswer) -> Result<Nod
             kafka: addresses.kafka,
             membership: match record.map(|record| record.state) {
                 None => Membership::Invited,
-                Some(NodeState::Learner) => Membership::Learner,
+                // Programs of release 0.3.0 know no further membership.
+                Some(NodeState::Learner | NodeState::Data) => Membership::Learner,
                 Some(NodeState::Active) => Membership::Voter,
                 Some(NodeState::Leaving) => Membership::Leaving,
                 Some(NodeState::Lost) => Membership::Lost,
@@ -123,7 +124,12 @@ pub(super) fn in_detail(
     answer: &TopologyAnswer,
     with_shards: bool,
 ) -> Result<NodesInDetail, Problem> {
-    let mut listed = NodesInDetail { cluster: nodes(state, answer)?, waits: Vec::new(), shards: Vec::new() };
+    let mut listed = NodesInDetail {
+        cluster: nodes(state, answer)?,
+        waits: Vec::new(),
+        shards: Vec::new(),
+        data_nodes: data_nodes(&answer.topology),
+    };
     let node = state.node()?;
     let is_permitted = node.may(&Need::Cluster(Action::Monitor)) || node.may(&Need::Cluster(Action::Operate));
     // A node that takes no requests knows neither shards nor reports.
@@ -132,6 +138,15 @@ pub(super) fn in_detail(
         listed.shards = answer.facts.shards.iter().filter(|_| with_shards).map(placement).collect();
     }
     Ok(listed)
+}
+
+/// The members and invited nodes that are data nodes, sorted.
+pub(crate) fn data_nodes(topology: &Topology) -> Vec<u64> {
+    let invited =
+        topology.invitations.iter().filter(|(_, open)| open.promotion.is_data).map(|(node, _)| *node);
+    let nodes: BTreeSet<NodeId> =
+        topology.node_ids().filter(|node| topology.is_data(*node)).chain(invited).collect();
+    nodes.into_iter().map(|node| node.0).collect()
 }
 
 fn wait(ChangeWait { node, reason, message }: ChangeWait) -> api::ChangeWait {

@@ -15,7 +15,10 @@ use axum::{
 use gateway::{NodeHandle, kafka_users::entropy};
 use node::TopologyAnswer;
 use quorate_api::{
-    nodes::{JoinToken, NewNode, NodeChange, NodeUpdate, NodesInDetail, Promotion, Removal, Replacement},
+    nodes::{
+        JoinToken, NewNode, NewNodeInDetail, NodeChange, NodeUpdate, NodesInDetail, Promotion, Removal,
+        Replacement,
+    },
     strict::Object,
 };
 use serde::de::DeserializeOwned;
@@ -32,7 +35,7 @@ use crate::route::{
     parameters::{DEADLINE, READ, flag, number},
 };
 
-pub(crate) use listing::known;
+pub(crate) use listing::{data_nodes, known};
 
 /// Largest document, in bytes. It has room for five addresses with every character escaped.
 const DOCUMENT_BYTES_MAX: usize = 16 * 1024;
@@ -63,7 +66,7 @@ pub(super) fn routes() -> Vec<Route> {
             .response(200, Content::json::<NodesInDetail>("This node's view of the current state."))
             .errors(&[400, 429, 503, 504]),
         changing(Route::new(Method::PUT, "/v1/nodes/{node}", add, "addNode", add_summary))
-            .body(Content::json::<NewNode>("The node's addresses.")),
+            .body(Content::json::<NewNodeInDetail>("The node's addresses.")),
         changing(Route::new(
             Method::PATCH,
             "/v1/nodes/{node}",
@@ -108,11 +111,15 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
 /// `PUT /v1/nodes/{node}`.
 async fn add(state: RequestState, Path(node): Path<String>, headers: HeaderMap, body: Body) -> ChangeResult {
     let (call, new) = ChangeCall::read(state, &node, &headers, body, r#"send {"peer": "HOST:PORT"}"#).await?;
+    let NewNodeInDetail { node: new, data } = new;
     let NewNode { peer, http, etcd, kafka, zone, learner, dry_run } = new;
     let addresses = NodeAddresses { peer: Some(peer), peer_scheme: None, http, etcd, kafka, zone };
     let random = entropy()?;
     let invitation = u64::from_be_bytes(std::array::from_fn(|at| random[at])).max(1);
-    let change = TopologyChange::Add { node: call.number, addresses, is_learner: learner, invitation };
+    let change = match data {
+        true => TopologyChange::AddData { node: call.number, addresses, invitation },
+        false => TopologyChange::Add { node: call.number, addresses, is_learner: learner, invitation },
+    };
     let answer = call.submit(change, dry_run).await?;
     let mut result = call.result(&answer, dry_run)?;
     if !dry_run && answer.topology.invitations.contains_key(&call.number) {

@@ -37,22 +37,33 @@ impl<'a> Progress<'a> {
             return is_invited.then_some(0.0);
         };
         let fraction = match record.state {
+            NodeState::Data if record.promotion.replaces.is_none() => return None,
             NodeState::Learner if self.is_waiting_learner(node) => return None,
-            NodeState::Learner => {
+            NodeState::Learner | NodeState::Data => {
                 let report = self.facts.reports.get(&node);
                 COPY_SHARE * report.map_or(0.0, |report| share(report.groups_caught_up, report.groups))
             }
             NodeState::Active if self.awaits_successor(Replica { node, id: record.replica }) => 0.0,
             NodeState::Active => COPY_SHARE + (1.0 - COPY_SHARE) * self.of_voters()?,
-            NodeState::Leaving | NodeState::Lost => self.of_voters().unwrap_or(1.0),
+            NodeState::Leaving | NodeState::Lost => self.of_voters().unwrap_or(1.0).min(self.of_shards(node)),
         };
         Some(fraction.min(UNFINISHED_MAX))
+    }
+
+    /// The part of an even share of the balanced shards that a node has handed over.
+    fn of_shards(&self, node: NodeId) -> f64 {
+        let placed = || self.facts.shards.iter().filter(|shard| shard.contract.is_placed());
+        let left =
+            placed().filter(|shard| shard.all().any(|own| own == node) || shard.former.contains(&node));
+        let even =
+            placed().map(|shard| shard.current.len()).sum::<usize>().div_ceil(self.topology.nodes.len());
+        1.0 - share(left.count() as u32, even as u32).min(1.0)
     }
 
     /// Whether a voter leaves once a learner, or a node with an open invitation, is promoted.
     fn awaits_successor(&self, voter: Replica) -> bool {
         let open = self.topology.invitations.values().filter(|open| open.ends_ms > self.facts.wall_ms);
-        let learners = self.topology.nodes.values().filter(|record| record.state == NodeState::Learner);
+        let learners = self.topology.nodes.values().filter(|record| record.state.may_become_voter());
         let mut promotions = open.map(|open| open.promotion).chain(learners.map(|record| record.promotion));
         promotions.any(|promotion| promotion.replaces == Some(voter))
     }

@@ -2,7 +2,7 @@
 
 use access::{Action, Need};
 use keyspace::{Command, LeaseQuery, LockWait, Query, Restore, provisional::ProvisionalCommand};
-use node::{CatalogOp, Op, RedisOp, Request, ScriptOp, TopologyOp, UpgradeOp, lost_writes::LostOp};
+use node::{CatalogOp, Op, PlacerOp, RedisOp, Request, ScriptOp, TopologyOp, UpgradeOp, lost_writes::LostOp};
 use stream::Change;
 use types::{
     Contract,
@@ -85,6 +85,19 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
             TopologyOp::Change { is_dry_run: false, .. } => return Some(("change nodes", true)),
             TopologyOp::Change { is_dry_run: true, .. } | TopologyOp::Show => return None,
         },
+        Op::Catalog(CatalogOp::Placer(op)) => {
+            let action = match op {
+                PlacerOp::Show => return None,
+                PlacerOp::Hold(true) => "hold placer",
+                PlacerOp::Hold(false) => "release placer",
+                PlacerOp::Place { .. } => "place keyspace",
+                PlacerOp::Move { .. } => "move shard",
+                PlacerOp::Unpin { .. } => "unpin shard",
+                PlacerOp::PreferLeader { .. } => "prefer leader",
+            };
+            // Shards can leave a node whose disk is full.
+            return Some((action, true));
+        }
         Op::Lost(LostOp::Restore { .. }) => "restore lost writes",
         Op::Lost(LostOp::Acknowledge { .. }) => "acknowledge lost writes",
         Op::Script(ScriptOp::Flush) => return Some(("flush scripts", true)),
@@ -166,6 +179,7 @@ pub(super) fn resource(request: &Request) -> String {
         (Op::Lost(_) | Op::Script(_) | Op::Catalog(CatalogOp::List | CatalogOp::Upgrade(_)), _) => {
             "cluster".to_owned()
         }
+        (Op::Catalog(CatalogOp::Placer(op)), _) => placement_change(*op, &keyspace),
         (Op::Catalog(CatalogOp::Topology(op)), _) => match &**op {
             TopologyOp::Change { change, .. } => node_change(change),
             TopologyOp::Show => "cluster".to_owned(),
@@ -194,10 +208,25 @@ pub(super) fn resource(request: &Request) -> String {
     }
 }
 
+fn placement_change(op: PlacerOp, keyspace: &str) -> String {
+    let part = |shard: Option<u32>| {
+        shard.map_or(keyspace.to_owned(), |shard| format!("shard {shard} in {keyspace}"))
+    };
+    match op {
+        PlacerOp::Show | PlacerOp::Hold(_) => "cluster".to_owned(),
+        PlacerOp::Place { replicas: None } => keyspace.to_owned(),
+        PlacerOp::Place { replicas: Some(replicas) } => format!("{keyspace}, with {replicas} replicas"),
+        PlacerOp::Move { shard, from, to } => format!("{}, from node {from} to node {to}", part(Some(shard))),
+        PlacerOp::Unpin { shard } => part(shard),
+        PlacerOp::PreferLeader { shard, node } => format!("{}, to node {node}", part(shard)),
+    }
+}
+
 /// A change of the nodes, without its invitation.
 fn node_change(change: &TopologyChange) -> String {
     match change {
         TopologyChange::Add { node, .. } => format!("addition of node {node}"),
+        TopologyChange::AddData { node, .. } => format!("addition of data node {node}"),
         TopologyChange::AddNext { .. } => "addition of a node".to_owned(),
         TopologyChange::Bind { node, .. } => format!("binding of node {node}"),
         TopologyChange::Promote(node) => format!("promotion of node {node}"),

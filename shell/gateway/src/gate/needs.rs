@@ -380,6 +380,8 @@ impl<'a> Walk<'a, '_> {
                 Some(keyspace) => self.need(Need::Admin(keyspace.into())),
                 None => self.need(Need::Root),
             },
+            CatalogOp::Placer(node::PlacerOp::Show) => self.need(Need::Cluster(Action::Monitor)),
+            CatalogOp::Placer(_) => self.need(Need::Cluster(Action::Operate)),
             CatalogOp::Topology(op) => match **op {
                 TopologyOp::Show => self.need(Need::Known),
                 TopologyOp::Change { .. } => self.need(Need::Cluster(Action::Operate)),
@@ -393,7 +395,7 @@ impl<'a> Walk<'a, '_> {
         let replicas = before.replicas.unwrap_or(1);
         let after = match to {
             ContractChange::But(changes) => changes.apply(before),
-            ContractChange::Whole(contract) => *contract,
+            ContractChange::Whole(contract) => contract.with_placement_of(&before, replicas),
         };
         let (before, after) = (before.resolved(replicas), after.resolved(replicas));
         let but_limits =

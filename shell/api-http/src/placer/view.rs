@@ -1,0 +1,130 @@
+//! The placer's status as a response, and as warnings in a node's status.
+
+use gateway::Gateway;
+use node::{
+    NodeStatus,
+    api::placer::{NodeLoad, Obstacle, PlacedReplicaStatus, PlacedShardStatus, PlacerStatus},
+};
+use quorate_api::placer::{self as api, PlacedNode, PlacedReplica, PlacedShard, PlacerObstacle, ShardMove};
+use survey::{warnings::PLACER, words};
+use types::{
+    NodeId, Topology,
+    topology::{MoveReason, ReplicaState},
+};
+
+/// The status, with the shards of all balanced keyspaces or of `only` one.
+pub(super) fn in_body(
+    mut status: PlacerStatus,
+    topology: &Topology,
+    only: Option<&str>,
+) -> api::PlacerStatus {
+    status.shards.retain(|shard| only.is_none_or(|name| shard.keyspace == name));
+    let PlacerStatus { is_settled, is_held, nodes, shards, obstacles } = status;
+    let share = |load: NodeLoad| {
+        let own =
+            || shards.iter().flat_map(|shard| &shard.replicas).filter(|replica| replica.node == load.node);
+        PlacedNode {
+            node: load.node.0,
+            is_data: topology.is_data(load.node),
+            reachable: load.is_reachable,
+            replicas: own().count() as u32,
+            leaders: shards.iter().filter(|shard| shard.leader == Some(load.node)).count() as u32,
+            bytes: own().filter_map(|replica| replica.bytes).sum(),
+            zone: load.zone,
+        }
+    };
+    let obstacle = |Obstacle { kind, node, message, .. }| PlacerObstacle {
+        cause: kind.name().to_owned(),
+        node: node.map(|node| node.0),
+        message,
+    };
+    api::PlacerStatus {
+        is_settled,
+        is_held,
+        nodes: nodes.into_iter().map(share).collect(),
+        shards: shards.iter().map(shard).collect(),
+        moves: shards.iter().filter_map(move_of).collect(),
+        obstacles: obstacles.into_iter().map(obstacle).collect(),
+    }
+}
+
+fn shard(shard: &PlacedShardStatus) -> PlacedShard {
+    let replica = |replica: &PlacedReplicaStatus| {
+        let is_target = shard.moving.as_ref().is_some_and(|moving| moving.to.contains(&replica.node));
+        let state = match replica.state {
+            ReplicaState::Voter if is_target && !replica.is_caught_up => "joining",
+            ReplicaState::Voter => "voter",
+            ReplicaState::Leaving => "leaving",
+            ReplicaState::Erasing => "erasing",
+        };
+        PlacedReplica { node: replica.node.0, state: state.to_owned(), bytes: replica.bytes }
+    };
+    PlacedShard {
+        keyspace: shard.keyspace.clone(),
+        shard: shard.shard,
+        leader: shard.leader.map(|leader| leader.0),
+        preferred_leader: shard.preferred_leader.0,
+        is_pinned: shard.is_pinned,
+        is_leader_pinned: shard.is_leader_pinned,
+        replicas: shard.replicas.iter().map(replica).collect(),
+    }
+}
+
+fn move_of(PlacedShardStatus { keyspace, shard, moving, .. }: &PlacedShardStatus) -> Option<ShardMove> {
+    let moving = moving.as_ref()?;
+    let (from, to) = (words::nodes(&moving.from), words::nodes(&moving.to));
+    let way = match (moving.from.is_empty(), moving.to.is_empty()) {
+        (false, false) => format!("moves from {from} to {to}"),
+        (false, true) => format!("leaves {from}"),
+        (true, false) => format!("is copied to {to}"),
+        (true, true) => "confirms its voters".to_owned(),
+    };
+    let reason = match moving.reason {
+        MoveReason::Lost => "because a disk is lost",
+        MoveReason::Silent => "because a node stayed silent",
+        MoveReason::Leaving => "because a node leaves",
+        MoveReason::Full => "because the previous target is full",
+        MoveReason::Resize => "to match the contract's replicas",
+        MoveReason::Zones => "to span more zones",
+        MoveReason::Balance => "to balance the nodes",
+        MoveReason::Operator => "at an operator's request",
+    };
+    let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+    Some(ShardMove {
+        keyspace: keyspace.clone(),
+        shard: *shard,
+        from: numbers(&moving.from),
+        to: numbers(&moving.to),
+        reason: moving.reason.name().to_owned(),
+        waits_for: moving.waits_for.name().to_owned(),
+        message: format!("shard {shard} of {keyspace} {way}, {reason}: {}", moving.message),
+    })
+}
+
+/// The obstacles, and too few shards. A node without a leader may be the one that is cut off, and reports none.
+pub(crate) fn warnings(gateway: &Gateway, status: &NodeStatus) -> Vec<String> {
+    if status.groups.first().is_none_or(|meta| meta.leader.is_none()) {
+        return Vec::new();
+    }
+    let obstacles = status.placer.obstacles.iter().map(|obstacle| obstacle.message.clone());
+    obstacles.chain(too_few_shards(gateway)).map(|message| format!("{PLACER}{message}")).collect()
+}
+
+/// Warning that nodes stay empty, however the placer spreads the shards.
+fn too_few_shards(gateway: &Gateway) -> Option<String> {
+    let view = gateway.view().ok()?;
+    let topology = view.topology().borrow().clone();
+    let placed = view.contracts().into_values().filter(|contract| contract.is_placed());
+    let replicas: u32 = placed.map(|contract| contract.shards * contract.replicas.unwrap_or(0)).sum();
+    let nodes = topology.hosts().count() as u32;
+    if replicas == 0 {
+        let advice = "no keyspace is balanced, so the data nodes stay empty: see `quorate keyspace place`";
+        return topology.hosts().any(|host| topology.is_data(host.node)).then(|| advice.to_owned());
+    }
+    (replicas < nodes).then(|| {
+        format!(
+            "too few shards: the balanced keyspaces have {replicas} replicas for {nodes} nodes, so some nodes add no \
+             capacity; `quorate restore --shards` changes a keyspace's number"
+        )
+    })
+}
