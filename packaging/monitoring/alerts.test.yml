@@ -152,3 +152,30 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, peer: "1" }
             exp_annotations: { summary: the wall clocks of a and node 1 differ by 3000 ms }
+
+  - name: the placer has obstacles, and a hold is forgotten
+    interval: 1m
+    input_series:
+      - { series: 'quorate_placer_obstacles{instance="a", cause="no_quorum"}', values: 0 1x16 }
+      - { series: 'quorate_placer_obstacles{instance="a", cause="full_target"}', values: 1x17 }
+      - { series: 'quorate_placer_obstacles{instance="a", cause="held"}', values: 1x17 }
+      - { series: 'quorate_placer_held{instance="a"}', values: 1x241 }
+    alert_rule_test:
+      - { alertname: QuorateShardsStopped, eval_time: 1m }
+      - { alertname: QuoratePlacerBlocked, eval_time: 14m }
+      - { alertname: QuoratePlacerHeld, eval_time: 239m }
+      - alertname: QuorateShardsStopped
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations: { summary: shards of a balanced keyspace have no majority }
+      - alertname: QuoratePlacerBlocked
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: { severity: warning, cause: full_target }
+            exp_annotations: { summary: "the placer cannot reach its goal: full_target" }
+      - alertname: QuoratePlacerHeld
+        eval_time: 241m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: "the placer is held, and repairs no shard" }

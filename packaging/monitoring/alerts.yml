@@ -74,6 +74,27 @@ groups:
         annotations:
           summary: "a change of the nodes waits for node {{ $labels.peer }}: {{ $labels.reason }}"
 
+      - alert: QuorateShardsStopped
+        expr: max(quorate_placer_obstacles{cause="no_quorum"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "shards of a balanced keyspace have no majority"
+
+      - alert: QuoratePlacerBlocked
+        expr: max by (cause) (quorate_placer_obstacles{cause!~"no_quorum|held"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the placer cannot reach its goal: {{ $labels.cause }}"
+
+      - alert: QuoratePlacerHeld
+        expr: max(quorate_placer_held) > 0
+        for: 4h
+        labels: { severity: warning }
+        annotations:
+          summary: "the placer is held, and repairs no shard"
+
       - alert: QuorateLostWrites
         expr: max(quorate_lost_writes) > 0
         labels: { severity: warning }

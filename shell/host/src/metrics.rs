@@ -10,6 +10,7 @@ mod lanes;
 mod leaderless;
 mod leaders;
 mod peers;
+mod placer;
 mod process;
 mod provisional;
 mod redis;
@@ -58,6 +59,7 @@ pub struct Metrics {
     /// Rejected requests.
     pub admission: AdmissionMetrics,
     changes: changes::ChangeMetrics,
+    placer: placer::PlacerMetrics,
     pub(crate) groups: GroupMetrics,
     pub(crate) lanes: LaneMetrics,
     pub(crate) round_seconds: Counter<f64, AtomicU64>,
@@ -94,6 +96,7 @@ impl Default for Metrics {
         let metrics = Metrics {
             admission: AdmissionMetrics::register(of),
             changes: changes::ChangeMetrics::register(of),
+            placer: placer::PlacerMetrics::register(of),
             groups: GroupMetrics::register(of),
             lanes: LaneMetrics::register(of),
             round_seconds: Counter::default(),
@@ -185,6 +188,7 @@ impl Metrics {
     pub fn text(&self, status: Option<&NodeStatus>) -> String {
         if let Some(status) = status {
             self.changes.update(status);
+            self.placer.update(status);
             self.groups.update(status);
             self.provisional.update(status);
             self.idempotency.update(status);

@@ -102,6 +102,12 @@ impl Recorder {
             NodeEvent::SnapshotInstalled { group, .. } => {
                 (Some(group), new(Kind::Snapshot, "installed a snapshot of"))
             }
+            NodeEvent::ReplicaAdded { group, .. } => {
+                (Some(group), new(Kind::Moved, "began to copy a shard of"))
+            }
+            NodeEvent::ReplicaErased { keyspace, .. } => {
+                (None, new(Kind::Moved, "erased its replica of a shard of").in_keyspace(keyspace))
+            }
             // A joint configuration is only a step towards the next members.
             NodeEvent::MembersChanged { group, members }
                 if self.last.is_some() && members.outgoing.is_empty() =>
@@ -131,6 +137,7 @@ impl Recorder {
             let change = match state(after) {
                 same if same == state(before) => continue,
                 Some(NodeState::Learner) => "joins as a learner",
+                Some(NodeState::Data) => "is a data node",
                 Some(NodeState::Active) => "is a voter",
                 Some(NodeState::Leaving) => "leaves",
                 Some(NodeState::Lost) => "is declared lost",
