@@ -106,6 +106,11 @@ impl Client {
         self.change_node(Method::PUT, node, "", new).repeatable()
     }
 
+    /// Invites a data node, which keeps only shards of balanced keyspaces.
+    pub fn add_data_node(&self, node: u64, new: &NewNode) -> WriteCall<NodeChange> {
+        self.change_node(Method::PUT, node, "", &new.clone().for_data()).repeatable()
+    }
+
     /// Changes the addresses of a node.
     pub fn update_node(&self, node: u64, update: &NodeUpdate) -> WriteCall<NodeChange> {
         self.change_node(Method::PATCH, node, "", update).repeatable()

@@ -1,4 +1,4 @@
-//! Following the cluster's nodes: a client learns new voters, and stops using the nodes that leave.
+//! Following the cluster's nodes: a client learns new voters and data nodes, and stops using the nodes that leave.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -35,16 +35,21 @@ impl Client {
         self.try_refresh().await;
     }
 
-    /// Reads the cluster's nodes from a majority, and sends later calls to the voters' HTTP addresses. These addresses
+    /// Reads the cluster's nodes from a majority, and sends later calls to voters and data nodes. Their HTTP addresses
     /// get the client's token and certificate, and use TLS if any named endpoint does. A named endpoint stays in use
     /// until the cluster has listed it and no longer does.
     ///
     /// # Errors
     /// If no majority responds. The client then keeps its nodes.
     pub async fn refresh_nodes(&self) -> Result<(), Error> {
-        let nodes = self.nodes().read(Read::Strong).await?.nodes;
+        let listed = self.nodes_in_detail(false).read(Read::Strong).await?;
+        let serves = |node: &&Node| match node.membership {
+            Membership::Learner => listed.data_nodes.contains(&node.node) && !node.changing,
+            membership => membership == Membership::Voter,
+        };
         let scheme = if self.endpoints().iter().any(Endpoint::is_https) { "https" } else { "http" };
-        let current: Vec<Endpoint> = nodes.iter().filter_map(|node| endpoint_of(node, scheme)).collect();
+        let current: Vec<Endpoint> =
+            listed.cluster.nodes.iter().filter(serves).filter_map(|node| endpoint_of(node, scheme)).collect();
         if !current.is_empty() {
             // The lock orders concurrent refreshes.
             let mut policies = lock(&self.shared.policies);
@@ -76,9 +81,9 @@ impl Client {
     }
 }
 
-/// The endpoint of a voter. A node that listens on all addresses may not know its host.
+/// The endpoint of a node. A node that listens on all addresses may not know its host.
 fn endpoint_of(node: &Node, scheme: &str) -> Option<Endpoint> {
-    let address = node.http.as_ref().filter(|_| node.membership == Membership::Voter)?;
+    let address = node.http.as_ref()?;
     let has_host = !address.starts_with("0.0.0.0:") && !address.starts_with("[::]:");
     format!("{scheme}://{address}").parse().ok().filter(|_| has_host)
 }

@@ -88,6 +88,16 @@ impl Keyspace {
         self.client.administer(self.of_contract(Class::Write, Method::PUT).json(contract))
     }
 
+    /// Like [`Keyspace::put_contract`], but a balanced keyspace gets `hash = slots` unless the contract names a hash.
+    /// Clients then send each request to its shard's leader.
+    pub fn create_keyspace(&self, contract: &impl Serialize) -> WriteCall<KeyspaceCreated> {
+        let mut contract = serde_json::json!(contract);
+        if contract["placement"] == "balanced" && contract["hash"].is_null() {
+            contract["hash"] = "slots".into();
+        }
+        self.put_contract(&contract)
+    }
+
     /// Changes the fields of the contract that `changes` has as a JSON object. A null unsets its field.
     pub fn alter(&self, changes: &impl Serialize) -> WriteCall<KeyspaceAltered> {
         self.client.administer(self.of_contract(Class::Write, Method::PATCH).json(changes))

@@ -21,6 +21,7 @@ mod keyspace;
 mod keyspace_admin;
 mod lease;
 mod outgoing;
+mod placer;
 pub mod policy;
 pub mod provisional;
 mod response;

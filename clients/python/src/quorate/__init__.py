@@ -28,6 +28,7 @@ from ._async.groups import AsyncConsumer, AsyncGroup
 from ._async.keyspace import AsyncKeyspace
 from ._async.leases import AsyncLease, AsyncLock
 from ._async.nodes import AsyncClusterNodes
+from ._async.placer import AsyncPlacer
 from ._async.provisional import AsyncDifferences, AsyncProvisionalWrites, AsyncReservation
 from ._async.streams import AsyncStream
 from ._async.watch import AsyncOutcomeWatch, AsyncWatch
@@ -56,6 +57,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._nodes import LostReservation, NodeChange, NodeInfo, NodeList
+from ._placer import PlacedShard, PlacerStatus, ShardMove
 from ._policy import BulkheadPolicy, RetryPolicy
 from ._provisional import (
     Absent,
@@ -106,6 +108,7 @@ from ._sync.groups import Consumer, Group
 from ._sync.keyspace import Keyspace
 from ._sync.leases import Lease, Lock
 from ._sync.nodes import ClusterNodes
+from ._sync.placer import Placer
 from ._sync.provisional import Differences, ProvisionalWrites, Reservation
 from ._sync.streams import Stream
 from ._sync.watch import OutcomeWatch, Watch
@@ -133,6 +136,7 @@ __all__ = [
     "AsyncLease",
     "AsyncLock",
     "AsyncOutcomeWatch",
+    "AsyncPlacer",
     "AsyncProvisionalWrites",
     "AsyncReservation",
     "AsyncStream",
@@ -192,6 +196,9 @@ __all__ = [
     "Page",
     "PartitionInfo",
     "PermissionDeniedError",
+    "PlacedShard",
+    "Placer",
+    "PlacerStatus",
     "Progress",
     "ProtectedError",
     "Provisional",
@@ -208,6 +215,7 @@ __all__ = [
     "RetryPolicy",
     "Role",
     "Session",
+    "ShardMove",
     "Stream",
     "StreamInfo",
     "StreamPosition",

@@ -66,17 +66,26 @@ class NodeList:
     """Whether a change is still under way. An invitation that no node has used does not count."""
     progress: float
     """Estimate of the completed part of the changes, from 0 to 1."""
+    data_nodes: frozenset[int] = frozenset()
+    """The data nodes, whose membership stays `learner`. The result of a change does not name them."""
 
     @staticmethod
     def parse(said: Mapping[str, Any]) -> NodeList:
         """Parses the list."""
         nodes = {node["node"]: NodeInfo.parse(node) for node in said["nodes"]}
-        return NodeList(nodes, said.get("changing", False), said.get("progress", 1.0))
+        return NodeList(
+            nodes, said.get("changing", False), said.get("progress", 1.0), frozenset(said.get("data_nodes", ()))
+        )
 
     def endpoints(self, scheme: str) -> list[str]:
-        """Returns the voters' endpoints. A node that listens on all addresses may not know its host."""
-        addresses = [node.http for node in self.nodes.values() if node.membership == "voter" and node.http]
+        """Returns the serving nodes' endpoints. A node that listens on all addresses may not know its host."""
+        addresses = [node.http for node in self.nodes.values() if self._serves(node) and node.http]
         return [f"{scheme}://{address}" for address in addresses if not address.startswith(("0.0.0.0:", "[::]:"))]
+
+    def _serves(self, node: NodeInfo) -> bool:
+        if node.membership == "learner":
+            return node.node in self.data_nodes and not node.changing
+        return node.membership == "voter"
 
 
 @dataclass(frozen=True, slots=True)

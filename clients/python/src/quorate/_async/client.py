@@ -31,6 +31,7 @@ from .bulkheads import AsyncBulkheads
 from .connections import AsyncConnections, AsyncLoan, AsyncOpenResponse
 from .keyspace import AsyncKeyspace
 from .nodes import AsyncClusterNodes
+from .placer import AsyncPlacer
 from .sockets import enforce_deadlines
 
 T = TypeVar("T")
@@ -86,6 +87,11 @@ class AsyncClient:
         return AsyncClusterNodes(self)
 
     @property
+    def placer(self) -> AsyncPlacer:
+        """The calls that show and steer the placement of shards."""
+        return AsyncPlacer(self)
+
+    @property
     def access(self) -> AsyncAccess:
         """The calls about users, roles, tokens, protections and the audit log."""
         return AsyncAccess(self)
@@ -115,7 +121,7 @@ class AsyncClient:
         await refresh()
 
     async def refresh_nodes(self) -> None:
-        """Reads the cluster's nodes from a majority, and sends later calls to the voters' HTTP addresses.
+        """Reads the cluster's nodes from a majority, and sends later calls to the voters and data nodes.
 
         These addresses get the client's credentials, and use TLS if any named endpoint does. A named endpoint stays in
         use until the cluster has listed it and no longer does.
@@ -134,14 +140,17 @@ class AsyncClient:
         """Creates a keyspace. `contract` has the fields that differ from their defaults.
 
         If the keyspace exists with an equal contract, the call succeeds with `created` False. With another contract
-        it is a conflict.
+        it is a conflict. A balanced keyspace gets `hash = slots`, unless the contract names a hash.
         """
+        fields = dict(contract or {})
+        if fields.get("placement") == "balanced":
+            fields.setdefault("hash", "slots")
         return await self.call(
             Request(
                 "PUT",
                 f"/v1/keyspaces/{segment(name)}",
                 _keyspace_info,
-                body=as_json(dict(contract or {})),
+                body=as_json(fields),
                 changes=True,
                 repeatable=True,
             )

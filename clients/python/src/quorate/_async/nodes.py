@@ -36,10 +36,16 @@ class AsyncClusterNodes:
         kafka: str | None = None,
         zone: str | None = None,
         learner: bool = False,
+        data: bool = False,
         dry_run: bool = False,
     ) -> NodeChange:
-        """Invites a node, and returns its join token. A `learner` waits for `promote`."""
-        body = _body(peer=peer, http=http, etcd=etcd, kafka=kafka, zone=zone, learner=learner, dry_run=dry_run)
+        """Invites a node, and returns its join token. A `learner` waits for `promote`.
+
+        A `data` node keeps only shards of balanced keyspaces.
+        """
+        body = _body(
+            peer=peer, http=http, etcd=etcd, kafka=kafka, zone=zone, learner=learner, data=data, dry_run=dry_run
+        )
         return await self.client.call(_change("PUT", f"{node}", body))
 
     async def update(

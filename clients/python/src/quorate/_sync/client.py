@@ -31,6 +31,7 @@ from .bulkheads import Bulkheads
 from .connections import Connections, Loan, OpenResponse
 from .keyspace import Keyspace
 from .nodes import ClusterNodes
+from .placer import Placer
 from .sockets import enforce_deadlines
 
 T = TypeVar("T")
@@ -86,6 +87,11 @@ class Client:
         return ClusterNodes(self)
 
     @property
+    def placer(self) -> Placer:
+        """The calls that show and steer the placement of shards."""
+        return Placer(self)
+
+    @property
     def access(self) -> Access:
         """The calls about users, roles, tokens, protections and the audit log."""
         return Access(self)
@@ -115,7 +121,7 @@ class Client:
         refresh()
 
     def refresh_nodes(self) -> None:
-        """Reads the cluster's nodes from a majority, and sends later calls to the voters' HTTP addresses.
+        """Reads the cluster's nodes from a majority, and sends later calls to the voters and data nodes.
 
         These addresses get the client's credentials, and use TLS if any named endpoint does. A named endpoint stays in
         use until the cluster has listed it and no longer does.
@@ -134,14 +140,17 @@ class Client:
         """Creates a keyspace. `contract` has the fields that differ from their defaults.
 
         If the keyspace exists with an equal contract, the call succeeds with `created` False. With another contract
-        it is a conflict.
+        it is a conflict. A balanced keyspace gets `hash = slots`, unless the contract names a hash.
         """
+        fields = dict(contract or {})
+        if fields.get("placement") == "balanced":
+            fields.setdefault("hash", "slots")
         return self.call(
             Request(
                 "PUT",
                 f"/v1/keyspaces/{segment(name)}",
                 _keyspace_info,
-                body=as_json(dict(contract or {})),
+                body=as_json(fields),
                 changes=True,
                 repeatable=True,
             )

@@ -1,0 +1,30 @@
+"""Tests of the calls about the placement of shards."""
+
+import pytest
+
+from quorate import Client, InvalidArgumentError, NodeList
+
+
+def test_a_balanced_keyspace_is_shown_and_steered(endpoints: list[str]) -> None:
+    with Client(endpoints) as client:
+        created = client.create_keyspace("balanced", {"placement": "balanced", "shards": 2})
+        assert created.contract["hash"] == "slots"
+        assert client.placer.hold().is_held
+        assert not client.placer.release().is_held
+        assert [list(shard.replicas) for shard in client.placer.place("balanced").shards] == [[0, 1, 2]] * 2
+        client.placer.prefer_leader("balanced", 1, 2)
+        assert client.placer.show("balanced", read="strong").shards[1].preferred_leader == 2
+        with pytest.raises(InvalidArgumentError, match="node 7"):
+            client.placer.move("balanced", 0, source=0, target=7)
+        with pytest.raises(InvalidArgumentError, match="no shard 2"):
+            client.placer.unpin("balanced", 2)
+
+
+def test_only_a_data_node_that_has_joined_and_stays_gets_calls() -> None:
+    states = [("voter", False), ("learner", False), ("learner", False), ("learner", True), ("leaving", True)]
+    common = {"state": "active", "peer": None, "zone": None}
+    nodes = [
+        {"node": node, "http": f"n{node}:1", "membership": membership, "changing": changing, **common}
+        for node, (membership, changing) in enumerate(states)
+    ]
+    assert NodeList.parse({"nodes": nodes, "data_nodes": [2, 3, 4]}).endpoints("http") == ["http://n0:1", "http://n2:1"]
