@@ -95,9 +95,21 @@ spec:
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: quorate
+      # A cluster without zones still runs the pods.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: quorate
       containers:
         - name: quorate
           image: quorate:local
+          env:
+            - name: POD_ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
           ports:
             - { name: http, containerPort: 7400 }
             - { name: peer, containerPort: 7500 }

@@ -209,6 +209,20 @@ fn keyspaces_default() -> Vec<String> {
     vec![KEYSPACE_DEFAULT.to_owned()]
 }
 
+/// Checks the name of a zone.
+///
+/// # Errors
+/// The reason why the name is invalid.
+pub fn check_zone(zone: &str) -> Result<(), String> {
+    let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if (1..=ZONE_BYTES_MAX).contains(&zone.len()) && zone.bytes().all(letter) {
+        return Ok(());
+    }
+    Err(format!(
+        "{zone:?} is not a valid zone name; use 1 to {ZONE_BYTES_MAX} letters, digits, '.', '_' and '-'"
+    ))
+}
+
 impl ServerConfig {
     /// Configuration of a single-node cluster with defaults for everything else.
     pub fn single(cluster: ClusterId, data_dir: PathBuf) -> ServerConfig {
@@ -331,16 +345,8 @@ impl ServerConfig {
                 format!("node {} is listed twice; give each node its own number", pair[0]),
             ));
         }
-        let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        let is_name = |zone: &str| (1..=ZONE_BYTES_MAX).contains(&zone.len()) && zone.bytes().all(letter);
-        if let Some(zone) =
-            self.members.iter().filter_map(|member| member.zone.as_deref()).find(|zone| !is_name(zone))
-        {
-            let reason = format!(
-                "{zone:?} is not a valid zone name; use 1 to {ZONE_BYTES_MAX} letters, digits, '.', '_' and '-'"
-            );
-            return Err(value("members.zone", reason));
-        }
+        let mut zones = self.members.iter().filter_map(|member| member.zone.as_deref());
+        zones.try_for_each(check_zone).map_err(|reason| value("members.zone", reason))?;
         if self.has_peers() {
             if let Some(member) = self.members.iter().find(|member| member.peer.is_none()) {
                 let reason =

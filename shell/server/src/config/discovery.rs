@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use types::limits::VOTERS_MAX;
 
-use super::{ConfigError, Member, ServerConfig, value};
+use super::{ConfigError, Member, ServerConfig, check_zone, value};
 
 /// The part of a template that stands for a node's number.
 const NODE: &str = "{node}";
@@ -24,6 +24,9 @@ pub struct Discovery {
     pub etcd: Option<String>,
     /// Template of each node's `kafka` address.
     pub kafka: Option<String>,
+    /// Name of the environment variable that has this node's zone. If the variable is empty or unset, the node keeps
+    /// the zone that `quorate node add` or `update` gave it.
+    pub zone_variable: Option<String>,
 }
 
 /// The number at the end of a host name's first label.
@@ -62,6 +65,13 @@ impl ServerConfig {
                     kafka: discovery.kafka.as_ref().map(fill),
                     zone: None,
                 });
+            }
+        }
+        let zone = discovery.zone_variable.and_then(std::env::var_os).filter(|zone| !zone.is_empty());
+        if let Some(zone) = zone.map(|zone| zone.to_string_lossy().into_owned()) {
+            check_zone(&zone).map_err(|reason| value("discovery.zone_variable", reason))?;
+            if let Some(own) = self.members.iter_mut().find(|member| member.node == self.node) {
+                own.zone.get_or_insert(zone);
             }
         }
         if self.node >= discovery.founders {

@@ -37,7 +37,7 @@ const SERVER: &[&str] = &[
     "timing",
 ];
 const MEMBER: &[&str] = &["node", "peer", "http", "etcd", "kafka", "zone"];
-const DISCOVERY: &[&str] = &["founders", "peer", "http", "etcd", "kafka"];
+const DISCOVERY: &[&str] = &["founders", "peer", "http", "etcd", "kafka", "zone_variable"];
 const TLS: &[&str] = &["authority", "certificate", "key"];
 const DOOR_TLS: &[&str] = &["certificate", "key", "client_authority", "client_certificates"];
 const REDIS: &[&str] = &[
