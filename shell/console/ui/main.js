@@ -12,6 +12,7 @@ const PAGES = {
   ...(isLab && { lab: 'flask' }),
   overview: 'pulse',
   keyspaces: 'layers',
+  shards: 'grid',
   keys: 'key',
   streams: 'stream',
   locks: 'lock',

@@ -2,10 +2,14 @@
 import { get } from './api.js';
 import { bytes } from './format.js';
 
-/** The cluster's state. Each keyspace includes its details. */
+/** The cluster's state. Each keyspace includes its details, and data nodes have their own membership. */
 export async function getCluster() {
   const cluster = await get('/v1/cluster');
   for (const [at, keyspace] of cluster.keyspaces.entries()) Object.assign(keyspace, cluster.keyspace_details?.[at]);
+  for (const node of cluster.nodes) {
+    const hasJoined = node.membership === 'learner' && !node.changing;
+    if (hasJoined && cluster.data_nodes?.includes(node.node)) node.membership = 'data node';
+  }
   return cluster;
 }
 

@@ -149,6 +149,7 @@ export const ICONS = {
   pulse: 'M1.5 8h3l2-5 3 10 2-5h3',
   bars: 'M2.5 4h11M2.5 8h7M2.5 12h3',
   layers: 'M8 2 2 5l6 3 6-3zM2 8l6 3 6-3M2 11l6 3 6-3',
+  grid: 'M2.5 2.5h4v4h-4zm7 0h4v4h-4zm-7 7h4v4h-4zm7 0h4v4h-4z',
   flask: 'M5.5 2h5m-4 0v4.5L2.8 14h10.4L9.5 6.5V2M4.5 10.5h7',
   theme: `${RING}v12.4M8 5h5M8 8h6m-6 3h5`,
 };

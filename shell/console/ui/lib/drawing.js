@@ -180,7 +180,7 @@ export function drawing({ groups, width, height, link, onnode, onlink, partition
   const at = (/** @type {DrawnNode} */ node) => centres.get(node.id) ?? [0, 0];
   const [left, right] = groups.map((group) => group.nodes);
   const isSplit = partitioned && groups.length === 2;
-  const pairs = nodes.flatMap((a, index) => nodes.slice(index + 1).map((b) => [a, b]));
+  const pairs = nodes.flatMap((a, n) => nodes.slice(n + 1).flatMap((b) => (link(a.id, b.id) ? [[a, b]] : [])));
   const lines = pairs.map((pair) => pair.map(at));
   const marks = placeMarks(lines, [...centres.values()]);
   const links = pairs.map(([from, to], index) => {

@@ -139,6 +139,7 @@ function showOne(page, name, readUsage) {
     const settings = Object.entries(FIELDS).filter(([field]) => field in contract);
     const leaderView = (/** @type {number} */ shard) =>
       leaders[shard] === null ? badge('no leader known', 'warn') : `node ${leaders[shard]}`;
+    const map = h('a', { href: href('shards', { keyspace: name }) }, 'Show on nodes');
     const shards = table(
       [
         { title: 'Shard', cell: String },
@@ -171,7 +172,7 @@ function showOne(page, name, readUsage) {
       h(
         'div.cols',
         used ? card('Replicas', replicasView(used)) : null,
-        leaders.length > 0 && h('div.stack', card('Shards', shards), bar),
+        leaders.length > 0 && h('div.stack', card('Shards', shards, contract.placement && map), bar),
       ),
     ];
   });

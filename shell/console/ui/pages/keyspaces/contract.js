@@ -73,7 +73,8 @@ export async function editContract(existing) {
   /** @returns {Contract} */
   const changes = () => {
     const pairs = Object.keys(FIELDS).map((id) => /** @type {const} */ ([id, draft[id] ?? null]));
-    return Object.fromEntries(pairs.filter(([id, value]) => value !== (base[id] ?? null)));
+    const explicit = !existing && draft.placement === 'balanced' ? 'hash' : null;
+    return Object.fromEntries(pairs.filter(([id, value]) => id === explicit || value !== (base[id] ?? null)));
   };
 
   async function update() {
@@ -117,7 +118,11 @@ export async function editContract(existing) {
     const { label, unit, unset } = FIELDS[id];
     const set = (/** @type {Contract[string]} */ value) => {
       draft[id] = value;
-      update();
+      if (existing || id !== 'placement' || value !== 'balanced') return update();
+      // The command line has the same default.
+      draft.hash = 'slots';
+      build();
+      return more.children[Object.keys(FIELDS).indexOf(id) - MAIN_FIELDS.length].querySelector('select')?.focus();
     };
     const value = String(draft[id] ?? '');
     if (typeof base[id] === 'boolean')

@@ -18,6 +18,8 @@ import { badge, table } from '../../lib/ui.js';
 const LAG_MS = 1000;
 /** A link with this round trip is shown as slow. */
 const SLOW_MS = 100;
+/** A larger cluster shows only the faulty links between responding nodes. */
+const ALL_LINKS_NODES = 16;
 const TONES = { ok: 'ok', leader: 'ok', warn: 'warn', paused: 'warn', down: 'bad', absent: '' };
 
 /** Whether a shard lacks a majority that its contract needs. @param {any} keyspace */
@@ -43,7 +45,7 @@ function describe(cluster, node) {
     [node.membership === 'invited', 'absent', 'invited'],
     [node.state === 'refused', 'down', 'refused'],
     [isSilent(node), 'down', node.age_ms == null ? 'silent' : `silent ${duration(node.age_ms)}`],
-    [node.membership !== 'voter', 'absent', node.membership],
+    [!['voter', 'data node'].includes(node.membership), 'absent', node.membership],
     [cluster.tolerance.failures === null, 'warn', 'no majority'],
     [work.degraded, 'warn', 'degraded'],
     [node.status?.ready === false, 'warn', 'not ready'],
@@ -82,7 +84,8 @@ export function zones(cluster, isSelected) {
  */
 export function linkOf({ nodes }, a, b, selected) {
   const ends = nodes.filter(({ node }) => node === a || node === b);
-  if (ends.some((end) => end.membership === 'invited')) return null;
+  const isSparse = nodes.length > ALL_LINKS_NODES && !selected;
+  if (ends.some((end) => end.membership === 'invited' || (isSparse && (end.silent || !end.status)))) return null;
   const views = ends
     .flatMap((end) =>
       end.silent ? [] : (end.status?.links ?? []).filter((/** @type {any} */ l) => l.node !== end.node),
@@ -94,6 +97,7 @@ export function linkOf({ nodes }, a, b, selected) {
     return { state: 'cut', label: label('silent'), selected };
   const us = Math.max(...views.map((view) => view.round_trip_us ?? 0));
   const state = us >= SLOW_MS * 1000 ? 'slow' : 'ok';
+  if (isSparse && state === 'ok') return null;
   const text = us && !selected && (nodes.length <= 5 || state === 'slow') ? micros(us) : undefined;
   return { state, text, label: label(us ? `round trip ${micros(us)}` : 'connected'), selected };
 }
@@ -115,7 +119,7 @@ export function nodeTable(cluster) {
       {
         title: 'State',
         cell: ({ node, state, text }) => [
-          badge(TONES[state] === 'ok' ? 'voter' : text, TONES[state]),
+          badge(TONES[state] === 'ok' ? node.membership : text, TONES[state]),
           node.reason && h('p.wrap.muted.small', node.reason),
         ],
       },

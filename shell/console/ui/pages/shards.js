@@ -1,0 +1,71 @@
+// The shards of balanced keyspaces on their nodes, and the placer's moves.
+import { act, cli } from '../lib/action.js';
+import { get, request } from '../lib/api.js';
+import { h } from '../lib/dom.js';
+import { withCode } from '../lib/explain.js';
+import { plural, sentence } from '../lib/format.js';
+import { badge, button, card, empty, header, live, manualLink, notice, pager, table } from '../lib/ui.js';
+import { legend, shardMap } from './shards/map.js';
+
+const REFRESH_MS = 1000;
+/** Keyspaces on one page. */
+const MAPS = 4;
+
+/** @param {{is_held: boolean, is_settled: boolean}} placer */
+function stateOf({ is_held, is_settled }) {
+  if (is_held) return badge('held', 'warn');
+  return is_settled ? badge('settled', 'ok') : badge('at work', 'info');
+}
+
+/** @param {import('../lib/router.js').Page} page */
+export default function show(page) {
+  const body = h('div.stack');
+  const [maps, moves] = [pager(() => refresh()), pager(() => refresh())];
+  const about = ['The placer spreads the shards of ', manualLink('docs/reference/placement.md', 'balanced keyspaces')];
+  page.root.append(header('Shards', [about, ' over the nodes and zones.']), body);
+
+  const toggle = (/** @type {boolean} */ isHeld) => {
+    const action = isHeld ? 'Release' : 'Hold';
+    const confirm = () =>
+      act({
+        title: `${action} the placer`,
+        action,
+        body: h('p', 'A held placer begins no move and no repair. Moves under way continue.'),
+        command: () => cli(`placer ${action.toLowerCase()}`, {}),
+        run: async () => {
+          await request(isHeld ? 'DELETE' : 'PUT', '/v1/placer/hold');
+          return isHeld ? 'The placer runs' : 'The placer is held';
+        },
+        after: refresh,
+      });
+    return button(action, confirm, { icon: isHeld ? 'play' : 'pause' });
+  };
+
+  /** @type {() => unknown} */
+  const refresh = live(page.signal, body, REFRESH_MS, async () => {
+    /** @type {import('./shards/map.js').Placer} */
+    const placer = await get('/v1/placer', { keyspace: page.params.get('keyspace') });
+    const names = maps.slice([...new Set(placer.shards.map((shard) => shard.keyspace))], MAPS);
+    if (!names.rows.length) {
+      const create = cli('keyspace create', { shards: 12, placement: 'balanced' }, 'orders');
+      return card(null, empty('No keyspace is balanced', 'Further nodes add capacity only to such keyspaces.', create));
+    }
+    const moving = moves.slice(placer.moves, 10);
+    const list = table(
+      [
+        { title: 'Reason', cell: (move) => badge(move.reason) },
+        { title: 'Move', class: 'wrap', cell: (move) => withCode(sentence(move.message)) },
+      ],
+      moving.rows,
+      { label: 'Moves', key: (move) => `${move.keyspace}/${move.shard}`, empty: 'No shard moves' },
+    );
+    const count = h('span.grow.muted', `${plural(placer.moves.length, 'move')} under way`);
+    return [
+      h('div.row', stateOf(placer), count, legend(), toggle(placer.is_held)),
+      placer.obstacles.map(({ message }) => notice('warn', null, withCode(sentence(message)))),
+      names.rows.map((name) => card(name, h('div.shard-frame', { tabindex: 0 }, shardMap(placer, name)))),
+      names.bar,
+      card('Moves', [list, moving.bar]),
+    ];
+  });
+}
