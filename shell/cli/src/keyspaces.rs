@@ -1,7 +1,7 @@
 //! `quorate keyspace` and `quorate apply`: manage keyspaces and their contracts.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, IsTerminal, Write},
     path::Path,
 };
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use types::{
     Contract,
-    contract::{Changes, OnPartition},
+    contract::{Changes, KeyHash, OnPartition},
 };
 
 use crate::{
@@ -26,13 +26,18 @@ use crate::{
     client::Call,
     failure::{Exit, Failure, note},
     output::{say, say_result, with_fields},
+    placer,
 };
 
 /// The content of a contracts file, in TOML.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ContractsFile {
-    keyspaces: BTreeMap<String, Contract>,
+pub struct ContractsFile {
+    /// The contracts by keyspace.
+    pub keyspaces: BTreeMap<String, Contract>,
+    /// The balanced keyspaces for which the file names no hash.
+    #[serde(skip)]
+    without_hash: BTreeSet<String>,
 }
 
 /// Runs `quorate keyspace`.
@@ -45,6 +50,7 @@ pub async fn run(command: KeyspaceCommand, json: bool) -> Result<(), Failure> {
         KeyspaceCommand::Show(args) => show(&args, json).await,
         KeyspaceCommand::List(args) => list(&args.connection.client()?, json).await,
         KeyspaceCommand::Alter(args) => alter(&args, json).await,
+        KeyspaceCommand::Place(args) => placer::place(&args, json).await,
         KeyspaceCommand::Delete(args) => delete(&args, json).await,
         KeyspaceCommand::Protect(args) => {
             set_protection(&args.connection, &args.name, None, true, json).await
@@ -59,7 +65,7 @@ async fn create(args: &Create, json: bool) -> Result<(), Failure> {
     // The client checks the contract too, so that typing errors are found without a cluster.
     contract_of(&args.fields.json())?;
     let client = args.connection.client()?;
-    let answer = put(&client, &args.name, &args.fields.json()).await?;
+    let answer = put(client.keyspace(&args.name).create_keyspace(&args.fields.json())).await?;
     if json {
         say!("{}", String::from_utf8_lossy(answer.body()));
     } else if answer.created {
@@ -245,7 +251,7 @@ struct Difference {
 }
 
 impl Difference {
-    fn of(file: &ContractsFile, found: &Keyspaces) -> Result<Difference, Failure> {
+    fn of(file: &ContractsFile, found: &Keyspaces, data_nodes: u32) -> Result<Difference, Failure> {
         let nodes = found.receipt.acks.of;
         let mut existing = BTreeMap::new();
         for keyspace in &found.keyspaces {
@@ -253,7 +259,14 @@ impl Difference {
         }
         let mut difference = Difference::default();
         for (name, contract) in &file.keyspaces {
-            let wanted = contract.resolved(nodes);
+            let present = existing.get(name.as_str()).map(|(_, present)| present);
+            let mut wanted = present
+                .map_or(*contract, |present| contract.with_placement_of(present, nodes))
+                .resolved(nodes);
+            if file.without_hash.contains(name) {
+                // A converted keyspace has kept its hash.
+                wanted.hash = present.map_or(KeyHash::Slots, |present| present.hash);
+            }
             match existing.get(name.as_str()) {
                 None => difference.create.push((name.clone(), wanted)),
                 Some((_, existing)) if *existing == wanted => difference.unchanged += 1,
@@ -273,7 +286,9 @@ impl Difference {
             let altered = difference.alter.iter().map(|(name, _, contract, _)| (name, contract));
             let mut changed =
                 difference.create.iter().map(|(name, contract)| (name, contract)).chain(altered);
-            changed.try_for_each(|(name, contract)| check(name, contract, nodes))?;
+            changed.try_for_each(|(name, contract)| {
+                check(name, contract, nodes + if contract.is_placed() { data_nodes } else { 0 })
+            })?;
         }
         Ok(difference)
     }
@@ -327,11 +342,11 @@ fn check(name: &str, contract: &Contract, nodes: u32) -> Result<(), Failure> {
     })
 }
 
-/// Reads a contracts file and returns the contracts by keyspace.
+/// Reads a contracts file.
 ///
 /// # Errors
 /// If the file cannot be read or is invalid.
-pub fn read_contracts(path: &Path) -> Result<BTreeMap<String, Contract>, Failure> {
+pub fn read_contracts(path: &Path) -> Result<ContractsFile, Failure> {
     let shown = path.display();
     let text =
         spelling::read_text(path).map_err(|error| Failure::error(format!("cannot read {shown}: {error}")))?;
@@ -340,7 +355,11 @@ pub fn read_contracts(path: &Path) -> Result<BTreeMap<String, Contract>, Failure
     };
     let text = spelling::with_numbers(&text).map_err(|error| invalid(&error))?;
     let file: ContractsFile = toml::from_str(&text).map_err(|error| invalid(&error))?;
-    Ok(file.keyspaces)
+    let tables: Value = toml::from_str(&text).map_err(|error| invalid(&error))?;
+    let placed =
+        file.keyspaces.iter().filter(|(_, contract)| contract.is_placed()).map(|(name, _)| name.clone());
+    let without_hash = placed.filter(|name| tables["keyspaces"][name]["hash"].is_null()).collect();
+    Ok(ContractsFile { without_hash, ..file })
 }
 
 /// Returns the contracts of a cluster by keyspace.
@@ -361,7 +380,7 @@ pub async fn contracts(client: &Client, json: bool) -> Result<BTreeMap<String, C
 /// # Errors
 /// If the file is invalid, a field differs that never changes, or the cluster rejects a request.
 pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
-    let file = ContractsFile { keyspaces: read_contracts(&args.file)? };
+    let file = read_contracts(&args.file)?;
     if let Some(only) = args.connection.named_keyspace()
         && let Some(other) = file.keyspaces.keys().find(|name| *name != only)
     {
@@ -370,7 +389,11 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
         return Err(Failure::usage(message).next("omit --keyspace to apply the whole file"));
     }
     let client = args.connection.client()?;
-    let difference = Difference::of(&file, &client.keyspaces().send().await?.into_result())?;
+    let data_nodes = match file.keyspaces.values().any(Contract::is_placed) {
+        true => client.nodes_in_detail(false).send().await?.data_nodes.len() as u32,
+        false => 0,
+    };
+    let difference = Difference::of(&file, &client.keyspaces().send().await?.into_result(), data_nodes)?;
     if json {
         say!("{}", difference.json(args.dry_run));
     } else {
@@ -392,7 +415,9 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
         Failure { message, ..failure }
     };
     for (name, contract) in &difference.create {
-        put(&client, name, contract).await.map_err(|failure| failed(name, done, failure))?;
+        put(client.keyspace(name).put_contract(contract))
+            .await
+            .map_err(|failure| failed(name, done, failure))?;
         done += 1;
         if !json {
             say!("created keyspace {name}");
@@ -440,12 +465,8 @@ async fn get_or_local<T>(
 
 /// Sends the request in one attempt with the whole time limit: a new keyspace elects its leader before the
 /// response.
-async fn put(
-    client: &Client,
-    name: &str,
-    contract: &impl Serialize,
-) -> Result<Response<KeyspaceCreated>, Failure> {
-    client.keyspace(name).put_contract(contract).send().await.map_err(|error| {
+async fn put(call: WriteCall<KeyspaceCreated>) -> Result<Response<KeyspaceCreated>, Failure> {
+    call.send().await.map_err(|error| {
         let exists = match &error.error {
             AttemptError::Problem(problem) if problem.applied == Applied::Applied => Some(problem.clone()),
             _ => None,

@@ -26,6 +26,7 @@ mod lost;
 mod nodes;
 mod observer;
 mod pipeline;
+mod placer;
 mod plan;
 mod probe;
 mod provisional;
@@ -152,6 +153,8 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Defragment(args) => erased(defragment::run(&args.connection, json)).await,
         Command::LostWrites(args) => erased(lost::run(args, json)).await,
         Command::Node(args) => erased(nodes::run(args.command, json)).await,
+        Command::Placer(command) => erased(placer::run(command, json)).await,
+        Command::Shard(command) => erased(placer::shard(command, json)).await,
         Command::Recover(args) => recover::run(args.command, json),
         Command::Conflicts(args) => erased(conflicts::run(args, json)).await,
         Command::Provisional(args) => erased(provisional::writes::run(args, json)).await,

@@ -8,7 +8,7 @@ use planner::{Answer, FaultError, Faults, NodePlan, Outcome, Plan, Resize, Resiz
 use quorate::api::status::Status;
 use serde_json::json;
 use survey::plan::{Cluster, Plans};
-use types::{Contract, ErrorCode, NodeId, topology::ShardReplicas};
+use types::{ClusterVersion, Contract, ErrorCode, Feature, NodeId, topology::ShardReplicas};
 
 use crate::{
     args,
@@ -26,15 +26,18 @@ use crate::{
 pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     let mut faults = faults(&args).map_err(wrong)?;
     let mut cluster = cluster(&args, json).await?;
+    args.lose_zone.iter().try_for_each(|zone| cluster.lose_zone(zone, &mut faults)).map_err(wrong)?;
     cluster.add_silent(&mut faults);
     if cluster.shards.is_empty() {
         cluster.shards = assumed_shards(&args, &cluster, &faults);
+        cluster.assume_placement(&faults);
     }
-    let resized = resize(&args, &mut cluster, &faults)?;
+    let resized = resize(&args, &mut cluster, &faults).await?;
     let all_faults = faults.clone();
-    if resized.is_some() || !cluster.learners.is_empty() {
-        faults = faults.among(&cluster.nodes);
-    }
+    let holders =
+        cluster.shards.iter().filter(|shard| shard.contract.is_placed()).flat_map(ShardReplicas::all);
+    let faults =
+        faults.among(&cluster.nodes.iter().chain(&cluster.data_nodes).copied().chain(holders).collect());
     if let Some(name) = args.only.as_deref().or(args.connection.named_keyspace()) {
         cluster.contracts.retain(|known, _| known == name);
         if cluster.contracts.is_empty() {
@@ -64,6 +67,9 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         let shown = plans.iter().map(|(name, plan)| json!({ "keyspace": name, "plan": plan }));
         let shown = shown.collect::<Vec<_>>();
         let mut all = json!({ "nodes": cluster.nodes, "faults": faults, "keyspaces": shown, "not_planned": not_planned });
+        if !cluster.data_nodes.is_empty() {
+            all["data_nodes"] = json!(cluster.data_nodes);
+        }
         if let Some(resized) = &resized {
             all["change"] = json!(resized);
         }
@@ -80,8 +86,12 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     shard_risks.iter().for_each(|risk| say!("{risk}"));
     for (name, plan) in &plans {
         let contract = &cluster.contracts[name];
-        let led =
-            cluster.leaders.get(name).map_or_else(String::new, |leader| format!("; node {leader} leads"));
+        let has_replica = |leader: &&NodeId| plan.nodes.iter().any(|node| node.node == **leader);
+        let led = cluster
+            .leaders
+            .get(name)
+            .filter(has_replica)
+            .map_or_else(String::new, |leader| format!("; node {leader} leads"));
         say!(
             "\nkeyspace {name}: ack = {}, read = {}; {} of {} replicas are a majority{led}",
             contract.ack,
@@ -116,16 +126,26 @@ fn assumed_shards(args: &args::Plan, cluster: &Cluster, faults: &Faults) -> Vec<
 }
 
 /// Predicts the change that `--add` and `--remove` describe, and applies it to the cluster if it would be accepted.
-fn resize(args: &args::Plan, cluster: &mut Cluster, faults: &Faults) -> Result<Option<ResizePlan>, Failure> {
+async fn resize(
+    args: &args::Plan,
+    cluster: &mut Cluster,
+    faults: &Faults,
+) -> Result<Option<ResizePlan>, Failure> {
     let distinct =
         |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>().into_iter().collect();
-    let resize = Resize { add: distinct(&args.add), remove: distinct(&args.remove) };
+    let mut resize = Resize { add: distinct(&args.add), remove: distinct(&args.remove), data_nodes: None };
     let all: BTreeSet<NodeId> =
         cluster.nodes.iter().chain(&cluster.learners).chain(&resize.add).copied().collect();
     faults.check(&all).map_err(wrong)?;
     if resize == Resize::default() {
         return Ok(None);
     }
+    // Release 0.1.0 has no cluster version.
+    let allows_data_nodes = args.nodes.is_some() || !cluster.data_nodes.is_empty() || {
+        let upgrade = args.connection.client()?.upgrade().send().await;
+        upgrade.is_ok_and(|upgrade| upgrade.cluster_version.has(Feature::Placement))
+    };
+    resize.data_nodes = allows_data_nodes.then(|| cluster.data_nodes.clone());
     let size = cluster.nodes.len() as u32;
     for (name, contract) in &mut cluster.contracts {
         let is_fixed =
@@ -138,8 +158,13 @@ fn resize(args: &args::Plan, cluster: &mut Cluster, faults: &Faults) -> Result<O
         cluster.shards = cluster.shards.iter().map(|shard| shard.moved_to(&voters)).collect();
     }
     cluster.nodes.clone_from(&plan.voters);
+    cluster.data_nodes.clone_from(&plan.data_nodes);
+    cluster.learners.extend(&plan.data_nodes);
+    if plan.accepted {
+        cluster.assume_placement(faults);
+    }
     cluster.leaders.retain(|_, leader| plan.voters.contains(leader));
-    cluster.silent.retain(|node| plan.voters.contains(node));
+    cluster.silent.retain(|node| plan.voters.contains(node) || plan.data_nodes.contains(node));
     Ok(Some(plan))
 }
 
@@ -156,13 +181,16 @@ async fn cluster(args: &args::Plan, json: bool) -> Result<Cluster, Failure> {
     let mut cluster = match args.nodes {
         Some(nodes) => Cluster {
             nodes: (0..nodes).map(NodeId).collect(),
+            learners: (nodes..nodes + args.data_nodes).map(NodeId).collect(),
+            data_nodes: (nodes..nodes + args.data_nodes).map(NodeId).collect(),
+            zones: (0..nodes + args.data_nodes).map(NodeId).zip(args.zones.iter().cloned().cycle()).collect(),
             contracts: [("default".to_owned(), Contract::default())].into(),
             ..Cluster::default()
         },
         None => running(&args.connection, args.contracts.is_none(), json).await?,
     };
     if let Some(path) = &args.contracts {
-        cluster.contracts = keyspaces::read_contracts(path)?;
+        cluster.contracts = keyspaces::read_contracts(path)?.keyspaces;
     }
     Ok(cluster)
 }
@@ -184,6 +212,7 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
         false => BTreeMap::new(),
     };
     let mut cluster = Cluster::running(&statuses, contracts);
+    cluster.set_data_nodes(&status::data_nodes(&answers));
     if !cluster.contracts.is_empty() {
         cluster.set_shards(&connection.client()?.nodes_in_detail(true).send().await?.into_result());
     }
@@ -200,6 +229,9 @@ fn heading(cluster: &Cluster, faults: &Faults) -> String {
         names.join(", ")
     };
     let mut said = vec![format!("nodes {}", list(&cluster.nodes))];
+    if !cluster.data_nodes.is_empty() {
+        said[0] += &format!("; data nodes {}", list(&cluster.data_nodes));
+    }
     let lost: BTreeSet<NodeId> = faults.lost.difference(&cluster.silent).copied().collect();
     let slow = faults.slow.iter().map(|(node, ms)| format!("{node} by {ms} ms")).collect::<Vec<_>>();
     let cut = faults.cut.iter().map(|(one, other)| format!("{one}-{other}")).collect::<Vec<_>>();

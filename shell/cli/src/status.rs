@@ -1,11 +1,11 @@
 //! `quorate status`: the status of all endpoints side by side.
 
-use cli_support::status::{Copies, Overview, StatusResult, ask_all, denial, notes, statuses};
+use cli_support::status::{Copies, Overview, StatusResult, ask_all, denial, notes, shard_leaders, statuses};
 
 use crate::{
     args::{Connection, KEYSPACE_DEFAULT},
     failure::{Exit, Failure},
-    output::{coloured_line, say, say_result},
+    output::{cell, coloured_line, say, say_result},
 };
 
 /// Runs `quorate status`.
@@ -15,11 +15,16 @@ use crate::{
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, answers) = ask_all(connection).await?;
     let denied = denial(&answers);
-    let notes = notes(&answers);
+    let mut notes = notes(&answers);
     let shown = match Copies::of(&connection.keyspace, &endpoints, &answers) {
         Some(copies) => show_copies(&copies, json),
         None => {
-            let is_unknown = is_unknown(&connection.keyspace, &answers);
+            let leaders = shard_leaders(&connection.keyspace, &answers);
+            let is_unknown = leaders.is_none() && is_unknown(&connection.keyspace, &answers);
+            if let Some(leaders) = leaders.as_ref().filter(|leaders| leaders.len() > 1) {
+                let leaders = Vec::from_iter(leaders.iter().map(|leader| cell(*leader))).join(", ");
+                notes.insert(0, format!("leaders of the shards of {}: {leaders}", connection.keyspace));
+            }
             // A cluster without a majority may only be waiting to create the keyspace.
             match show_overview(&Overview::of(&connection.keyspace, &endpoints, answers), json) {
                 Ok(()) if is_unknown => {
@@ -27,7 +32,8 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
                         format!("no node that answers knows the keyspace {:?}", connection.keyspace);
                     Err(Failure::error(message).next("`quorate keyspace list` shows the keyspaces"))
                 }
-                shown => shown,
+                Err(failure) => Err(leaders.and_then(|leaders| of_shards(&leaders)).unwrap_or(failure)),
+                Ok(()) => Ok(()),
             }
         }
     };
@@ -35,6 +41,22 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
         notes.iter().for_each(|note| say!("{note}"));
     }
     denied.map_or(shown, |denied| Err(Failure { exit: Exit::Unavailable, ..denied }))
+}
+
+/// The failure of a keyspace whose shards may be on other nodes than the endpoints.
+fn of_shards(leaders: &[Option<u64>]) -> Option<Failure> {
+    if leaders.is_empty() {
+        let failure = Failure::error("no node that answers has a replica of the keyspace");
+        return Some(failure.next("name a voter with --endpoints"));
+    }
+    let missing = leaders.iter().filter(|leader| leader.is_none()).count();
+    (missing > 0 && leaders.len() > 1).then(|| {
+        Failure::new(
+            Exit::Unavailable,
+            format!("no leader is known for {missing} of {} shards", leaders.len()),
+        )
+        .next("start the nodes that do not answer; `quorate placer show --keyspace NAME` lists the replicas")
+    })
 }
 
 /// Whether nodes answer, and none runs the Raft keyspace. The default keyspace stands for the whole cluster, even

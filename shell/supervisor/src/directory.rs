@@ -64,6 +64,26 @@ impl Directory {
         fs::write(self.file(node, "removed"), "")
     }
 
+    /// A node's zone, if it has one.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn zone(&self, node: u16) -> io::Result<Option<String>> {
+        match spelling::read_text(&self.file(node, "zone")) {
+            Ok(text) => Ok(Some(text.trim().to_owned()).filter(|zone| !zone.is_empty())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Records the zone with which a node starts.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn set_zone(&self, node: u16, zone: &str) -> io::Result<()> {
+        fs::write(self.file(node, "zone"), zone)
+    }
+
     /// The directory of the authority and the certificates.
     pub fn tls(&self) -> PathBuf {
         self.path.join("tls")

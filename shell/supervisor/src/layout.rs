@@ -6,6 +6,7 @@
 //! DIR/node-0/ ...       each node's data
 //! DIR/node-0.log ...    each node's log
 //! DIR/node-3.token      the join token of a node that was added
+//! DIR/node-0.zone       the node's zone, if it has one
 //! DIR/node-0.removed    marks a node that was removed
 //! ```
 

@@ -160,15 +160,17 @@ impl Supervisor {
             let is_founder = node < directory.founders;
             // A founder that was down during all changes still compares its list with the list on its disk.
             let listed = if is_founder { DevNodes::founders(directory.founders) } else { nodes.clone() };
-            let members = listed.numbers.into_iter().map(|node| Member {
-                node: u64::from(node),
-                peer: Some(ports.peer(node).to_string()),
-                http: Some(ports.http(node).to_string()),
-                etcd: Some(ports.etcd(node).to_string()),
-                kafka: ports.kafka(node).map(|address| address.to_string()),
-                zone: None,
+            let members = listed.numbers.into_iter().map(|node| {
+                Ok(Member {
+                    node: u64::from(node),
+                    peer: Some(ports.peer(node).to_string()),
+                    http: Some(ports.http(node).to_string()),
+                    etcd: Some(ports.etcd(node).to_string()),
+                    kafka: ports.kafka(node).map(|address| address.to_string()),
+                    zone: directory.zone(node)?,
+                })
             });
-            config.members = members.collect();
+            config.members = members.collect::<io::Result<_>>()?;
             config.join = (directory.founders == 1).then(Vec::new);
             config.join_token_file = (!is_founder).then(|| directory.token(node));
             let files = self.layout.certificate(node)?;

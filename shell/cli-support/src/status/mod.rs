@@ -43,6 +43,26 @@ pub struct StatusReport {
     json: Value,
 }
 
+impl StatusReport {
+    /// The cluster's data nodes.
+    fn data_nodes(&self) -> Vec<u64> {
+        Vec::deserialize(&self.json["data_nodes"]).unwrap_or_default()
+    }
+}
+
+/// The data nodes according to the first endpoint that responded.
+pub fn data_nodes(answers: &[StatusResult]) -> Vec<u64> {
+    answers.iter().flatten().next().map(StatusReport::data_nodes).unwrap_or_default()
+}
+
+/// The leader of each shard according to any endpoint; `None` unless the keyspace is balanced, or a data node answers.
+pub fn shard_leaders(keyspace: &str, answers: &[StatusResult]) -> Option<Vec<Option<u64>>> {
+    let known =
+        |report: &StatusReport| Vec::<Option<u64>>::deserialize(&report.json["shard_leaders"][keyspace]).ok();
+    let views = answers.iter().flatten().filter_map(known);
+    views.reduce(|first, other| first.into_iter().zip(other).map(|(first, other)| first.or(other)).collect())
+}
+
 /// The status of an endpoint, or the reason why it sent none.
 pub type StatusResult = Result<StatusReport, CallError>;
 
@@ -154,8 +174,19 @@ pub fn notes(answers: &[StatusResult]) -> Vec<String> {
 fn membership(answers: &[StatusResult]) -> Vec<String> {
     let meta = newest_meta(statuses(answers)).filter(|meta| !meta.learners.is_empty());
     let line = |meta: &GroupStatus| {
-        let (voters, learners) = (words::nodes(&meta.voters), words::nodes(&meta.learners));
-        format!("voters: {voters}; without a vote: {learners}; `quorate node list` shows the progress")
+        let is_data = |node: &u64| data_nodes(answers).contains(node);
+        let (data, learners): (Vec<u64>, Vec<u64>) = meta.learners.iter().copied().partition(is_data);
+        let mut line = format!("voters: {}", words::nodes(&meta.voters));
+        if !data.is_empty() {
+            line += &format!("; data {}", words::nodes(&data));
+        }
+        if !learners.is_empty() {
+            line += &format!(
+                "; without a vote: {}; `quorate node list` shows the progress",
+                words::nodes(&learners)
+            );
+        }
+        line
     };
     meta.map(line).into_iter().collect()
 }

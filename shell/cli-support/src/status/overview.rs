@@ -13,9 +13,13 @@ use quorate::{
 use serde_json::{Value, json};
 use spelling::printable;
 use survey::suspects;
+use types::GroupId;
 
-use super::{StatusResult, statuses};
-use crate::output::{cell, with_fields};
+use super::{StatusReport, StatusResult, shard_leaders, statuses};
+use crate::{
+    args::KEYSPACE_DEFAULT,
+    output::{cell, with_fields},
+};
 
 /// The status of one keyspace, combined from the responses of all endpoints.
 #[derive(Debug)]
@@ -122,11 +126,12 @@ struct GroupView<'a> {
 }
 
 impl<'a> GroupView<'a> {
-    /// The keyspace's first group, or the node's summary of the default keyspace if the node has no such group.
-    fn of(status: &'a Status, keyspace: &str) -> Option<GroupView<'a>> {
-        let group = status.groups.iter().find(|group| group.keyspace == keyspace);
+    /// The keyspace's first group, or else the node's summary of the default keyspace, unless the group is elsewhere.
+    fn of(status: &'a Status, keyspace: &str, may_be_elsewhere: bool) -> Option<GroupView<'a>> {
+        let group = status.groups.iter().find(|group| group.keyspace == keyspace && group.shard == 0);
         let (term, role, leader, replicas) = match group {
             Some(group) => (group.term, Some(group.role.as_str()), group.leader, &group.replicas[..]),
+            None if may_be_elsewhere => return None,
             None => (status.term?, status.role.as_deref(), status.leader, &[][..]),
         };
         let voters = group.map(|group| [&group.voters[..], &group.outgoing_voters[..]]).unwrap_or_default();
@@ -156,8 +161,15 @@ impl<'a> GroupView<'a> {
 }
 
 /// A node's role, or `learner` while it counts for no quorum.
-fn role_of(status: &Status) -> Option<&str> {
-    let is_learner = status.groups.iter().any(|group| group.learners.contains(&status.node));
+fn role_of(report: &StatusReport) -> Option<&str> {
+    let status = &report.status;
+    if status.role.is_none() && report.data_nodes().contains(&status.node) {
+        return Some("data");
+    }
+    let mut shown =
+        status.groups.iter().filter(|it| it.group == GroupId::META.0 || it.keyspace == KEYSPACE_DEFAULT);
+    let is_learner = !report.data_nodes().contains(&status.node)
+        && shown.any(|group| group.learners.contains(&status.node));
     status.role.as_deref().map(|role| if is_learner && role != "leader" { "learner" } else { role })
 }
 
@@ -166,8 +178,11 @@ impl Overview {
     pub fn of(keyspace: &str, endpoints: &[Endpoint], answers: Vec<StatusResult>) -> Overview {
         let (mut leader, mut lags, mut quorum) = (None::<(u64, u64)>, BTreeMap::new(), false);
         let mut followed = None::<(u64, u64)>;
+        let shards = shard_leaders(keyspace, &answers);
+        let mut has_replica = false;
         for status in statuses(&answers) {
-            let Some(group) = GroupView::of(status, keyspace) else { continue };
+            let Some(group) = GroupView::of(status, keyspace, shards.is_some()) else { continue };
+            has_replica = true;
             if group.leads && leader.is_none_or(|(before, _)| group.term > before) {
                 leader = Some((group.term, status.node));
                 (lags, quorum) = (group.lags(), group.has_quorum(status.node));
@@ -182,11 +197,19 @@ impl Overview {
             // followers miss it.
             (leader, quorum) = (followed, true);
         }
+        let mut leader = leader.map(|(_, node)| node);
+        if let Some(shards) = shards {
+            if !has_replica {
+                leader = shards.first().copied().flatten();
+                quorum = leader.is_some();
+            }
+            quorum &= shards.iter().skip(1).all(Option::is_some);
+        }
         let mut nodes = NodeRow::all(endpoints, answers);
         for row in &mut nodes {
             row.lag = row.node.and_then(|node| lags.get(&node)).copied().unwrap_or_default();
         }
-        Overview { nodes, leader: leader.map(|(_, node)| node), quorum }
+        Overview { nodes, leader, quorum }
     }
 
     /// The leader, if all nodes are up and none lags.
@@ -221,7 +244,7 @@ impl Overview {
             "NODE", "HTTP", "PID", "ROLE", "TERM", "COMMIT", "APPLIED", "LAG", "LAG MS", "HEALTHY",
         ]);
         for row in &self.nodes {
-            let role = row.status().and_then(role_of);
+            let role = row.answer.as_ref().ok().and_then(role_of);
             let numbers = row.status().map(|status| [status.term, status.commit_index, status.applied_index]);
             let numbers = numbers.unwrap_or_default().into_iter().chain([row.lag.entries, row.lag.ms]);
             let texts = row.identity().into_iter().chain([cell(role)]).chain(numbers.map(cell));
@@ -310,6 +333,17 @@ mod tests {
         let deposed = || node(0, "leader", 3, json!([replica(1, 0, false), replica(2, 0, false)]));
         assert_eq!(of(vec![deposed(), follower(4, false)]), (Some(2), true));
         assert_eq!(of(vec![deposed(), follower(3, false)]), (Some(0), false));
+    }
+
+    #[test]
+    fn a_node_without_a_replica_names_the_leaders_of_all_shards() {
+        let of = |leaders: Value| {
+            let fields = json!({ "role": "leader", "term": 9, "shard_leaders": { "orders": leaders } });
+            let overview = Overview::of("orders", &endpoints(1), vec![report(fields)]);
+            (overview.leader, overview.quorum)
+        };
+        assert_eq!(of(json!([4, 5])), (Some(4), true));
+        assert_eq!(of(json!([4, null])), (Some(4), false));
     }
 
     #[test]

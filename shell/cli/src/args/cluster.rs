@@ -31,6 +31,9 @@ pub struct Dev {
     /// Number of nodes [default: as many as the directory has; 3 in a new one]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(DEV_NODES_MAX)))]
     pub nodes: Option<u16>,
+    /// Zones, which the nodes without a zone get in turn
+    #[arg(long, value_name = "ZONE,ZONE", value_delimiter = ',', value_parser = parse_zone)]
+    pub zones: Vec<String>,
     /// Directory of the cluster; created if it does not exist
     #[arg(long, global = true, value_name = "DIR", default_value = "quorate-data")]
     pub data_dir: PathBuf,
@@ -64,14 +67,33 @@ pub enum DevCommand {
     #[command(after_help = "\
 Examples:
   quorate dev add
+  quorate dev add --data --count 6        six data nodes, for balanced keyspaces
+  quorate dev add --zone b
   quorate dev add --data-dir /tmp/q
 
 The running `quorate dev` invites the next number, issues its certificate, and starts the node. A single node is first
 prepared and restarted. A second node stays a learner until you add a third node.
 After `quorate access enable`, log in as a user with the action operate.")]
-    Add(Credential),
+    Add(DevAdd),
     /// Retire a node of the running cluster, and wait until it has handed over its data.
     Remove(DevRemove),
+}
+
+/// `quorate dev add`.
+#[derive(Clone, Debug, Args)]
+pub struct DevAdd {
+    /// Number of nodes to add, one after the other
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(DEV_NODES_MAX)))]
+    pub count: u16,
+    /// Add data nodes, which keep only shards of balanced keyspaces; the default once there are 7 voters
+    #[arg(long)]
+    pub data: bool,
+    /// Zone of the new nodes [default: the zone with the fewest nodes, if the cluster has zones]
+    #[arg(long, value_name = "ZONE", value_parser = parse_zone)]
+    pub zone: Option<String>,
+    /// The login.
+    #[command(flatten)]
+    pub credential: Credential,
 }
 
 /// `quorate dev remove`.
@@ -178,6 +200,10 @@ pub struct Server {
     /// Stop when standard input ends, because the process that started this one has exited.
     #[arg(long, hide = true)]
     pub exit_on_stdin_close: bool,
+}
+
+fn parse_zone(text: &str) -> Result<String, String> {
+    server::config::check_zone(text).map(|()| text.to_owned())
 }
 
 fn parse_database(text: &str) -> Result<(u32, String), String> {

@@ -12,8 +12,8 @@ use quorate::wire::Endpoint;
 use transfer::ExpectedData;
 
 use super::{
-    AccessCommand, Cli, Command, Connection, Export, KeyspaceCommand, NodeCommand, RoleCommand, TokenCommand,
-    stream::StreamCommand,
+    AccessCommand, Cli, Command, Connection, Export, KeyspaceCommand, NodeCommand, PlacerCommand,
+    RoleCommand, TokenCommand, stream::StreamCommand,
 };
 use crate::{
     failure::{Failure, IgnoredOption},
@@ -162,6 +162,7 @@ impl GivenOptions {
                     | KeyspaceCommand::Protect(args)
                     | KeyspaceCommand::Unprotect(args) => (&args.name, &args.connection),
                     KeyspaceCommand::Alter(args) => (&args.name, &args.connection),
+                    KeyspaceCommand::Place(args) => (&args.name, &args.connection),
                     KeyspaceCommand::Delete(args) => (&args.name, &args.connection),
                 };
                 match *name == connection.keyspace {
@@ -180,13 +181,15 @@ impl GivenOptions {
             | Command::Events(_)
             | Command::Defragment(_)
             | Command::Ledger(_)
+            | Command::Placer(PlacerCommand::Hold(_) | PlacerCommand::Release(_))
             | Command::Kafka(_)
             | Command::Upgrade(_) => whole_cluster(),
             Command::Node(args) if matches!(args.command, NodeCommand::Rebuild(_)) => Vec::new(),
             Command::Node(args) => [whole_cluster(), self.of_node_command(&args.command)].concat(),
-            Command::Dev(args) if args.command.is_some() => {
-                rule(&["nodes", "http_port", "kafka", "no_restart"], "the running `quorate dev` decides this")
-            }
+            Command::Dev(args) if args.command.is_some() => rule(
+                &["nodes", "zones", "http_port", "kafka", "no_restart"],
+                "the running `quorate dev` decides this",
+            ),
             Command::Lab(args) if args.command.is_some() => {
                 rule(&["nodes", "http_port"], "the running `quorate lab` decides this")
             }

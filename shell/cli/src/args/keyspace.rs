@@ -6,7 +6,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand, value_par
 use serde_json::{Map, Value, json};
 use types::contract::{FIELDS, Field, FieldKind};
 
-use super::{Connection, units};
+use super::{Connection, PlaceKeyspace, units};
 
 /// `quorate keyspace`.
 #[derive(Clone, Debug, Args)]
@@ -23,6 +23,7 @@ pub enum KeyspaceCommand {
     #[command(after_help = "\
 Examples:
   quorate keyspace create orders
+  quorate keyspace create orders --shards 12 --placement balanced        implies --hash slots
   quorate keyspace create orders --idempotency-ttl-s 3600
   quorate keyspace create orders --on-partition degrade --reconcile hold
   quorate keyspace create stock --values counter --on-partition degrade --reconcile merge --at-least 0
@@ -47,6 +48,8 @@ The command ends when the contacted node applies the change; the other nodes fol
 client changed the contract at the same time, or the contract does not have the version of --if-version.
 docs/concepts/contracts.md describes the effect of each change.")]
     Alter(Alter),
+    /// Make a keyspace balanced, or change the number of its replicas.
+    Place(PlaceKeyspace),
     /// Delete a keyspace with all its data.
     #[command(after_help = "\
 Examples:

@@ -18,6 +18,7 @@ mod lost;
 mod names;
 mod node;
 mod permissions;
+mod placer;
 mod plan;
 mod probe;
 pub mod provisional;
@@ -35,7 +36,7 @@ mod watch;
 pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun};
 pub use check::Check;
 pub use cli_support::args::*;
-pub use cluster::{Dev, DevCommand, DevRemove, Server};
+pub use cluster::{Dev, DevAdd, DevCommand, DevRemove, Server};
 pub use conflicts::Conflicts;
 pub use data::{Change, Delete, Get, List, Put, ReadOptions, WriteOptions};
 pub use events::Events;
@@ -56,6 +57,7 @@ pub use node::{
     PromoteNode, Rebuild, RemoveNode, ReplaceNode, UpdateNode,
 };
 pub use permissions::{AccessCommand, Audit, CheckAccess, EnableAccess, RoleCommand, RoleGrant, SetRole};
+pub use placer::{NamedShard, PlaceKeyspace, PlacerCommand, ShardCommand, ShowPlacer};
 pub use plan::Plan;
 pub use probe::Probe;
 pub use recover::{RecoverArgs, RecoverCommand};
@@ -172,6 +174,32 @@ space until their history is compacted: see `quorate compact`.")]
     /// List, add, remove and replace the cluster's nodes.
     #[command(display_order = Purpose::Cluster)]
     Node(NodeArgs),
+    /// Show or hold the placer, which spreads the shards of balanced keyspaces over the nodes.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  quorate placer show
+  quorate placer hold
+  quorate placer release
+
+During a hold, moves under way continue, but no replica is repaired and no leaving node is emptied."
+    )]
+    #[command(display_order = Purpose::Cluster)]
+    Placer(PlacerCommand),
+    /// Choose the nodes or the leader of one shard of a balanced keyspace.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  quorate shard move 4 --keyspace orders --from 1 --to 5 --wait
+  quorate shard lead 4 --keyspace orders --node 5
+  quorate shard unpin 4 --keyspace orders
+
+The placer repairs a pinned shard, but does not balance it."
+    )]
+    #[command(display_order = Purpose::Cluster)]
+    Shard(ShardCommand),
     /// Continue with the surviving nodes after a majority of the disks is lost.
     #[command(display_order = Purpose::Cluster)]
     Recover(RecoverArgs),

@@ -120,8 +120,8 @@ Examples:
   quorate node list --wait        first wait for all changes that are under way
   quorate node list --json
 
-STATE says whether a node runs and is accepted. MEMBERSHIP says whether it is invited, a learner, a voter, leaving or
-lost. The list is the view of one node and needs no majority, so other nodes may see different states.")]
+STATE says whether a node runs and is accepted. MEMBERSHIP says whether it is invited, a learner, a voter, a data node,
+leaving or lost. The list is the view of one node and needs no majority, so other nodes may see different states.")]
 pub struct ListNodes {
     /// Wait until no change is under way, and show the progress; an unused invitation is no such change
     #[arg(long)]
@@ -164,6 +164,9 @@ pub struct AddNode {
     /// Keep the node a learner until `quorate node promote`
     #[arg(long)]
     pub learner: bool,
+    /// Make it a data node, which keeps only shards of balanced keyspaces; the default once there are 7 voters
+    #[arg(long, conflicts_with = "learner")]
+    pub data: bool,
     /// Options of the change.
     #[command(flatten)]
     pub options: ChangeOptions,

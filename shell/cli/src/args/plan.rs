@@ -13,6 +13,7 @@ use super::{Connection, units};
     after_help = "\
 Examples:
   quorate plan --lose 2                           the running cluster without node 2
+  quorate plan --lose-zone eu-1a                  the running cluster without one zone
   quorate plan --cut 0/1,2                        node 0 on one side, nodes 1 and 2 on the other
   quorate plan --nodes 5 --lose 3,4 --slow 1=200ms      no cluster needed
   quorate plan --nodes 3 --contracts contracts.toml --destroy 0,1
@@ -34,6 +35,9 @@ pub struct Plan {
     /// Lose these nodes: they are down, but their disks are intact
     #[arg(long, value_name = "NODE,NODE")]
     pub lose: Vec<String>,
+    /// Lose all nodes of these zones
+    #[arg(long, value_name = "ZONE,ZONE", value_delimiter = ',')]
+    pub lose_zone: Vec<String>,
     /// Lose these nodes with their disks
     #[arg(long, value_name = "NODE,NODE")]
     pub destroy: Vec<String>,
@@ -52,6 +56,12 @@ pub struct Plan {
     /// Plan for a hypothetical cluster with this many nodes, numbered from 0
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=NODES_MAX))]
     pub nodes: Option<u64>,
+    /// Further data nodes of the hypothetical cluster
+    #[arg(long, value_name = "N", default_value_t = 0, requires = "nodes", value_parser = clap::value_parser!(u64).range(..=NODES_MAX))]
+    pub data_nodes: u64,
+    /// Zones, which the nodes of the hypothetical cluster get in turn
+    #[arg(long, value_name = "ZONE,ZONE", value_delimiter = ',', requires = "nodes")]
+    pub zones: Vec<String>,
     /// Use the contracts in this file (as for `quorate apply`) instead of the cluster's
     #[arg(long, value_name = "FILE")]
     pub contracts: Option<PathBuf>,

@@ -9,7 +9,7 @@ use std::{
 
 use quorate::{
     Client,
-    api::nodes::{Membership, NewNode, Nodes, Removal},
+    api::nodes::{Membership, NewNode, Nodes, NodesInDetail, Removal},
 };
 use serde_json::json;
 use server::{
@@ -20,7 +20,7 @@ use supervisor::{DevNodes, Directory, Ports, layout};
 use tokio::time::sleep;
 
 use crate::{
-    args::{Credential, DEV_HTTP_PORT_MAX, DEV_NODES_MAX, DevCommand, DevRemove, dev_endpoint},
+    args::{Credential, DEV_HTTP_PORT_MAX, DEV_NODES_MAX, DevAdd, DevCommand, DevRemove, dev_endpoint},
     client::{Call, connect},
     failure::{Exit, Failure, note},
     nodes::{
@@ -51,12 +51,27 @@ struct RunningCluster {
 /// # Errors
 /// If no `quorate dev` runs in the directory, or the cluster refuses the change.
 pub async fn run(command: DevCommand, dir: &Path, json: bool) -> Result<(), Failure> {
-    let (DevCommand::Add(credential) | DevCommand::Remove(DevRemove { credential, .. })) = &command;
+    let (DevCommand::Add(DevAdd { credential, .. }) | DevCommand::Remove(DevRemove { credential, .. })) =
+        &command;
     let cluster = RunningCluster::find(dir, credential, json)?;
     match command {
-        DevCommand::Add(_) => cluster.add().await,
-        DevCommand::Remove(args) => cluster.remove(args).await,
+        DevCommand::Add(args) => {
+            for _ in 0..args.count {
+                cluster.add(&args).await?;
+            }
+        }
+        DevCommand::Remove(args) => cluster.remove(args).await?,
     }
+    if !json && let Some(advice) = super::endpoints_advice(cluster.ports, &cluster.directory.nodes()?.numbers)
+    {
+        say!("other commands reach the nodes after:\n  {advice}");
+    }
+    Ok(())
+}
+
+fn smallest_zone(nodes: &Nodes) -> Option<String> {
+    let zones = || nodes.nodes.iter().filter_map(|node| node.zone.as_ref());
+    zones().min_by_key(|zone| zones().filter(|other| other == zone).count()).cloned()
 }
 
 impl RunningCluster {
@@ -79,8 +94,9 @@ impl RunningCluster {
         Ok(RunningCluster { directory, ports, client, json, _turn: turn })
     }
 
-    async fn add(&self) -> Result<(), Failure> {
-        let node = self.free_number(&nodes::current(&self.client).await?)?;
+    async fn add(&self, args: &DevAdd) -> Result<(), Failure> {
+        let before = nodes::current(&self.client).await?;
+        let node = self.free_number(&before)?;
         let new_ports = DevNodes { numbers: [node].into(), has_peers: true };
         self.ports.without_kafka().claim(&new_ports).await.map_err(|(address, error)| {
             Failure::error(format!("node {node} cannot listen on {address}: {error}; nothing was changed"))
@@ -89,11 +105,16 @@ impl RunningCluster {
         if self.directory.founders == 1 {
             self.prepare().await?;
         }
-        let new = NewNode { peer: self.ports.peer(node).to_string(), ..NewNode::default() };
-        let token = nodes::submit(self.client.add_node(node.into(), &new)).await?.into_result().token;
+        let zone = args.zone.clone().or_else(|| smallest_zone(&before));
+        let new = NewNode { peer: self.ports.peer(node).to_string(), zone, ..NewNode::default() };
+        let invite = if args.data { Client::add_data_node } else { Client::add_node };
+        let token = nodes::submit(invite(&self.client, node.into(), &new)).await?.into_result().token;
         let token = token.ok_or_else(|| {
             Failure::error(format!("another process has joined as node {node}")).next("repeat this command")
         })?;
+        if let Some(zone) = &new.zone {
+            self.directory.set_zone(node, zone)?;
+        }
         write_file(&self.directory.token(node), &token.0)
             .map_err(|error| Failure::error(error.to_string()))?;
         let has_joined = |nodes: &Nodes| nodes.get(node.into()).is_none_or(|listed| listed.replica.is_some());
@@ -167,20 +188,18 @@ impl RunningCluster {
         self.report("removed", node, &nodes)
     }
 
-    fn report(&self, event: &str, node: u16, nodes: &Nodes) -> Result<(), Failure> {
+    fn report(&self, event: &str, node: u16, nodes: &NodesInDetail) -> Result<(), Failure> {
         let url = |node: &u16| format!("http://{}", self.ports.http(*node));
         let numbers = self.directory.nodes()?.numbers;
         let endpoints: Vec<String> = numbers.iter().map(url).collect();
         if self.json {
+            let (http, cluster) = (url(&node), &nodes.cluster);
             say!(
                 "{}",
-                json!({ "event": event, "node": node, "http": url(&node), "endpoints": endpoints, "cluster": nodes })
+                json!({ "event": event, "node": node, "http": http, "endpoints": endpoints, "cluster": cluster })
             );
         } else {
             say!("{}", nodes::standing(nodes, node.into()));
-            if let Some(advice) = super::endpoints_advice(self.ports, &numbers) {
-                say!("other commands reach the nodes after:\n  {advice}");
-            }
         }
         Ok(())
     }

@@ -33,6 +33,11 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
     let apis = Apis::new(args.allowed_hosts, args.redis_databases, &args.kafka)?;
     let layout = Layout::open(&args.data_dir, args.nodes)?;
     let (directory, first_nodes) = (layout.directory().clone(), layout.nodes()?.numbers);
+    for (node, zone) in first_nodes.iter().zip(args.zones.iter().cycle()) {
+        if directory.zone(*node)?.is_none() {
+            directory.set_zone(*node, zone)?;
+        }
+    }
     if !json {
         let nodes = if first_nodes.len() == 1 {
             "one node".to_owned()

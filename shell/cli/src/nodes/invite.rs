@@ -28,10 +28,12 @@ use crate::{
 };
 
 pub(super) async fn add(args: AddNode, json: bool) -> Result<(), Failure> {
-    let AddNode { node, peer, addresses, ca_key, learner, options, connection } = args;
+    let AddNode { node, peer, addresses, ca_key, learner, data, options, connection } = args;
     check_key(ca_key.as_deref())?;
     let client = client_for(&connection, &options).await?;
-    let change = submit(client.add_node(node, &new_node(peer, addresses, learner, &options))).await?;
+    let new = new_node(peer, addresses, learner, &options);
+    let change =
+        submit(if data { client.add_data_node(node, &new) } else { client.add_node(node, &new) }).await?;
     let token = token_of(&change, ca_key.as_deref())?;
     print_token(change.json(), token.as_deref(), json);
     if !json {

@@ -27,6 +27,8 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
         say!("{}", answer.json());
         return Ok(());
     }
+    let is_data =
+        |node: &Node| node.membership == Membership::Learner && answer.data_nodes.contains(&node.node);
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     table.set_header(["NODE", "STATE", "DISK", "RELEASE", "ADDRESS", "MEMBERSHIP"]);
@@ -39,12 +41,12 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
             disk,
             cell(node.release.as_ref()),
             cell(node.peer.as_ref()),
-            node.membership.to_string(),
+            if is_data(node) { "data".to_owned() } else { node.membership.to_string() },
         ]);
     }
     say!("{table}");
     for node in &answer.cluster.nodes {
-        node.reason.iter().chain(&remarks(node)).for_each(|line| say!("{line}"));
+        node.reason.iter().chain(&remarks(node, is_data(node))).for_each(|line| say!("{line}"));
     }
     if answer.cluster.changing {
         say!("a change is under way, and {:.0}% complete", answer.cluster.progress * 100.0);
@@ -54,7 +56,7 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
 }
 
 /// Lines about a node that joins or leaves.
-fn remarks(listed: &Node) -> Vec<String> {
+fn remarks(listed: &Node, is_data: bool) -> Vec<String> {
     let node = listed.node;
     let invitation = listed.invitation_left_ms.map(|left_ms| match left_ms {
         0 => format!(
@@ -62,7 +64,7 @@ fn remarks(listed: &Node) -> Vec<String> {
         ),
         _ => format!("the invitation of node {node} ends in {}", readable_seconds(left_ms / 1_000)),
     });
-    let waits = (listed.membership == Membership::Learner && !listed.changing)
+    let waits = (listed.membership == Membership::Learner && !listed.changing && !is_data)
         .then(|| format!("node {node} has caught up; `quorate node promote {node}` makes it a voter"));
     let replaces =
         listed.replaces.filter(|old| *old != node).map(|old| format!("node {node} replaces node {old}"));

@@ -2,7 +2,7 @@
 
 use quorate::{
     Client, Response,
-    api::nodes::{Membership, NodeChange, Nodes},
+    api::nodes::{Membership, NodeChange, NodesInDetail},
 };
 use serde_json::json;
 use spelling::printable;
@@ -41,7 +41,7 @@ pub(super) async fn finish(
     let nodes = wait::until(client, goal, json).await?;
     say_result!(
         json,
-        with_fields(change.json(), [("cluster", json!(nodes))]),
+        with_fields(change.json(), [("cluster", json!(nodes.cluster))]),
         "{}",
         standing(&nodes, change.node)
     );
@@ -73,13 +73,14 @@ pub fn losses(change: &NodeChange) -> Vec<String> {
 }
 
 /// Describes a node whose change is complete, and the cluster's voters.
-pub fn standing(nodes: &Nodes, node: u64) -> String {
+pub fn standing(NodesInDetail { cluster: nodes, data_nodes, .. }: &NodesInDetail, node: u64) -> String {
     let voters = nodes.nodes.iter().filter(|listed| listed.membership == Membership::Voter);
     let voters: Vec<String> = voters.map(|voter| voter.node.to_string()).collect();
     let state = match nodes.get(node) {
         None => "is removed".to_owned(),
         Some(listed) => match listed.membership {
             Membership::Voter => "is a voter".to_owned(),
+            Membership::Learner if data_nodes.contains(&node) => "is a data node".to_owned(),
             Membership::Learner if voters.len() == 1 && !listed.manual_promotion => {
                 format!(
                     "has caught up, and stays a learner until a third node joins, or `quorate node promote {node}`"

@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// Interval between two reads of the progress.
-const POLL_EVERY: Duration = Duration::from_millis(200);
+pub const POLL_EVERY: Duration = Duration::from_millis(200);
 /// Interval at which a waiting client learns the cluster's nodes.
 const FOLLOW_EVERY: Duration = Duration::from_secs(1);
 /// Time without an answer from a majority after which a wait ends.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Interval between two progress lines without a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 /// Duration of a stall after which its advice is shown. A node that starts is unreachable for a moment.
@@ -105,23 +105,27 @@ pub async fn follow(client: &Client) {
 ///
 /// # Errors
 /// If the goal can no longer be reached, or no majority answers for a minute.
-pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<Nodes, Failure> {
+pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<NodesInDetail, Failure> {
     let mut display = ProgressDisplay::new(quiet);
     let mut answered = Instant::now();
     let mut stalled_since: Option<Instant> = None;
     loop {
         match client.nodes_in_detail(false).read(Read::Strong).send().await.map_err(Failure::from) {
             Ok(answer) => {
-                let NodesInDetail { cluster: nodes, waits, .. } = answer.into_result();
+                let listed = answer.into_result();
                 answered = Instant::now();
-                let Some(part) = goal.progress(&nodes)? else { return Ok(nodes) };
-                let stall = waits.into_iter().find(|wait| wait.stalled);
+                let Some(part) = goal.progress(&listed.cluster)? else { return Ok(listed) };
+                let NodesInDetail { cluster: nodes, waits, .. } = listed;
+                let stall = waits.iter().find(|wait| wait.stalled);
                 stalled_since = stall.is_some().then(|| stalled_since.unwrap_or(answered));
                 let has_lasted = stalled_since.is_some_and(|since| since.elapsed() >= ADVISE_AFTER);
                 let text = match stall {
-                    Some(wait) if has_lasted => wait.message,
+                    Some(wait) if has_lasted => wait.message.clone(),
                     Some(wait) => format!("waiting for node {}", wait.node),
-                    None => activity(&nodes),
+                    None => {
+                        let handover = waits.iter().find(|wait| wait.reason == "handover");
+                        handover.map_or_else(|| activity(&nodes), |wait| wait.message.clone())
+                    }
                 };
                 display.show(part, &text);
             }
@@ -165,8 +169,9 @@ pub(super) fn step_of(node: &Node) -> Option<String> {
 }
 
 /// A bar on a terminal, and otherwise a line every few seconds.
-struct ProgressDisplay {
+pub struct ProgressDisplay {
     bar: ProgressBar,
+    has_bar: bool,
     /// The highest estimate so far. The cluster's estimate can fall.
     percent: u64,
     /// Time of the next line; `None` if no lines are printed.
@@ -181,16 +186,33 @@ impl ProgressDisplay {
         let bar = ProgressBar::with_draw_target(Some(100), target);
         let style = ProgressStyle::with_template("[{bar:30}] {pos:>3}%  {elapsed}  {wide_msg}");
         bar.set_style(style.expect("a valid template").progress_chars("=> "));
-        ProgressDisplay { bar, percent: 0, next_line: (!quiet && !is_terminal).then(Instant::now) }
+        ProgressDisplay {
+            bar,
+            has_bar: true,
+            percent: 0,
+            next_line: (!quiet && !is_terminal).then(Instant::now),
+        }
     }
 
-    fn show(&mut self, part: f64, activity: &str) {
+    /// A display for work of unknown extent.
+    pub fn without_bar(quiet: bool) -> ProgressDisplay {
+        let mut display = ProgressDisplay::new(quiet);
+        display
+            .bar
+            .set_style(ProgressStyle::with_template("{elapsed}  {wide_msg}").expect("a valid template"));
+        display.has_bar = false;
+        display
+    }
+
+    /// Shows the completed part, and the present step.
+    pub fn show(&mut self, part: f64, activity: &str) {
         self.percent = self.percent.max((part * 100.0) as u64);
         self.bar.set_position(self.percent);
         self.bar.set_message(escaped(activity).into_owned());
         if let Some(next) = self.next_line.as_mut().filter(|next| **next <= Instant::now()) {
             *next = Instant::now() + LINE_EVERY;
-            tell!("{}%: {activity}", self.percent);
+            let percent = if self.has_bar { format!("{}%: ", self.percent) } else { String::new() };
+            tell!("{percent}{activity}");
         }
     }
 }
