@@ -14,8 +14,9 @@ use crate::{
     raft::RoutedRequest,
     request::{
         Origin, value_kinds,
-        versions::{refuse_restore, refuse_tagged_past},
+        versions::{refuse_restore, refuse_spread, refuse_tagged_past},
     },
+    spread,
 };
 
 impl PendingRequest {

@@ -9,16 +9,13 @@ use gateway::unexpected;
 use quorate_api::streams::{
     self as api, Confirmed, StreamChanged, StreamPage, StreamState, StreamSummary, TrimRequest, Trimmed,
 };
-use serde_json::{Value, json};
-use stream::{
-    Answer, Bounds, Change, ChangeResult, Contract, Partition, Query, Refusal, Stream, consume::Streams,
-};
+use stream::{Answer, Bounds, Change, ChangeResult, Partition, Query, Refusal, Stream, consume::Streams};
 use types::{ErrorCode, Problem, Receipt};
 
 use super::{
     STREAM,
     call::{self, Call, DOCUMENT_BYTES_MAX, WithQuery, refused},
-    changing,
+    changing, fields,
     json::confirmed,
     reading,
 };
@@ -76,7 +73,7 @@ async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem
     let more = more || streams.len() > limit;
     streams.truncate(limit);
     let next = streams.last().filter(|_| more).map(|last| last.name.clone());
-    let streams = streams.into_iter().map(summary).collect();
+    let streams = streams.into_iter().map(|stream| summary(stream, access.shards())).collect();
     Ok(receipt::ok(&access.receipt()?, |receipt| StreamPage { streams, next, receipt }))
 }
 
@@ -90,7 +87,8 @@ async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpPro
         api::Bounds { partition, start, stable, high_watermark: end, bytes }
     });
     let partitions = partitions.filter(|bounds| u64::from(bounds.partition) >= first).take(limit);
-    let (version, stream, partitions) = (stream.version, summary(stream), partitions.collect());
+    let (version, stream, partitions) =
+        (stream.version, summary(stream, call.streams()?.shards()), partitions.collect());
     let mut response = receipt::ok(&receipt, |receipt| StreamState { stream, partitions, receipt });
     receipt::insert_etag(response.headers_mut(), version);
     Ok(response)
@@ -105,24 +103,22 @@ async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
         ));
     }
     let document = call.body(body, DOCUMENT_BYTES_MAX).await?.bytes;
-    let contract = if document.is_empty() { Contract::default() } else { parse(&document)? };
+    let shards = call.streams()?.known_shards().await?;
+    let contract = fields::parse(if document.is_empty() { &b"{}"[..] } else { &document[..] }, shards)?;
     match call
         .try_change(Change::Create { stream: call.name(), contract: Box::new(contract.clone()) }, 0)
         .await?
     {
         (Ok(ChangeResult::Stream(stream)), receipt) => {
-            let mut response = changed(*stream, &receipt);
+            let mut response = changed(*stream, shards, &receipt);
             *response.status_mut() = StatusCode::CREATED;
             Ok(response)
         }
         (Ok(_), _) => Err(unexpected().into()),
         (Err(Refusal::Exists(name)), _) => {
             let (stream, _, receipt) = look_up(&call.strong()).await?;
-            // Hints repeat the fields that a Kafka client has set, so a contract without hints matches any hints.
-            let hints =
-                if contract.hints.is_empty() { stream.contract.hints.clone() } else { contract.hints };
-            if stream.contract == (Contract { hints, ..contract }) {
-                return Ok(changed(stream, &receipt));
+            if fields::matches(&contract, &stream.contract, shards) {
+                return Ok(changed(stream, shards, &receipt));
             }
             let message = format!("stream {name:?} exists with another contract");
             let problem =
@@ -139,15 +135,17 @@ async fn alter(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let expected = conditions::of_contract(call.headers())?.flatten();
     let changes = call.document(body).await?;
     let (stream, _, receipt) = look_up(&call).await?;
-    let (contract, version) = (patched(&stream.contract, &changes)?, expected.unwrap_or(stream.version));
+    let shards = call.streams()?.shards();
+    let (contract, version) =
+        (fields::patched(&stream.contract, &changes, shards)?, expected.unwrap_or(stream.version));
     if contract == stream.contract && version == stream.version {
-        return Ok(changed(stream, &receipt));
+        return Ok(changed(stream, shards, &receipt));
     }
     let change = Change::Alter { stream: stream.name, id: stream.id, version, contract: Box::new(contract) };
     let (ChangeResult::Stream(stream), receipt) = call.change(change, 0).await? else {
         return Err(unexpected().into());
     };
-    Ok(changed(*stream, &receipt))
+    Ok(changed(*stream, shards, &receipt))
 }
 
 /// `DELETE streams/{stream}`.
@@ -175,58 +173,10 @@ async fn look_up(call: &Call) -> Result<(Stream, Vec<Bounds>, Receipt), Problem>
     }
 }
 
-fn changed(stream: Stream, receipt: &Receipt) -> Response {
-    receipt::ok(receipt, |receipt| StreamChanged { stream: summary(stream), receipt })
+fn changed(stream: Stream, shards: u32, receipt: &Receipt) -> Response {
+    receipt::ok(receipt, |receipt| StreamChanged { stream: summary(stream, shards), receipt })
 }
 
-fn summary(Stream { name, id, version, contract }: Stream) -> StreamSummary {
-    let Value::Object(fields) = json!(contract) else { unreachable!("a struct is an object") };
-    StreamSummary { name, id, version, contract: fields.into_iter().collect() }
-}
-
-fn patched(contract: &Contract, changes: &api::Contract) -> Result<Contract, HttpProblem> {
-    let mut fields = json!(contract);
-    for (name, value) in changes.fields() {
-        fields[name] = value.clone();
-    }
-    parse(fields.to_string().as_bytes())
-}
-
-fn parse(document: &[u8]) -> Result<Contract, HttpProblem> {
-    let contract: Contract = txn::parse_object(document)?;
-    let impossible =
-        |refusal| HttpProblem::from(Problem::from(refusal)).with_status(StatusCode::UNPROCESSABLE_ENTITY);
-    contract.validate().map_err(impossible)?;
-    Ok(contract)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The server parses and shows the core's contract, so the schema must have the same fields and words.
-    #[test]
-    fn the_schema_of_a_contract_describes_the_cores_contract() {
-        let document = crate::openapi::document();
-        let fields = document["components"]["schemas"]["StreamContract"]["properties"].as_object().unwrap();
-        let defaults = json!(Contract::default());
-        assert_eq!(Vec::from_iter(fields.keys()), Vec::from_iter(defaults.as_object().unwrap().keys()));
-        let parsed = |name: &str, value: Value| serde_json::from_value::<Contract>(json!({name: value}));
-        let mut enums = 0;
-        for (name, field) in fields {
-            let is_nullable = field["type"][1] == "null";
-            assert_eq!(parsed(name, Value::Null).is_ok(), is_nullable, "{name}");
-            let (words, unknown) = match field.get("items") {
-                Some(items) => (&items["enum"], json!(["?"])),
-                None => (&field["enum"], json!("?")),
-            };
-            let Some(words) = words.as_array() else { continue };
-            // serde's error lists the words that it expects, between backticks.
-            let error = parsed(name, unknown).unwrap_err().to_string();
-            let expected: Vec<&str> = error.split('`').skip(3).step_by(2).collect();
-            assert_eq!(Vec::from_iter(words.iter().filter_map(Value::as_str)), expected, "{name}");
-            enums += 1;
-        }
-        assert_eq!(enums, 4);
-    }
+fn summary(Stream { name, id, version, contract }: Stream, shards: u32) -> StreamSummary {
+    StreamSummary { name, id, version, contract: fields::shown(&contract, shards).into_iter().collect() }
 }

@@ -4,6 +4,7 @@ mod append;
 mod call;
 mod contracts;
 mod delivery;
+mod fields;
 mod groups;
 mod json;
 pub(crate) mod read;

@@ -146,9 +146,11 @@ pub(crate) async fn first_page(
     start: Start,
     wanted: PageLimits,
 ) -> Result<(u64, Page), Problem> {
+    let is_sharded = access.known_shards().await? > 1;
     loop {
         // Every case runs a query, since the read gets its consistency level from that query.
         let from = match start {
+            Start::Offset(offset) if is_sharded => bounds(access, at).await.map(|_| offset)?,
             Start::Offset(offset) => access.query(Query::Version).await.map(|_| offset)?,
             Start::Earliest => bounds(access, at).await?.start,
             Start::Latest => bounds(access, at).await?.stable,
@@ -167,6 +169,13 @@ pub(crate) async fn first_page(
 }
 
 async fn bounds(access: &NodeStreams, at: &Partition) -> Result<Bounds, Problem> {
+    // Only the partition's own shard has to answer.
+    if access.shards() > 1 {
+        let Answer::Bounds(bounds) = access.query(Query::Bounds { at: at.clone() }).await? else {
+            return Err(unexpected());
+        };
+        return Ok(bounds);
+    }
     let Answer::Stream { partitions, .. } = access.query(Query::Stream { stream: at.stream.clone() }).await?
     else {
         return Err(unexpected());

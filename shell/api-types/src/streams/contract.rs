@@ -41,6 +41,11 @@ impl Contract {
         self.set("dead_letter", stream).set("attempts_max", attempts_max)
     }
 
+    /// Sets whether the partitions are spread over the keyspace's shards, which is the default with several shards.
+    pub fn spread(self, is_spread: bool) -> Contract {
+        self.set("spread", is_spread)
+    }
+
     /// Sets any field by its name in the HTTP API, as in `set("cleanup", ["compact"])`.
     pub fn set(mut self, field: &str, value: impl Into<Value>) -> Contract {
         self.0.insert(field.to_owned(), value.into());
@@ -162,4 +167,9 @@ struct KnownFields {
     /// Kafka topic settings, as they were set. If a setting has a field, only the field has an effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     hints: Option<BTreeMap<String, String>>,
+    /// Whether the partitions are spread over the keyspace's shards; default: true. It cannot be changed. Appends in
+    /// transactions, `exactly_once`, `consumed` and dead letters need false. A keyspace with one shard ignores and omits
+    /// this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spread: Option<bool>,
 }

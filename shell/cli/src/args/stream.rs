@@ -19,8 +19,8 @@ Examples:
   quorate stream lag billing
 
 A stream consists of partitions. Each partition is an ordered log, and numbers its records by offset.
-A consumer group stores how far it has processed each partition. Streams need a Raft keyspace with one
-shard, such as `default`. docs/concepts/streams.md describes them.")]
+A consumer group stores how far it has processed each partition. Streams need a Raft keyspace,
+such as `default`. docs/concepts/streams.md describes them.")]
 pub struct StreamArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -245,6 +245,9 @@ pub struct Fields {
     /// Age at which a segment is closed, in seconds [default: an eighth of the retention, at most a day]
     #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]
     segment_s: Option<u64>,
+    /// With several shards: whether the partitions are spread over them; fixed at creation [default: true]
+    #[arg(long, value_name = "BOOL")]
+    spread: Option<bool>,
     /// Leave a field without a value; may be repeated
     #[arg(long, value_name = "FIELD", value_parser = ["groups", "retention-s", "retention-bytes", "ack", "attempts-max", "dead-letter", "segment-s"])]
     #[serde(skip)]

@@ -14,6 +14,7 @@ async fn streams_are_managed_written_and_read() {
     groups(&cluster).await;
     transactions(&cluster).await;
     backups(&cluster).await;
+    spread(&cluster).await;
 }
 
 async fn contracts(cluster: &Cluster) {
@@ -127,4 +128,40 @@ async fn backups(cluster: &Cluster) {
     let records = cluster.run(0, "stream read odd --values").await;
     assert!(records.ends_with("again\n"));
     assert_eq!(cluster.run(0, "stream read odd --values --keyspace copy").await, records);
+}
+
+async fn spread(cluster: &Cluster) {
+    cluster.run(0, "keyspace create wide --shards 3").await;
+    let run = async |code, line: &str| cluster.run(code, &format!("stream {line} --keyspace wide")).await;
+    assert!(run(1, "create paid --delivery exactly_once").await.contains("spread = false"));
+    run(0, "create paid --delivery exactly_once --spread false").await;
+    run(0, "create clicks --partitions 4").await;
+    assert!(run(0, "create clicks --partitions 4").await.contains("already exists"));
+    run(4, "create clicks --partitions 4 --spread false").await;
+    assert!(run(1, "alter clicks --spread false").await.contains("fixed"));
+    run(0, "alter clicks --partitions 6").await;
+    let contract = &cluster.json(0, "stream show clicks --keyspace wide").await["contract"];
+    assert_eq!((&contract["spread"], &contract["hints"]), (&json!(true), &json!({})));
+
+    cluster.write("clicks.csv", &(0..300).map(|number| format!("k{number},{number}\n")).collect::<String>());
+    let put = "put clicks --file clicks.csv --key-separator , --idempotency-key tuesday";
+    run(0, put).await;
+    assert!(run(0, put).await.contains("300 of them in an earlier attempt"));
+    for read in ["read clicks --values", "read clicks --values --group counters"] {
+        let mut numbers: Vec<u32> = run(0, read).await.lines().map(|line| line.parse().unwrap()).collect();
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(0..300));
+    }
+    assert_eq!(cluster.json(0, "stream lag counters --keyspace wide").await["lag"], 0);
+    for partition in 0..3 {
+        assert!(
+            run(1, &format!("reset counters clicks --to 301 --partition {partition}"))
+                .await
+                .contains("outside")
+        );
+    }
+    run(0, "reset counters clicks --to earliest --backwards").await;
+    assert_eq!(cluster.json(0, "stream lag counters --keyspace wide").await["lag"], 300);
+    run(0, "delete clicks --yes").await;
+    run(3, "put clicks late --partition 1").await;
 }

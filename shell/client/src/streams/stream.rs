@@ -16,7 +16,7 @@ use crate::{
     outgoing::{Class, encode},
 };
 
-/// A stream of a Raft keyspace with one shard. It is cheap to clone.
+/// A stream of a Raft keyspace. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Stream {
     pub(super) keyspace: Keyspace,
@@ -77,7 +77,8 @@ impl Stream {
     }
 
     /// Appends all records or none, once and in this order. The limits are
-    /// [`APPEND_RECORDS_MAX`](super::APPEND_RECORDS_MAX) and the contract's `batch_bytes_max`.
+    /// [`APPEND_RECORDS_MAX`](super::APPEND_RECORDS_MAX) and the contract's `batch_bytes_max`. In a spread stream,
+    /// all records must be for one shard, as those with the same key or partition are.
     pub fn append_all(&self, records: impl IntoIterator<Item = NewRecord>) -> WriteCall<AppendedAll> {
         self.post_records(records, answers::json)
     }

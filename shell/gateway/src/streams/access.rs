@@ -32,6 +32,8 @@ pub struct NodeStreams {
     ack: Option<Ack>,
     /// The only term in which commands apply.
     term: Option<u64>,
+    /// The shard of all requests; `None`: the node finds the shards of each.
+    shard: Option<u32>,
     begun: Instant,
     deadline: Option<Instant>,
     progress: Mutex<Progress>,
@@ -57,6 +59,7 @@ impl NodeStreams {
             read,
             ack,
             term: None,
+            shard: None,
             begun: Instant::now(),
             deadline: None,
             progress,
@@ -69,6 +72,24 @@ impl NodeStreams {
         let options = Options { read: Some(Read::Causal), ack: Some(Ack::Quorum), ..Options::default() };
         let streams = NodeStreams::new(node.unpaced(), budget.clone(), group.keyspace.clone(), options);
         NodeStreams { term: Some(group.term), ..streams }
+    }
+
+    /// Sends all requests to one shard.
+    pub(super) fn only_in(self, shard: u32) -> NodeStreams {
+        NodeStreams { shard: Some(shard), ..self }
+    }
+
+    /// The number of the keyspace's shards; 1 if this node does not know the keyspace.
+    pub fn shards(&self) -> u32 {
+        self.node.contract(&self.keyspace).map_or(1, |contract| contract.shards)
+    }
+
+    /// Like [`NodeStreams::shards`], but it waits for a keyspace that has just been created through another node.
+    pub async fn known_shards(&self) -> Result<u32, Problem> {
+        if self.node.contract(&self.keyspace).is_none() {
+            self.query(Query::Version).await?;
+        }
+        Ok(self.shards())
     }
 
     /// Sets or removes the deadline of all further requests together.
@@ -109,7 +130,7 @@ impl NodeStreams {
     }
 
     fn scope(&self, options: Options) -> Scope {
-        let options = Options { session: self.progress().session.clone(), ..options };
+        let options = Options { session: self.progress().session.clone(), shard: self.shard, ..options };
         Scope::new(&self.keyspace, self.deadline().saturating_duration_since(Instant::now())).with(options)
     }
 

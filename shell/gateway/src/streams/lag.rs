@@ -33,12 +33,12 @@ pub fn age_ms(appended_ms: Option<u64>) -> u64 {
     appended_ms.map_or(0, |appended_ms| now_ms.saturating_sub(appended_ms))
 }
 
-/// The lags in the keyspaces that this node leads, and whether these are all.
+/// The lags in the keyspaces whose shard 0 this node leads, and whether these are all.
 pub(crate) async fn lags(node: &NodeHandle, budget: &FetchBudget, status: &NodeStatus) -> (Vec<Lag>, bool) {
     let mut lags = Vec::new();
     let collecting = async {
         let mut is_complete = true;
-        for group in led(node, status) {
+        for group in led(node, status).into_iter().filter(|group| group.shard == 0) {
             let access = NodeStreams::of_leader(node, budget, group);
             is_complete &= collect(&access, &group.keyspace, &mut lags).await.is_some();
         }

@@ -20,10 +20,9 @@ use crate::NodeHandle;
 
 /// The groups that this node leads and that can have streams.
 fn led<'a>(node: &NodeHandle, status: &'a NodeStatus) -> Vec<&'a GroupStatus> {
-    let has_one_shard = |keyspace| node.contract(keyspace).is_some_and(|contract| contract.shards == 1);
     status
         .groups
         .iter()
-        .filter(|group| group.role == Role::Leader && has_one_shard(&group.keyspace))
+        .filter(|group| group.role == Role::Leader && node.contract(&group.keyspace).is_some())
         .collect()
 }

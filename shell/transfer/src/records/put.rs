@@ -1,9 +1,11 @@
 //! `quorate stream put`: appends a record, or the lines of a file.
 //!
 //! Guarantee: the appended lines are a prefix of the input, and an error says where that prefix ends. Only one append
-//! runs at a time, which keeps the order of each partition.
+//! runs at a time, which keeps the order of each partition. A spread stream gets each chunk in one append for each shard,
+//! so a failed chunk may be appended in part. The idempotency key then completes it.
 
 use std::{
+    collections::BTreeMap,
     fs::File,
     io::{self, Read},
     os::{fd::AsFd, unix::ffi::OsStrExt},
@@ -25,10 +27,10 @@ use cli_support::{
 use quorate::{
     Applied,
     api::streams::{self as api, NewHeader},
-    streams::{NewRecord, Stream},
+    streams::{NewRecord, Stream, StreamSummary},
 };
 use serde_json::json;
-use stream::limits::BATCH_BYTES_MAX;
+use stream::{batch::partition_of, limits::BATCH_BYTES_MAX};
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -78,7 +80,54 @@ struct Tally {
     line_with_cr: Option<u64>,
 }
 
+/// The numbers that select the shards of a spread stream's records.
+#[derive(Clone, Copy)]
+struct Spreading {
+    id: u64,
+    partitions: u32,
+    shards: u32,
+}
+
 impl Producer<'_> {
+    fn key<'a>(&'a self, line: &'a Line) -> Option<&'a [u8]> {
+        line.key.as_deref().or(self.args.key.as_deref().map(OsStrExt::as_bytes))
+    }
+
+    fn partition(&self, line: &Line) -> Option<u32> {
+        self.args.partition.or(line.partition.filter(|_| !self.args.repartition))
+    }
+
+    /// Divides lines into parts that one append can have.
+    fn by_shard<'a>(&self, lines: &'a [Line], spreading: Option<Spreading>) -> Vec<Vec<&'a Line>> {
+        let mut parts = BTreeMap::<Option<u32>, Vec<&Line>>::new();
+        for line in lines {
+            let shard = spreading.and_then(|Spreading { id, partitions, shards }| {
+                let partition =
+                    self.partition(line).or_else(|| Some(partition_of(self.key(line)?, partitions)))?;
+                Some(stream::shard_of(id, partition, shards))
+            });
+            parts.entry(shard).or_default().push(line);
+        }
+        parts.into_values().collect()
+    }
+
+    async fn spreading(&self, stream: &StreamSummary) -> Result<Option<Spreading>, Failure> {
+        if stream.contract.get("spread").as_bool() != Some(true) {
+            return Ok(None);
+        }
+        let shards = self
+            .remote
+            .read(self.remote.keyspace.describe())
+            .await?
+            .keyspace
+            .contract
+            .shards
+            .unwrap_or(1)
+            .max(1);
+        let partitions = stream.contract.get("partitions").as_u64().unwrap_or(1) as u32;
+        Ok(Some(Spreading { id: stream.id, partitions, shards }))
+    }
+
     /// A line's record with the command's options.
     fn record(&self, line: &Line) -> NewRecord {
         let encoded = |bytes: Option<&[u8]>| bytes.map(|bytes| BASE64_STANDARD.encode(bytes));
@@ -88,10 +137,10 @@ impl Producer<'_> {
             ..NewHeader::default()
         });
         let record = NewRecord::from(api::NewRecord {
-            key_base64: encoded(line.key.as_deref().or(self.args.key.as_deref().map(OsStrExt::as_bytes))),
+            key_base64: encoded(self.key(line)),
             value_base64: Some(encoded(line.value.as_deref())),
             headers: headers.collect(),
-            partition: self.args.partition.or(line.partition.filter(|_| !self.args.repartition)),
+            partition: self.partition(line),
             timestamp_ms: line.timestamp_ms,
             deliver_at_ms: self.deliver_at_ms,
             ..api::NewRecord::default()
@@ -132,10 +181,10 @@ impl Producer<'_> {
 
     async fn put_file(&self, path: &Path, json: bool) -> Result<(), Failure> {
         let started = Instant::now();
-        let (file, splitting) = self.open(path).await?;
+        let (file, splitting, spreading) = self.open(path).await?;
         let progress = Progress::counting("put", "records", None, json);
         let mut tally = Tally { next_line: self.args.from_line, ..Tally::default() };
-        let sent = self.send(file, splitting, &mut tally, &progress).await;
+        let sent = self.send(file, splitting, spreading, &mut tally, &progress).await;
         progress.finish();
         let Tally { records, bytes, deduplicated, next_line, line_with_cr } = tally;
         let seconds = started.elapsed().as_secs_f64();
@@ -169,7 +218,7 @@ impl Producer<'_> {
         })
     }
 
-    async fn open(&self, path: &Path) -> Result<(File, ChunkSettings), Failure> {
+    async fn open(&self, path: &Path) -> Result<(File, ChunkSettings, Option<Spreading>), Failure> {
         let file = match path.as_os_str() == "-" {
             true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
             false => File::open(path),
@@ -178,14 +227,15 @@ impl Producer<'_> {
             Failure::error(format!("cannot read {}: {error}", path.display()))
                 .next("name a file that you can read")
         })?;
-        let contract = self.remote.read(self.stream.describe()).await?.stream.contract;
+        let stream = self.remote.read(self.stream.describe()).await?.stream;
         let Put { key, header, .. } = self.args;
         let headers = header.iter().map(|(name, value)| FRAMING_BYTES_MAX + name.len() + value.len());
         let splitting = ChunkSettings {
             from_line: self.args.from_line,
             is_json: self.args.format == Some(LineFormat::Json),
             separator: self.args.key_separator.clone(),
-            batch_bytes_max: contract
+            batch_bytes_max: stream
+                .contract
                 .get("batch_bytes_max")
                 .as_u64()
                 .map_or(BATCH_BYTES_MAX, |max| max as usize),
@@ -194,7 +244,7 @@ impl Producer<'_> {
                 + headers.sum::<usize>(),
             eager: self.args.idempotency_key.is_none() && !file.metadata()?.is_file(),
         };
-        Ok((file, splitting))
+        Ok((file, splitting, self.spreading(&stream).await?))
     }
 
     /// Appends the chunks. A signal ends the command between two appends, so that the tally is exact.
@@ -202,6 +252,7 @@ impl Producer<'_> {
         &self,
         file: File,
         splitting: ChunkSettings,
+        spreading: Option<Spreading>,
         tally: &mut Tally,
         progress: &Progress,
     ) -> Result<(), Failure> {
@@ -226,17 +277,25 @@ impl Producer<'_> {
             let lines =
                 chunk.map_err(|error| Failure::error(error).next("correct the input"))?.unwrap_or_default();
             let (Some(first), Some(last)) = (lines.first(), lines.last()) else { return Ok(()) };
-            let records = lines.iter().map(|line| self.record(line));
-            let append =
-                self.stream.append_all(records).idempotency_key(format!("{prefix:032x}-{}", first.number));
-            let appended = self.remote.change(append).await.map_err(|failure| {
-                let message = format!("lines {} to {}: {}", first.number, last.number, failure.message);
-                Failure { message, ..failure }
-            })?;
+            let mut deduplicated = 0;
+            for (number, part) in self.by_shard(&lines, spreading).into_iter().enumerate() {
+                let records = part.iter().map(|line| self.record(line));
+                let append = self
+                    .stream
+                    .append_all(records)
+                    .idempotency_key(format!("{prefix:032x}-{}", part[0].number));
+                let appended = self.remote.change(append).await.map_err(|failure| {
+                    let message = format!("lines {} to {}: {}", first.number, last.number, failure.message);
+                    // The earlier parts of these lines are appended.
+                    let applied = if number > 0 { Some(Applied::Unknown) } else { failure.applied };
+                    Failure { message, applied, ..failure }
+                })?;
+                deduplicated += if appended.receipt.deduplicated { part.len() as u64 } else { 0 };
+            }
             let (count, bytes) = (lines.len() as u64, lines.iter().map(Line::bytes).sum::<usize>() as u64);
             tally.records += count;
             tally.bytes += bytes;
-            tally.deduplicated += if appended.receipt.deduplicated { count } else { 0 };
+            tally.deduplicated += deduplicated;
             tally.next_line = last.number + 1;
             let with_cr =
                 || lines.iter().find(|line| is_text && line.has_carriage_return()).map(|line| line.number);

@@ -115,7 +115,10 @@ class AsyncStream:
         idempotency_key: str | None = None,
         deadline_s: float | None = None,
     ) -> tuple[Appended, ...]:
-        """Appends up to 256 records, all or none. Each result has the place of its record."""
+        """Appends up to 256 records, all or none. Each result has the place of its record.
+
+        In a spread stream, all records must be for one shard, as those with the same key or partition are.
+        """
         request = Request(
             "POST",
             f"{self._path}/records/batch",

@@ -1,0 +1,89 @@
+//! A stream's contract as a document. The core stores the field `spread` among the hints, and only with several shards.
+
+use axum::http::StatusCode;
+use quorate_api::streams as api;
+use serde_json::{Map, Value, json};
+use stream::{Contract, SPREAD};
+use types::Problem;
+
+use crate::{HttpProblem, txn};
+
+const SPREAD_FIELD: &str = "spread";
+
+/// The fields of a stored contract.
+pub(super) fn shown(contract: &Contract, shards: u32) -> Map<String, Value> {
+    let mut contract = contract.clone();
+    let spread = (shards > 1).then(|| contract.hints.remove(SPREAD).is_some_and(|hint| hint == "true"));
+    let Value::Object(mut fields) = json!(contract) else { unreachable!("a struct is an object") };
+    fields.extend(spread.map(|spread| (SPREAD_FIELD.to_owned(), spread.into())));
+    fields
+}
+
+/// Whether a request to create a stream names the contract that the stream has.
+pub(super) fn matches(requested: &Contract, stored: &Contract, shards: u32) -> bool {
+    let (mut requested, stored) = (shown(requested, shards), shown(stored, shards));
+    // Hints repeat the fields that a Kafka client has set, so a contract without hints matches any hints.
+    if requested["hints"] == json!({}) {
+        requested["hints"] = stored["hints"].clone();
+    }
+    requested == stored
+}
+
+pub(super) fn patched(
+    contract: &Contract,
+    changes: &api::Contract,
+    shards: u32,
+) -> Result<Contract, HttpProblem> {
+    let mut fields = shown(contract, shards);
+    fields.extend(changes.fields().map(|(name, value)| (name.to_owned(), value.clone())));
+    parse(Value::Object(fields).to_string().as_bytes(), shards)
+}
+
+pub(super) fn parse(document: &[u8], shards: u32) -> Result<Contract, HttpProblem> {
+    let mut fields: Map<String, Value> = serde_json::from_slice(document).unwrap_or_default();
+    let (mut contract, spread): (Contract, _) = match fields.remove(SPREAD_FIELD) {
+        None => (txn::parse_object(document)?, None),
+        Some(Value::Bool(spread)) => {
+            (txn::parse_object(Value::Object(fields).to_string().as_bytes())?, Some(spread))
+        }
+        Some(_) => return Err(txn::invalid_field(SPREAD_FIELD, "it must be true or false")),
+    };
+    if shards > 1 && (spread.is_some() || !contract.hints.contains_key(SPREAD)) {
+        contract.set_spread(spread.unwrap_or(true));
+    }
+    let impossible =
+        |refusal| HttpProblem::from(Problem::from(refusal)).with_status(StatusCode::UNPROCESSABLE_ENTITY);
+    contract.validate().map_err(impossible)?;
+    Ok(contract)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The server parses and shows the core's contract, so the schema must have the same fields and words.
+    #[test]
+    fn the_schema_of_a_contract_describes_the_cores_contract() {
+        let document = crate::openapi::document();
+        let fields = document["components"]["schemas"]["StreamContract"]["properties"].as_object().unwrap();
+        let defaults = shown(&Contract::default(), 2);
+        assert_eq!(Vec::from_iter(fields.keys()), Vec::from_iter(defaults.keys()));
+        let parsed = |name: &str, value: Value| serde_json::from_value::<Contract>(json!({name: value}));
+        let mut enums = 0;
+        for (name, field) in fields {
+            let is_nullable = field["type"][1] == "null";
+            assert_eq!(parsed(name, Value::Null).is_ok(), is_nullable, "{name}");
+            let (words, unknown) = match field.get("items") {
+                Some(items) => (&items["enum"], json!(["?"])),
+                None => (&field["enum"], json!("?")),
+            };
+            let Some(words) = words.as_array() else { continue };
+            // serde's error lists the words that it expects, between backticks.
+            let error = parsed(name, unknown).unwrap_err().to_string();
+            let expected: Vec<&str> = error.split('`').skip(3).step_by(2).collect();
+            assert_eq!(Vec::from_iter(words.iter().filter_map(Value::as_str)), expected, "{name}");
+            enums += 1;
+        }
+        assert_eq!(enums, 4);
+    }
+}
