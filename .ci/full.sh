@@ -53,6 +53,7 @@ step_sim() {
     target/sim/sim --scenarios verify/sim/scenarios/fast --seeds 0..2000 --require-marks verify/sim/marks/fast.txt
     target/sim/sim --scenarios verify/sim/scenarios/degrade --seeds 0..2000 --require-marks verify/sim/marks/degrade.txt
     target/sim/sim --scenarios verify/sim/scenarios/streams --seeds 0..2000 --require-marks verify/sim/marks/streams.txt
+    target/sim/sim --scenarios verify/sim/scenarios/spread --seeds 0..2000 --require-marks verify/sim/marks/spread.txt
     target/sim/sim --scenarios verify/sim/scenarios/redis --seeds 0..2000 --require-marks verify/sim/marks/redis.txt
     target/sim/sim --scenarios verify/sim/scenarios/threads --seeds 0..200 --require-marks verify/sim/marks/threads.txt
     target/sim/sim --scenarios verify/sim/scenarios/topology --seeds 0..2000 \
@@ -68,7 +69,7 @@ step_search() {
     sim_tests --test planted --no-run
     # The same commit always gets the same seeds.
     local first=$((2000 + 0x$(git rev-parse --short=7 HEAD)))
-    for scenarios in fast degrade streams redis threads topology placement; do
+    for scenarios in fast degrade streams spread redis threads topology placement; do
         timeout 300 target/sim/sim --scenarios "verify/sim/scenarios/$scenarios" --seeds "$first..$((first + 30))" \
             --known 0 || echo "the search in $scenarios from seed $first did not finish"
     done

@@ -112,6 +112,7 @@ step_seeds() {
     target/ci/sim --scenarios verify/sim/scenarios/fast --seeds 0..120
     target/ci/sim --scenarios verify/sim/scenarios/degrade --seeds 0..30
     target/ci/sim --scenarios verify/sim/scenarios/streams --seeds 0..35
+    target/ci/sim --scenarios verify/sim/scenarios/spread --seeds 0..12
     target/ci/sim --scenarios verify/sim/scenarios/redis --seeds 0..26
     target/ci/sim --scenarios verify/sim/scenarios/threads --seeds 0..15
     target/ci/sim --scenarios verify/sim/scenarios/topology --seeds 0..20

@@ -96,6 +96,8 @@ pub struct Workload {
     pub keys: Option<Span>,
     /// Possible longest lengths of an ordinary value, of which one is drawn.
     pub value_bytes: Option<Vec<u64>>,
+    /// Possible numbers of shards over which the streams are spread. Only the simulator spreads them.
+    pub stream_shards: Option<Vec<u64>>,
     /// Mean pause of a client between two operations.
     pub think_ms: Option<Span>,
     /// Number of keyspaces that are created and deleted during the run.

@@ -253,7 +253,7 @@ pub struct Detection {
 pub fn options(like: Planted, bug: Option<Planted>, left_out: OmittedInvariants) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
-        let folder = ["degrade", "placement", "redis", "streams", "threads", "topology"]
+        let folder = ["degrade", "placement", "redis", "spread", "streams", "threads", "topology"]
             .into_iter()
             .find(|folder| name.starts_with(folder))
             .unwrap_or("fast");

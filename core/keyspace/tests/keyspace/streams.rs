@@ -1,5 +1,5 @@
-//! The scripts in `testdata/streams`, on a real store. A line is a change or query of streams by its name, with its
-//! fields as JSON in which `'` stands for `"`; or one of the words in [`Shard::step`].
+//! The scripts in `testdata/streams` and `testdata/spread`, on real stores. A line is a change or query of streams by
+//! its name, with its fields as JSON in which `'` stands for `"`; or one of the words in [`Shard::step`].
 //!
 //! `digest` shows hashes of all entries and rows. If it changes, data of earlier releases would be read differently.
 
@@ -9,11 +9,13 @@ use keyspace::{Command, Effect, Outcome, Query, QueryAnswer, Terms, Txn, TxnOp, 
 use serde::de::DeserializeOwned;
 use storage::{Files, MemFiles, ReadRows, Store, StoreOptions, segments::KEY_PREFIX};
 use stream::{Answer, Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Producer, batch};
-use types::{GroupId, LogPosition, Now};
+use types::{GroupId, LogPosition, Now, Sharding};
 
 const GROUP: GroupId = GroupId(64);
 
 struct Shard {
+    group: GroupId,
+    sharding: Option<Sharding>,
     files: MemFiles,
     store: Store,
     log: Vec<(LogPosition, Vec<u8>)>,
@@ -38,6 +40,22 @@ fn parse<T: DeserializeOwned>(name: &str, fields: &str) -> serde_json::Result<T>
 }
 
 impl Shard {
+    fn new(number: u32, shards: u32) -> Shard {
+        let files = MemFiles::new();
+        Shard {
+            group: GROUP.shard(number),
+            sharding: (shards > 1).then(|| Sharding::xxh3(shards)),
+            store: open(&files),
+            files,
+            log: Vec::new(),
+            term: 1,
+            now: Now { mono_ms: 0, wall_ms: 1_000_000 },
+            producer: 0,
+            offer: 0,
+            claims: [0; 2],
+        }
+    }
+
     fn step(&mut self, line: &str) -> String {
         let line = (line.replace("$AT", "'at': $S0").replace("$S0", "{'stream': 's', 'partition': 0}"))
             .replace("$P", &self.producer.to_string())
@@ -92,7 +110,11 @@ impl Shard {
             "crash" => self.crash(),
             "digest" => {
                 let entries: Vec<u8> = self.log.iter().flat_map(|(_, entry)| entry.clone()).collect();
-                format!("{:x} {:x}", xxhash_rust::xxh3::xxh3_64(&entries), self.store.state(GROUP).state_hash)
+                format!(
+                    "{:x} {:x}",
+                    xxhash_rust::xxh3::xxh3_64(&entries),
+                    self.store.state(self.group).state_hash
+                )
             }
             _ => match parse(word, rest) {
                 Ok(query) => self.query(query),
@@ -103,8 +125,11 @@ impl Shard {
 
     fn apply(&mut self, command: &Command) -> Outcome {
         let position = LogPosition { index: self.log.len() as u64 + 1, term: self.term };
-        let entry = encode_entry(&Terms { now: Some(self.now), ..Terms::default() }, command);
-        let effect = keyspace::apply(&mut self.store, GROUP, position, &entry).unwrap();
+        let entry = encode_entry(
+            &Terms { now: Some(self.now), sharding: self.sharding, ..Terms::default() },
+            command,
+        );
+        let effect = keyspace::apply(&mut self.store, self.group, position, &entry).unwrap();
         self.log.push((position, entry));
         let Some(Effect::Done { outcome, .. }) = effect else { panic!("{effect:?}") };
         codec::decode_outcome(&codec::encode_outcome(&outcome)).unwrap()
@@ -139,7 +164,7 @@ impl Shard {
 
     fn query(&mut self, query: stream::Query) -> String {
         let query = codec::decode_query(&codec::encode_query(&Query::Stream(query))).unwrap();
-        let answer = codec::encode_answer(&keyspace::answer(&self.store, GROUP, &query).unwrap());
+        let answer = codec::encode_answer(&keyspace::answer(&self.store, self.group, &query).unwrap());
         let Ok(QueryAnswer::Stream { result, .. }) = codec::decode_answer(&answer) else {
             panic!("another answer")
         };
@@ -164,7 +189,7 @@ impl Shard {
     fn fetch(&self, offset: u64, max_bytes: u64) -> String {
         let parts = vec![FetchPart { at: Partition::new("s", 0), offset, max_bytes }];
         let fetch = Fetch { parts, min_bytes: 0, wait_ms: 0, max_bytes, committed: true };
-        match stream::locate(&self.store, GROUP, &fetch).unwrap().load().remove(0) {
+        match stream::locate(&self.store, self.group, &fetch).unwrap().load().remove(0) {
             Ok(fetched) => {
                 let headers = fetched.batches.iter().map(|batch| batch::Header::parse(batch).unwrap());
                 let aborted: Vec<_> = fetched.aborted.iter().map(|(_, first)| first).collect();
@@ -179,7 +204,7 @@ impl Shard {
 
     fn pass(&mut self, mono_ms: u64, wall_ms: u64) -> String {
         self.now = Now { mono_ms: self.now.mono_ms + mono_ms, wall_ms: self.now.wall_ms + wall_ms };
-        while stream::wants_tick(&self.store, GROUP, self.term, self.now).unwrap() {
+        while stream::wants_tick(&self.store, self.group, self.term, self.now).unwrap() {
             assert_eq!(self.change(Change::Tick), "Done");
         }
         String::new()
@@ -190,13 +215,13 @@ impl Shard {
         if let Some(job) = self.store.begin_checkpoint() {
             self.store.finish_checkpoint(job.run().unwrap());
         }
-        self.store.scrub_job(GROUP).run().unwrap();
+        self.store.scrub_job(self.group).run().unwrap();
         let mut letters = String::new();
         let mut note = |key: &[u8], _| {
             letters.push(key[KEY_PREFIX.len()].into());
             true
         };
-        self.store.scan_meta(GROUP, &KEY_PREFIX, None, &mut note).unwrap();
+        self.store.scan_meta(self.group, &KEY_PREFIX, None, &mut note).unwrap();
         format!(
             "{} files, rows {letters}",
             self.files.list().unwrap().iter().filter(|name| name.starts_with("seg-")).count()
@@ -204,31 +229,70 @@ impl Shard {
     }
 
     fn crash(&mut self) -> String {
-        let before = self.store.state(GROUP);
+        let before = self.store.state(self.group);
         self.files.crash(&mut || 0);
         self.store = open(&self.files);
-        for (position, entry) in &self.log[self.store.state(GROUP).applied_index as usize..] {
-            keyspace::apply(&mut self.store, GROUP, *position, entry).unwrap();
+        for (position, entry) in &self.log[self.store.state(self.group).applied_index as usize..] {
+            keyspace::apply(&mut self.store, self.group, *position, entry).unwrap();
         }
-        assert_eq!(self.store.state(GROUP), before);
+        assert_eq!(self.store.state(self.group), before);
         String::new()
     }
 }
 
+/// The shards of a keyspace. A line goes to shard 0, or with a prefix such as `1:` to another shard. `copy` lets shard 0
+/// bring that shard up to date, and `late` repeats the first copy that any shard has got.
+struct Keyspace {
+    shards: Vec<Shard>,
+    first_copy: Option<Change>,
+}
+
+impl Keyspace {
+    fn step(&mut self, line: &str) -> String {
+        let prefixed = line.split_once(": ").and_then(|(number, rest)| Some((number.parse().ok()?, rest)));
+        let (number, line): (usize, _) = prefixed.unwrap_or((0, line));
+        self.shards[number].producer = self.shards[0].producer;
+        match line {
+            "copy" => self.copy(number),
+            "late" => self.shards[number].change(self.first_copy.clone().unwrap()),
+            _ => self.shards[number].step(line),
+        }
+    }
+
+    fn copy(&mut self, number: usize) -> String {
+        let [first, other] = self.shards.get_disjoint_mut([0, number]).unwrap();
+        loop {
+            let answer =
+                stream::answer(&other.store, other.group, &stream::Query::Copies { with_starts: true });
+            let Ok(Ok(Answer::Copies(copies))) = answer else { panic!("{answer:?}") };
+            if let Some(starts) = stream::new_starts(&first.store, GROUP, &copies).unwrap() {
+                assert_eq!(first.change(starts), "Done");
+            }
+            let Some(copy) = stream::next_copy(&first.store, GROUP, &copies).unwrap() else {
+                return format!("version {} streams {:?}", copies.version, copies.streams);
+            };
+            self.first_copy.get_or_insert_with(|| copy.clone());
+            assert_eq!(other.change(copy), "Done");
+        }
+    }
+}
+
+fn check_scripts(folder: &str, shards: u32) {
+    scripts::check(folder, |script| {
+        let mut keyspace = Keyspace {
+            shards: (0..shards).map(|number| Shard::new(number, shards)).collect(),
+            first_copy: None,
+        };
+        scripts::beside(script, |line| Some(keyspace.step(line)).filter(|result| !result.is_empty()))
+    });
+}
+
 #[test]
 fn scripts_of_streams() {
-    scripts::check(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/streams"), |script| {
-        let (files, now) = (MemFiles::new(), Now { mono_ms: 0, wall_ms: 1_000_000 });
-        let mut shard = Shard {
-            store: open(&files),
-            files,
-            log: Vec::new(),
-            term: 1,
-            now,
-            producer: 0,
-            offer: 0,
-            claims: [0; 2],
-        };
-        scripts::beside(script, |line| Some(shard.step(line)).filter(|result| !result.is_empty()))
-    });
+    check_scripts(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/streams"), 1);
+}
+
+#[test]
+fn scripts_of_spread_streams() {
+    check_scripts(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/spread"), 2);
 }

@@ -241,6 +241,10 @@ pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
         let why = "lanes need several keyspaces, so several kinds of clients of the HTTP API".to_owned();
         skipped.push(SkippedPart { what: "cluster: threads".to_owned(), why, instead: None });
     }
+    if scenario.workload.stream_shards.is_some() {
+        let why = "the streams of real processes have one shard".to_owned();
+        skipped.push(SkippedPart { what: "workload.stream_shards".to_owned(), why, instead: None });
+    }
     if scenario.placement.is_some() {
         let why =
             "only the simulator has these settings; the fault move_shard places the keyspace".to_owned();

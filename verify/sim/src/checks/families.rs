@@ -237,6 +237,8 @@ families! {
         stable_offset_holds,
         /// No client receives a delayed record before its delivery time.
         delays_hold,
+        /// After an acknowledged creation, change or deletion of a spread stream, every shard has that state.
+        shards_know_their_streams,
     }
     redis {
         /// Each acknowledged push is popped once or remains. A plain pop with an unknown outcome excuses one missing

@@ -233,7 +233,14 @@ impl World {
             } else {
                 1 + self.plan.configured()
             };
-            if known.len() != usual + briefs + self.degraders.groups() + self.plan.idle_shards() as usize {
+            let spread = if self.plan.streams && self.plan.stream_shards > 1 {
+                self.plan.stream_shards as usize
+            } else {
+                0
+            };
+            if known.len()
+                != usual + spread + briefs + self.degraders.groups() + self.plan.idle_shards() as usize
+            {
                 return Err(format!("node {} knows {known:?}", host.id));
             }
         }

@@ -339,6 +339,7 @@ fn quiet(nodes: u64) -> Plan {
         probe: None,
         degraders: 0,
         streams: false,
+        stream_shards: 1,
         redis: false,
         long_program_us_max: 2_000,
         keys: 1,

@@ -203,6 +203,8 @@ impl Constraints {
         plan.increment_clients = if wanted(Kind::Increments) { dice.between(3, 5) } else { 0 };
         plan.degraders = if wanted(Kind::Degrade) { dice.between(3, 4) } else { 0 };
         plan.streams = wanted(Kind::Streams);
+        plan.stream_shards =
+            self.scenario.workload.stream_shards.as_ref().map_or(1, |list| dice.pick(list) as u32);
         plan.redis = wanted(Kind::Redis);
         if plan.redis && dice.chance(400) {
             plan.long_program_us_max = dice.pick(&[50, 400]) * MS;

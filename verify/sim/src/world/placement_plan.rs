@@ -53,7 +53,8 @@ impl PlacementPlan {
 impl Plan {
     /// Whether a keyspace stays on the voters until the fault `place_keyspace` converts it.
     pub(crate) fn is_placed_late(&self, name: &str) -> bool {
-        self.faults.contains(&Fault::PlaceKeyspace) && [KEYSPACES[0], KEYSPACES[SHARDED]].contains(&name)
+        self.faults.contains(&Fault::PlaceKeyspace)
+            && [self.stream_keyspace(), KEYSPACES[SHARDED]].contains(&name)
     }
 
     /// Gives the world's placement and hash to the keyspace that a request creates.

@@ -168,6 +168,8 @@ pub struct Plan {
     pub degraders: u64,
     /// Whether further clients use streams. Only a scenario can demand them.
     pub streams: bool,
+    /// Number of shards of their keyspace.
+    pub stream_shards: u32,
     /// Whether further clients send Redis programs. Only a scenario can demand them.
     pub redis: bool,
     /// Longest time of a program that runs in a job. A large entry takes a tenth of it.
@@ -250,9 +252,18 @@ impl Plan {
         (self.degraders == 0 && !self.streams && !self.redis) || self.idle.len() + 1 < Kind::ALL.len()
     }
 
+    /// Returns the keyspace of the streams. Their clients create it if it has several shards.
+    pub fn stream_keyspace(&self) -> &'static str {
+        if self.stream_shards > 1 { "spread" } else { KEYSPACES[0] }
+    }
+
     /// Returns the number of keyspaces in the configuration.
     pub fn configured(&self) -> usize {
-        if self.has_usual_keyspaces() { CONFIGURED } else { (self.streams || self.redis).into() }
+        if self.has_usual_keyspaces() {
+            CONFIGURED
+        } else {
+            (self.streams && self.stream_shards == 1 || self.redis).into()
+        }
     }
 
     /// Returns the virtual time at which all faults end, in microseconds.
@@ -335,6 +346,7 @@ impl Plan {
             probe: None,
             degraders: 0,
             streams: false,
+            stream_shards: 1,
             redis: false,
             long_program_us_max: 2 * MS,
             keys: dice.between(1, 6),

@@ -52,6 +52,8 @@ fn bugs_of_leaderless_increments_are_caught() {
 fn bugs_of_streams_are_caught() {
     are_caught(&[
         (Planted::SegmentsUnsynced, "segments_are_durable"),
+        (Planted::LateCopyRevivesStream, "shards_know_their_streams"),
+        (Planted::NewProducerStartsAnywhere, "stream_offsets"),
         (Planted::DuplicateIsAGap, "stream_once"),
         (Planted::LastStableOffsetIncluded, "stream_committed"),
         (Planted::LateEndEndsNext, "stream_committed"),

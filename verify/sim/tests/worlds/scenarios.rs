@@ -36,6 +36,7 @@ fn degrade_scenarios_run() {
 #[test]
 fn stream_scenarios_run() {
     run_each("streams", 1_000);
+    run_each("spread", 1_000);
 }
 
 #[test]

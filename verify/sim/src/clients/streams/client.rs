@@ -14,7 +14,7 @@ use stream::{
 };
 use types::{Applied, NodeId, SessionToken};
 
-use super::setup::{KEYSPACE, Setup};
+use super::setup::Setup;
 use crate::{
     clients::procedure::next_turn,
     world::{dice::Dice, plan::MS},
@@ -107,12 +107,20 @@ pub(super) struct Client {
     pub setup: Rc<Setup>,
     /// The node of its requests. A failure selects another node.
     pub node: Cell<NodeId>,
+    /// The shard that its requests name.
+    pub shard: Cell<Option<u32>>,
     session: RefCell<SessionToken>,
 }
 
 impl Client {
     pub fn new(shared: Rc<RefCell<ClientContext>>, setup: Rc<Setup>) -> Client {
-        Client { shared, setup, node: Cell::new(NodeId(0)), session: RefCell::default() }
+        Client {
+            shared,
+            setup,
+            node: Cell::new(NodeId(0)),
+            shard: Cell::new(None),
+            session: RefCell::default(),
+        }
     }
 
     pub fn below(&self, end: u64) -> u64 {
@@ -150,7 +158,7 @@ impl Client {
         }
     }
 
-    fn choose_node(&self) {
+    pub fn choose_node(&self) {
         let ClientContext { dice, nodes, leader, .. } = &mut *self.shared.borrow_mut();
         self.node.set(if dice.chance(400) { leader.1 } else { dice.pick(nodes) });
     }
@@ -162,7 +170,8 @@ impl Client {
         let late_us = if gives_up && self.chance(650) { self.below(3 * self.setup.think_us) } else { 0 };
         let wait_ms = if let Op::Fetch(fetch) = &op { fetch.wait_ms } else { 0 };
         let timeout_ms = wait_ms + if self.in_chaos() { 100 + self.below(500) } else { 2_000 };
-        let mut request = Request::new(KEYSPACE, op);
+        let mut request = Request::new(self.setup.keyspace, op);
+        request.options.shard = self.shard.get();
         request.options.session = self.session.borrow().clone();
         self.shared.borrow_mut().call = Some(Call { node: self.node.get(), request, timeout_ms, late_us });
         if gives_up {

@@ -4,6 +4,7 @@
 mod client;
 mod consumers;
 mod finale;
+mod lifecycle;
 mod operator;
 mod producers;
 mod records;
@@ -17,7 +18,7 @@ use stream::Refusal;
 use types::{Applied, NodeId, Problem, Role};
 
 use client::{Call, Client, ClientContext, Response};
-use setup::{KEYSPACE, Setup};
+use setup::Setup;
 
 use super::procedure::Procedure;
 use crate::{
@@ -61,7 +62,7 @@ impl StreamClients {
         let setup = Rc::new(Setup::draw(&mut dice, plan));
         let shared = Rc::new(RefCell::new(ClientContext::new(dice, &setup)));
         let client = || Client::new(shared.clone(), setup.clone());
-        let tasks = [
+        let mut tasks = vec![
             Procedure::new(operator::run(client())),
             Procedure::new(producers::native(client())),
             Procedure::new(producers::idempotent(client())),
@@ -71,6 +72,12 @@ impl StreamClients {
             Procedure::new(consumers::member(client(), "ann")),
             Procedure::new(consumers::member(client(), "bob")),
         ];
+        if setup.is_spread() {
+            tasks.extend([
+                Procedure::new(producers::overtaken(client())),
+                Procedure::new(lifecycle::run(client())),
+            ]);
+        }
         let tasks = tasks.into_iter().filter(|_| plan.streams).enumerate().collect();
         StreamClients {
             shared,
@@ -143,7 +150,7 @@ impl World {
     fn inform_stream_client(&self, response: Option<Box<CallResult>>) {
         let leaders = self.hosts.iter().filter_map(|host| {
             let node = &host.process.as_ref()?.node;
-            let raft = node.raft(node.known_keyspace_group(KEYSPACE)?)?;
+            let raft = node.raft(node.known_keyspace_group(self.plan.stream_keyspace())?)?;
             (raft.role() == Role::Leader).then(|| (raft.term(), host.id))
         });
         let mut shared = self.streams.shared.borrow_mut();
@@ -163,7 +170,8 @@ impl World {
             return Ok(());
         };
         pending.boot = Some(host.boot);
-        let (request, timeout_ms) = (pending.call.request.clone(), pending.call.timeout_ms);
+        let (request, timeout_ms) =
+            (self.plan.with_placement(pending.call.request.clone()), pending.call.timeout_ms);
         self.note(format_args!("node {node} is asked ({token}): {:?}", request.op));
         self.queue.push(self.overdue_us(node, timeout_ms), Event::Overdue { node, token });
         self.input_or_stop(node, Input::Client { token, request, deadline_ms: now.mono_ms + timeout_ms })

@@ -1,6 +1,7 @@
 //! The client that creates the streams, compacts and trims them, watches and resets offsets, and reads everything last.
 
 use check::LogForm;
+use node::{CatalogOp, Op};
 use stream::{
     Answer, Bounds, Change, Contract, Partition, Query, Refusal, Stream, compact, consume::Streams,
 };
@@ -14,8 +15,17 @@ use super::{
 use crate::world::{failure::Violation, plan::MS};
 
 pub async fn run(client: Client) -> Result<(), Violation> {
+    let mut plain = Contract::default();
+    if client.setup.is_spread() {
+        plain.set_spread(false);
+        let contract = types::Contract { shards: client.setup.shards, ..types::Contract::default() };
+        while client.call(Op::Catalog(CatalogOp::Show)).await.is_err() {
+            _ = client.call(Op::Catalog(CatalogOp::Create(contract))).await;
+            client.pause(50 * MS).await;
+        }
+    }
     for stream in [DEAD, INVOICES, ORDERS] {
-        let contract = if stream == ORDERS { client.setup.contract.clone() } else { Contract::default() };
+        let contract = if stream == ORDERS { client.setup.contract.clone() } else { plain.clone() };
         let create = Change::Create { stream: stream.into(), contract: contract.into() };
         while !matches!(
             client.change(create.clone()).await,

@@ -55,11 +55,29 @@ pub async fn idempotent(client: Client) -> Result<(), Violation> {
         };
         match sequencer.produce(&client, &drafts, None, false).await {
             Ok(()) => drafts = Draft::orders(&client),
-            Err(RequestError::Refused(Refusal::OutOfOrder { .. })) => {
-                sequencer.producer.epoch += 1;
-                sequencer.next.clear();
-            }
+            Err(RequestError::Refused(Refusal::OutOfOrder { .. })) => sequencer.begin_epoch(),
             Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Runs new idempotent producers, each with two batches in flight, of which the second arrives first.
+pub async fn overtaken(client: Client) -> Result<(), Violation> {
+    while client.think().await {
+        let drafts = Draft::orders(&client);
+        let (first, second @ [_, ..]) = drafts.split_at(1) else { continue };
+        let Ok(mut sequencer) = client.change(Change::NewProducer).await.map(Sequencer::of) else { continue };
+        let mut ahead = Sequencer { producer: sequencer.producer, next: [(first[0].at.clone(), 1)].into() };
+        let is_stored = ahead.produce(&client, second, None, false).await.is_ok();
+        for batch in [first, second].into_iter().take(if is_stored { 1 } else { 2 }) {
+            while client.think().await {
+                match sequencer.produce(&client, batch, None, false).await {
+                    Ok(()) => break,
+                    Err(RequestError::Refused(Refusal::OutOfOrder { .. })) => sequencer.begin_epoch(),
+                    Err(_) => {}
+                }
+            }
         }
     }
     Ok(())
@@ -75,6 +93,11 @@ impl Sequencer {
     pub fn of(changed: ChangeResult) -> Sequencer {
         let ChangeResult::Producer(producer) = changed else { unreachable!("a producer got {changed:?}") };
         Sequencer { producer, next: BTreeMap::new() }
+    }
+
+    fn begin_epoch(&mut self) {
+        self.producer.epoch += 1;
+        self.next.clear();
     }
 
     /// Sends records of one partition as a batch, once.

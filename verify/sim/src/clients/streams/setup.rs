@@ -5,14 +5,9 @@ use stream::{Cleanup, Contract, Delivery, Partition, Timestamps};
 
 use crate::{
     faults::kinds::{Family, family},
-    world::{
-        dice::Dice,
-        plan::{KEYSPACES, Plan},
-    },
+    world::{dice::Dice, plan::Plan},
 };
 
-/// The keyspace, which the configuration creates.
-pub const KEYSPACE: &str = KEYSPACES[0];
 /// The stream that all producers and groups use.
 pub const ORDERS: &str = "orders";
 /// The stream with the effects of transactions.
@@ -29,6 +24,9 @@ pub const READERS: &str = "readers";
 /// The parameters of the clients.
 #[derive(Debug)]
 pub struct Setup {
+    pub keyspace: &'static str,
+    /// Number of its shards. With several, [`ORDERS`] is spread, and the other streams are not.
+    pub shards: u32,
     /// The contract of [`ORDERS`].
     pub contract: Contract,
     /// Whether the operator trims it.
@@ -57,21 +55,33 @@ impl Setup {
             tombstone_retention_s: dice.below(2),
             ..Contract::default()
         };
+        let is_spread = plan.stream_shards > 1;
+        if is_spread {
+            contract.partitions = dice.pick(&[2, 3]);
+            contract.delivery =
+                dice.pick(&[Delivery::AtMostOnce, Delivery::AtLeastOnce, Delivery::AtLeastOnce]);
+        }
         let mut trims = false;
         match dice.below(10) {
             0..4 => {}
             4..7 => (contract.cleanup, trims) = (vec![Cleanup::Compact], dice.chance(200)),
             7 => contract.retention_s = Some(dice.between(1, 2)),
-            8 if contract.delivery != Delivery::AtMostOnce => {
+            8 if !is_spread && contract.delivery != Delivery::AtMostOnce => {
                 (contract.cleanup, contract.groups) = (vec![Cleanup::Consumed], vec![WORKERS.into()]);
             }
             _ => trims = true,
         }
         // The history explains the removal of consumed records by the commits of clients alone.
-        if contract.delivery != Delivery::AtMostOnce && contract.groups.is_empty() && dice.chance(500) {
+        if !is_spread
+            && contract.delivery != Delivery::AtMostOnce
+            && contract.groups.is_empty()
+            && dice.chance(500)
+        {
             (contract.attempts_max, contract.dead_letter) = (Some(dice.pick(&[2, 3])), Some(DEAD.into()));
         }
         Setup {
+            keyspace: plan.stream_keyspace(),
+            shards: plan.stream_shards,
             contract,
             trims,
             delays: plan.faults.iter().all(|kind| family(*kind) != Some(Family::Clock)),
@@ -87,6 +97,10 @@ impl Setup {
 
     pub fn partitions(&self) -> impl Iterator<Item = Partition> {
         (0..self.contract.partitions).map(|partition| Partition::new(ORDERS, partition))
+    }
+
+    pub fn is_spread(&self) -> bool {
+        self.shards > 1
     }
 
     pub fn compacts(&self) -> bool {

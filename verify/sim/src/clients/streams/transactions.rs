@@ -29,7 +29,10 @@ pub async fn run(client: Client, partition: u32) -> Result<(), Violation> {
         let sequencer = Sequencer::of(changed);
         let mut session =
             Session { client: &client, id: &id, sequencer, is_version_2, connections: [None; 2] };
-        while session.transact(source.as_ref().filter(|_| client.chance(600))).await.is_ok()
+        while session
+            .transact(source.as_ref().filter(|_| client.setup.is_spread() || client.chance(600)))
+            .await
+            .is_ok()
             && client.think().await
         {}
         current = Some(session.sequencer.producer);
@@ -79,12 +82,21 @@ impl Session<'_> {
 
     async fn write(&mut self, transaction: &str, source: Option<&Partition>) -> Result<(), RequestError> {
         let (client, joins) = (self.client, self.is_version_2);
+        // A transaction can only commit the offsets of a spread stream.
+        let writes_orders = !client.setup.is_spread();
         if !joins {
-            let partitions: Vec<_> = client.setup.partitions().chain([Partition::new(INVOICES, 0)]).collect();
+            let partitions: Vec<_> = client
+                .setup
+                .partitions()
+                .filter(|_| writes_orders)
+                .chain([Partition::new(INVOICES, 0)])
+                .collect();
             self.ask(Coordinator::Transaction, |by| Change::Join { by, partitions: partitions.clone() })
                 .await?;
         }
-        self.produce(transaction, &Draft::orders(client)).await?;
+        if writes_orders {
+            self.produce(transaction, &Draft::orders(client)).await?;
+        }
         let Some(at) = source else { return Ok(()) };
         let page = read(client, at, COPIERS, assign(client, COPIERS, at).await?, 0).await?;
         if page.records.is_empty() {

@@ -56,8 +56,11 @@ impl World {
             }
             _ if self.operators.placer.count() >= ORDERS_MAX => false,
             Fault::PlaceKeyspace => {
-                let name =
-                    if self.plan.has_usual_keyspaces() { self.dice.pick(&KEYSPACES) } else { KEYSPACES[0] };
+                let name = if self.plan.has_usual_keyspaces() {
+                    self.dice.pick(&KEYSPACES)
+                } else {
+                    self.plan.stream_keyspace()
+                };
                 let replicas = self.dice.between(3, REPLICAS_MAX.min(self.machines())) as u32;
                 self.order_placer(name, vec![PlacerStep::Place(replicas)], false);
                 true
