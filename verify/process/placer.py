@@ -54,6 +54,8 @@ def grow(operator: Operator) -> None:
     assert shares == [("a", 2), ("b", 2), ("c", 4), ("a", 2), ("b", 2)], shares
     operator.expect("events", "node 3 began to copy a shard of orders")
     operator.expect("events", "node 0 erased its replica of a shard of orders")
+    series = operator.cluster.http(0, "GET", "/metrics")[2].decode().splitlines()
+    assert sum(line.startswith("quorate_raft_has_leader") and "orders" in line for line in series) == 2
     seen = json.loads(operator.cluster.http(3, "GET", "/v1/cluster")[2])
     assert [details["failures_tolerated"] for details in seen["keyspace_details"]] == [1, 1], seen["keyspace_details"]
 

@@ -84,8 +84,9 @@ pub async fn shard(command: ShardCommand, json: bool) -> Result<(), Failure> {
             replicas
                 .any(|replica| replica.node == to && matches!(replica.state.as_str(), "joining" | "voter"))
         };
-        let has_ended =
-            |status: &PlacerStatus| !has_target(status) || status.moves.iter().all(|it| it.shard != shard);
+        let has_ended = |status: &PlacerStatus| {
+            !has_target(status) || status.is_settled || status.moves.iter().all(|it| it.shard != shard)
+        };
         status = until(&client, || keyspace.placement(), has_ended, json).await?;
         if !has_target(&status) {
             let message = format!("the move was recorded, but a later change took the shard from node {to}");
@@ -184,7 +185,7 @@ fn activity(status: &PlacerStatus) -> String {
 }
 
 fn is_idle(status: &PlacerStatus) -> bool {
-    status.is_settled || (status.is_held && status.moves.is_empty())
+    status.is_settled || (status.is_held && status.moves.iter().all(|it| it.waits_for == "unreachable"))
 }
 
 /// Reads the placement until it has reached a goal. The placer plans one move at a time, so no share is known.

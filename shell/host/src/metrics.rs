@@ -186,6 +186,8 @@ impl Metrics {
 
     /// All metrics in the OpenMetrics text format, including the node's status if it runs.
     pub fn text(&self, status: Option<&NodeStatus>) -> String {
+        // An update first clears series, so the lock also keeps other requests from encoding meanwhile.
+        let views = self.views.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(status) = status {
             self.changes.update(status);
             self.placer.update(status);
@@ -193,7 +195,7 @@ impl Metrics {
             self.provisional.update(status);
             self.idempotency.update(status);
         }
-        for view in self.views.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for view in views.iter() {
             view.update(status, self);
         }
         let mut text = String::new();

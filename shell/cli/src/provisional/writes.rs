@@ -95,6 +95,8 @@ async fn list(context: &Context, connection: &Connection) -> Result<(), Failure>
             pending_at(context, &endpoint, &mut writes).await
         };
         match listed.await {
+            // A data node forwards the request to a voter.
+            Ok(node) if nodes.contains(&node) => {}
             Ok(node) => nodes.push(node),
             Err(error) => {
                 unanswered.push(endpoint.to_string());

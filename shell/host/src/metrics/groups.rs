@@ -160,6 +160,14 @@ impl GroupMetrics {
         self.lag_ms.clear();
         self.staleness_ms.clear();
         self.replica_differs.clear();
+        // A replica that has moved away must not keep its last values.
+        self.role.clear();
+        let GroupMetrics { has_leader, term, commit_index, applied_index, last_index, revision, .. } = self;
+        for family in
+            [has_leader, term, commit_index, applied_index, last_index, revision, &self.keys, &self.bytes]
+        {
+            family.clear();
+        }
         self.leaderless.update(status, &self.keys, &self.bytes);
         self.redis.update(status);
         for of in &status.groups {
