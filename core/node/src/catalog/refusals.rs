@@ -54,7 +54,9 @@ pub(super) fn fixed(found: &KeyspaceInfo, field: &str, reason: &str) -> Problem 
         _ if field == "placement" && found.contract.is_placed() => {
             "for more replicas, run quorate keyspace place NAME --replicas N"
         }
-        _ if field == "placement" || (field == "replicas" && found.contract.is_placed()) => {
+        _ if field == "placement"
+            || (field == "replicas" && found.contract.replication == Replication::Raft) =>
+        {
             "run quorate keyspace place NAME --replicas N"
         }
         true => {

@@ -3,5 +3,6 @@
 mod declared_names;
 mod leaderless_log;
 mod own_log;
+mod placer;
 mod steering;
 mod suspicion;

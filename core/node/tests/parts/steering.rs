@@ -8,7 +8,7 @@ use proptest::{collection::vec, prelude::*};
 use types::{
     Contract, DiskId, ErrorCode, GroupId, NodeId, Problem, Replica, Topology,
     contract::{Ack, Replication},
-    limits::{INVITATION_MS, NODES_MAX, VOTERS_MAX},
+    limits::{INVITATION_MS, NODES_MAX, OLD_NODES_MAX, VOTERS_MAX},
     members::is_majority,
     topology::{ChangeFacts, Departure, NodeAddresses, NodeReport, NodeState, TopologyChange},
 };
@@ -21,12 +21,18 @@ struct Cluster {
     topology: Topology,
     silent: BTreeSet<NodeId>,
     wall_ms: u64,
+    has_placement: bool,
 }
 
 impl Cluster {
     fn new(founders: u64) -> Cluster {
         let founders: Vec<NodeId> = (0..founders).map(NodeId).collect();
-        Cluster { topology: Topology::founding(&founders), silent: BTreeSet::new(), wall_ms: 0 }
+        Cluster {
+            topology: Topology::founding(&founders),
+            silent: BTreeSet::new(),
+            wall_ms: 0,
+            has_placement: false,
+        }
     }
 
     /// The reports of all running nodes, which have completed everything.
@@ -47,7 +53,13 @@ impl Cluster {
     fn facts(&self) -> ChangeFacts {
         let reports = self.reports();
         let reachable = reports.keys().copied().collect();
-        ChangeFacts { wall_ms: self.wall_ms, reachable, reports, ..ChangeFacts::default() }
+        ChangeFacts {
+            wall_ms: self.wall_ms,
+            has_placement: self.has_placement,
+            reachable,
+            reports,
+            ..ChangeFacts::default()
+        }
     }
 
     /// The facts of a cluster with a leaderless keyspace of 64 shards.
@@ -302,6 +314,22 @@ fn the_cluster_chooses_no_number_twice() {
     }
 }
 
+#[test]
+fn nodes_beyond_the_voters_are_data_nodes_up_to_the_limit() {
+    let mut cluster = Cluster { has_placement: true, ..Cluster::new(3) };
+    (3..64).for_each(|node| cluster.join(node));
+    cluster.settle();
+    assert_eq!(cluster.in_state(NodeState::Data), Vec::from_iter(7..64));
+    assert_refused(cluster.change(&add(64, false, 7)), "64 nodes");
+    cluster.change(&remove(63, RUNNING)).unwrap();
+    cluster.settle();
+    cluster.change(&add(64, true, 7)).unwrap();
+    cluster.change(&replace(7, 64, RUNNING)).unwrap();
+    cluster.change(&bind(64, 64, 7)).unwrap();
+    cluster.settle();
+    assert_eq!(cluster.in_state(NodeState::Data), Vec::from_iter((8..63).chain([64])));
+}
+
 /// One event of a history: its kind, two nodes, and two flags.
 type Event = (u8, u64, u64, bool, bool);
 
@@ -311,6 +339,13 @@ fn happen(cluster: &mut Cluster, serial: u8, event: Event) -> Option<TopologyCha
     let departure = Departure { is_lost: flag, accepts_data_loss: true, allows_below_three };
     let invitation = u64::from(serial);
     match kind {
+        2 if cluster.has_placement => {
+            return Some(TopologyChange::AddData {
+                node: NodeId(node),
+                addresses: addresses(node),
+                invitation,
+            });
+        }
         0..=2 => return Some(add(node, flag, invitation)),
         3..=6 => {
             let invitations = &cluster.topology.invitations;
@@ -350,6 +385,7 @@ fn check_succession(before: &Topology, after: &Topology) {
     assert!((before.generation()..=before.generation() + 1).contains(&after.generation()));
     assert!(after.next_replica >= before.next_replica);
     for (node, record) in &after.nodes {
+        assert!(!after.is_data(*node) || before.is_data(*node) || before.replica_of(*node).is_none());
         match before.replica_of(*node) {
             Some(id) => assert_eq!(record.replica, id, "a number is free before it is bound again"),
             None => assert!((before.next_replica..after.next_replica).contains(&record.replica)),
@@ -367,9 +403,10 @@ proptest! {
     #[test]
     fn every_history_keeps_the_rules_and_ends(
         founders in 1..=VOTERS_MAX as u64,
+        has_placement in any::<bool>(),
         events in vec((0..24_u8, 0..10_u64, 0..10_u64, any::<bool>(), any::<bool>()), 0..200),
     ) {
-        let mut cluster = Cluster::new(founders);
+        let mut cluster = Cluster { has_placement, ..Cluster::new(founders) };
         for (serial, event) in (1..=u8::MAX).zip(events) {
             let (before, had_majority) = (cluster.topology.clone(), cluster.has_majority());
             if let Some(change) = happen(&mut cluster, serial, event) {
@@ -380,6 +417,7 @@ proptest! {
                 }
             }
             check_succession(&before, &cluster.topology);
+            prop_assert!(has_placement || cluster.topology.nodes.len() <= OLD_NODES_MAX);
             if had_majority && cluster.topology != before {
                 prop_assert!(cluster.has_majority(), "{:?} lost the majority", event);
             }

@@ -34,6 +34,7 @@ fn all_rows_and_files_of_a_node_are_backed_up_or_left_out_for_a_reason() {
             r#"{"on_partition":"degrade","values":"counter"}"#,
             vec![once, Op::Command(reserve), Op::Command(spend)],
         ),
+        ("placed", r#"{"placement":"balanced"}"#, vec![put("a", "1")]),
         ("decided", r#"{"replication":"paxos"}"#, vec![put("a", "1")]),
         (
             "merged",

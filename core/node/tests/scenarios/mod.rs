@@ -29,6 +29,7 @@ mod moves;
 mod moves_recovery;
 mod pacing;
 mod paxos;
+mod placer;
 mod preferred_leaders;
 mod program_data;
 mod programs;
