@@ -5,7 +5,11 @@
 
 use std::sync::Arc;
 
-use keyspace::{Command, Effect, Outcome, Query, QueryAnswer, Terms, Txn, TxnOp, codec, entry::encode_entry};
+use keyspace::{
+    Command, Effect, Outcome, Query, QueryAnswer, Terms, Txn, TxnOp, codec,
+    entry::encode_entry,
+    recovery::{self, Jump},
+};
 use serde::de::DeserializeOwned;
 use storage::{Files, MemFiles, ReadRows, Store, StoreOptions, segments::KEY_PREFIX};
 use stream::{Answer, Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Producer, batch};
@@ -107,6 +111,7 @@ impl Shard {
             }
             "checkpoint" => self.checkpoint(),
             "repeat" => (0..number(0)).fold(String::new(), |_, _| self.step(rest.split_once(' ').unwrap().1)),
+            "recover" => self.recover(),
             "crash" => self.crash(),
             "digest" => {
                 let entries: Vec<u8> = self.log.iter().flat_map(|(_, entry)| entry.clone()).collect();
@@ -226,6 +231,23 @@ impl Shard {
             "{} files, rows {letters}",
             self.files.list().unwrap().iter().filter(|name| name.starts_with("seg-")).count()
         )
+    }
+
+    /// Jumps as after a lost majority.
+    fn recover(&mut self) -> String {
+        self.term += 1;
+        let position = LogPosition { index: self.log.len() as u64 + 1, term: self.term };
+        let jump = Jump {
+            position,
+            revision: 1_000,
+            has_streams: true,
+            by: 1_000,
+            ids_from: 0,
+            wall_ms: self.now.wall_ms,
+        };
+        recovery::jump(&mut self.store, self.group, &jump, &[]).unwrap();
+        self.log.push((position, Vec::new()));
+        String::new()
     }
 
     fn crash(&mut self) -> String {

@@ -131,6 +131,8 @@ pub struct StreamCopy {
     pub stream: Stream,
     /// Producers with lower IDs may have written to a deleted stream of the same name.
     pub continues_below: i64,
+    /// Whether all shards have had this version. A shard that lacks it has then lost it.
+    pub is_confirmed: bool,
 }
 
 /// The copies that a shard has.

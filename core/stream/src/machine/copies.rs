@@ -48,6 +48,10 @@ pub fn next_copy(rows: &dyn ReadRows, group: GroupId, copies: &Copies) -> Result
             removed.push(id);
         }
     }
+    // A stream that is not removed yet may have the name of a new stream.
+    if removed.len() == STREAMS_PER_COPY {
+        return Ok(Some(Change::Copy { version: head.version, removed, changed: Vec::new() }));
+    }
     let versions: BTreeMap<u64, u64> = copies.streams.iter().copied().collect();
     rows.scan(key::stream("").onwards(0), |_, stream| {
         if stream.is_spread(shard.shards) && versions.get(&stream.id) != Some(&stream.version) {
@@ -59,7 +63,8 @@ pub fn next_copy(rows: &dyn ReadRows, group: GroupId, copies: &Copies) -> Result
     for stream in streams {
         let deleted = rows.get(&key::deleted(&stream.name))?;
         let continues_below = deleted.map_or(0, |number| (head.producer_base + number.min(stream.id)) as i64);
-        changed.push(StreamCopy { stream, continues_below });
+        let is_confirmed = rows.get(&key::uncopied(&stream.name))?.is_none();
+        changed.push(StreamCopy { stream, continues_below, is_confirmed });
     }
     // Even a shard with the right streams needs the version, by which it refuses late copies.
     let is_current = removed.is_empty() && changed.is_empty() && copies.version >= shard.version;
@@ -124,7 +129,7 @@ impl Machine<'_> {
         changed.into_iter().try_for_each(|copy| self.store_copy(copy))
     }
 
-    fn store_copy(&mut self, StreamCopy { stream, continues_below }: StreamCopy) -> Step {
+    fn store_copy(&mut self, StreamCopy { stream, continues_below, is_confirmed }: StreamCopy) -> Step {
         if let Some(hidden) = self.rows.get(&key::hidden(&stream.name))? {
             let is_abandoned = !(stream.id..STRAY_IDS_FROM).contains(&hidden.stream.id);
             require(is_abandoned, Refusal::Restoring(stream.name.clone()))?;
@@ -135,6 +140,9 @@ impl Machine<'_> {
             // A restore has replaced the stream since this copy was sent.
             require(!(stream.id..STRAY_IDS_FROM).contains(&other.id), Refusal::Taken)?;
             self.remove_stream(&other)?;
+        }
+        if is_confirmed {
+            self.reopen_lost(&stream, old.as_ref().map_or(0, |old| old.contract.partitions))?;
         }
         match old {
             Some(old) => {

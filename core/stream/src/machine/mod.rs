@@ -132,8 +132,11 @@ impl<'a> Machine<'a> {
 
     /// Applies the entry in a keyspace with this number of shards. The rows keep the number for ticks and queries.
     pub fn with_shards(mut self, shards: u32) -> Result<Machine<'a>, StoreError> {
-        if shards > 1 && self.rows.get(&key::shard())?.is_none() {
-            self.rows.put(key::shard(), &ShardRow::new(shards));
+        if shards > 1
+            && let row @ ShardRow { shards: 1, .. } =
+                self.rows.get(&key::shard())?.unwrap_or(ShardRow::new(1))
+        {
+            self.rows.put(key::shard(), &ShardRow { shards, ..row });
         }
         Ok(self)
     }

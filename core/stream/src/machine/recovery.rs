@@ -13,10 +13,10 @@ use types::{GroupId, Now};
 use super::{
     Machine, Step, Writes,
     rows::Rows,
-    schema::{Place, key},
+    schema::{Log, Place, ShardRow, key},
     split,
 };
-use crate::{GroupSummary, Producer, batch};
+use crate::{GroupSummary, Producer, Stream, batch};
 
 /// First byte of the membership of a Kafka group that a recovery or a restore has emptied. The group's generation
 /// follows, in 4 bytes, little-endian.
@@ -106,10 +106,13 @@ impl<'a> Machine<'a> {
     fn jump(&mut self, gaps: &Gaps) -> Step {
         self.head.last_id += gaps.by;
         self.head.version += gaps.by;
+        if self.rows.shard() > 0 {
+            let shard = self.rows.shard_row()?;
+            self.rows.put(key::shard(), &ShardRow { skipped: shard.skipped + gaps.by, ..shard });
+        }
         self.renumber_progress(gaps)?;
         self.empty_groups(gaps.by)?;
-        // Readers move only past batches, so a marker ends each gap. Its producer has no records.
-        let marker = batch::marker(Producer { id: self.next_producer_id(), epoch: 0 }, true, self.wall_ms);
+        let marker = self.gap_marker();
         for (key, mut stream) in self.rows.take(key::stream("").onwards(0), usize::MAX)? {
             // Other shards get the new version from shard 0.
             stream.version += if self.rows.shard() == 0 { gaps.by } else { 0 };
@@ -130,6 +133,24 @@ impl<'a> Machine<'a> {
             self.forget_producer(row.producer.id)?;
         }
         Ok(())
+    }
+
+    /// Gives a gap to the partitions from `first` on, which this shard lost wholly in a recovery. Shard 0 may still have
+    /// offsets of groups in them.
+    pub(super) fn reopen_lost(&mut self, stream: &Stream, first: u32) -> Step {
+        let Some(end) = self.rows.shard_row()?.skipped.checked_sub(1) else { return Ok(()) };
+        for place in (first..stream.contract.partitions).map(|partition| (stream.id, partition)) {
+            if self.rows.owns(stream, place.1)? && self.rows.get(&key::log(place))?.is_none() {
+                let marker = self.gap_marker();
+                self.append_batch(&stream.contract, &mut Log { place, end, ..Log::default() }, marker)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Readers move only past batches, so a marker ends each gap. Its producer has no records.
+    fn gap_marker(&mut self) -> Vec<u8> {
+        batch::marker(Producer { id: self.next_producer_id(), epoch: 0 }, true, self.wall_ms)
     }
 
     /// Fences the claims that were made after the gaps opened. Offsets that were committed since then follow their

@@ -167,6 +167,7 @@ impl Head {
 /// One of several shards. A keyspace with one shard lacks the row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardRow {
+    /// 1 until the first command, if a recovery has written the row.
     pub shards: u32,
     /// [`Head::version`] of shard 0: there at the last change of a spread stream, and elsewhere in the last copy.
     pub version: u64,
@@ -174,11 +175,13 @@ pub struct ShardRow {
     pub uncopied: u64,
     /// In other shards: the highest ID of a forgotten producer, or -1.
     pub forgotten: i64,
+    /// In other shards: the sum of the recoveries' jumps.
+    pub skipped: u64,
 }
 
 impl ShardRow {
     pub fn new(shards: u32) -> ShardRow {
-        ShardRow { shards, version: 0, uncopied: 0, forgotten: -1 }
+        ShardRow { shards, version: 0, uncopied: 0, forgotten: -1, skipped: 0 }
     }
 }
 

@@ -31,7 +31,7 @@ pub async fn run(client: Client) -> Result<(), Violation> {
         apply(&client, &once(&client, Change::Delete { stream: NAME.into(), version: None })).await?;
 
         // A deposed leader of shard 0 sends the stream that it still knows.
-        let changed = vec![StreamCopy { stream, continues_below: 0 }];
+        let changed = vec![StreamCopy { stream, continues_below: 0, is_confirmed: false }];
         client.shard.set(Some(1 + client.below(u64::from(client.setup.shards) - 1) as u32));
         _ = client.change(Change::Copy { version, removed: Vec::new(), changed }).await;
         compare_shards(&client, None).await?;
