@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use keyspace::{Command, Outcome};
-use storage::{Store, StoreError};
+use storage::{ReadRows, Store, StoreError};
 use stream::{Answer, Change, ListState, Query};
 use types::{
     GroupId, Now, Problem, Role, SessionToken,
@@ -37,6 +37,8 @@ pub(crate) struct Copiers {
 #[derive(Debug)]
 struct Copier {
     term: u64,
+    /// An applied index, and the list there. An idle shard thus costs no read.
+    list: (u64, Option<ListState>),
     /// The positions of the copies. A confirmation depends on them, so its readers see the copies too.
     session: SessionToken,
     /// By shard. Shard 0 gets the confirmations.
@@ -85,11 +87,16 @@ impl Copiers {
                 .get(first)
                 .filter(|group| group.raft().role() == Role::Leader && group.differs().is_none());
             let Some(term) = leader.map(|group| group.raft().term()) else { continue };
-            let Some(list) = stream::list_state(store, first)? else { continue };
-            let mut copier = before
+            let copier = before
                 .remove(&first)
                 .filter(|copier| copier.term == term)
                 .unwrap_or_else(|| Copier::new(term, keyspace));
+            let copier = self.led.entry(first).or_insert(copier);
+            let applied = store.state(first).applied_index;
+            if copier.list.0 != applied {
+                copier.list = (applied, stream::list_state(store, first)?);
+            }
+            let Some(list) = copier.list.1 else { continue };
             let mut send = |origin, shard, op, session| {
                 let (read, ack) = (Some(Read::Strong), Some(Ack::Quorum));
                 let options = Options { shard: Some(shard), read, ack, session, ..Options::default() };
@@ -107,7 +114,6 @@ impl Copiers {
                     send(Origin::Copy { first, term, shard }, shard, op, session);
                 }
             }
-            self.led.insert(first, copier);
         }
         Ok(submissions)
     }
@@ -117,6 +123,7 @@ impl Copier {
     fn new(term: u64, keyspace: &Keyspace) -> Copier {
         Copier {
             term,
+            list: (0, None),
             session: SessionToken::default(),
             targets: keyspace.groups().map(|_| Target::default()).collect(),
         }

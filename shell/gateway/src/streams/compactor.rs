@@ -25,7 +25,7 @@ pub(crate) async fn compact_forever(node: &NodeHandle, budget: &FetchBudget, met
     loop {
         sleep(ROUND_PAUSE).await;
         let Ok(status) = node.status().await else { continue };
-        for group in led(node, &status) {
+        for group in led(node, &status).into_iter().filter(|group| group.stream_bytes != Some(0)) {
             let access = NodeStreams::of_leader(node, budget, group).only_in(group.shard);
             compact_shard(&access, &group.keyspace, group.shard, metrics).await;
             sleep(STEP_PAUSE).await;
