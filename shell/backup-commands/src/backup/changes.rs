@@ -65,7 +65,12 @@ pub fn of_keyspace(name: &str, old: Option<Contract>, saved: &KeyspaceContent, n
 
 /// Describes the change of a stream's contract to `saved`, which is JSON. The nodes reject an invalid contract.
 pub fn of_stream(keyspace: &str, stream: &str, old: &StreamContract, saved: &str) -> Option<String> {
-    let saved: StreamContract = serde_json::from_str(saved).ok()?;
+    let mut saved: StreamContract = serde_json::from_str(saved).ok()?;
+    // A backup has the field `spread` as a hint.
+    let mut hints = saved.get("hints").as_object().cloned().unwrap_or_default();
+    if let Some(hint) = hints.remove(stream::SPREAD) {
+        saved = saved.set("hints", hints).spread(hint == "true");
+    }
     let differing = saved.fields().filter(|(field, value)| old.get(field) != *value);
     let fields: Vec<_> =
         differing.map(|(field, value)| format!("{field}: {} -> {value}", old.get(field))).collect();
