@@ -42,6 +42,7 @@ mod sleep;
 mod slow_log;
 mod snapshots;
 mod space;
+mod spread;
 mod streams;
 mod suspicion;
 mod topology;
