@@ -119,6 +119,7 @@ fn all_contracts() -> Vec<Contract> {
                                         at_least: (replicas == Some(2)).then_some(0),
                                         collections: Collections::ALL[usize::from(replicas == Some(1))],
                                         redis_database: replicas == Some(1),
+                                        placement: types::contract::Placement::Voters,
                                         hash: types::contract::KeyHash::ALL[usize::from(replicas == Some(1))],
                                     });
                                 }
@@ -129,6 +130,8 @@ fn all_contracts() -> Vec<Contract> {
             }
         }
     }
+    let balanced = |contract| Contract { placement: types::contract::Placement::Balanced, ..contract };
+    all.extend(all.clone().into_iter().step_by(7).map(balanced));
     all
 }
 
