@@ -50,7 +50,7 @@ pub use lease::{
 pub use operate::ValueRow;
 pub use pages::{Page, merge_pages, shard_limit};
 pub use pending::{Pending, PendingRows};
-pub use placement::{Placement, checked_shard};
+pub use placement::{Placement, checked_shard, holders_in, no_copy_here};
 pub use prefix::prefix_range;
 pub use query::answer;
 pub use restore::Restore;

@@ -1,6 +1,6 @@
 //! The shards of a keyspace that an operation involves.
 
-use types::{Problem, Sharding, shard::has_tag};
+use types::{ErrorCode, NodeId, Problem, Sharding, shard::has_tag};
 
 use crate::command::{Command, KeyRange, Query};
 use crate::lease::same_shard;
@@ -119,6 +119,24 @@ pub fn checked_shard(shard: Option<u32>, shards: u32) -> Result<u32, Problem> {
             "name the shard: shard=0 is the first",
         )),
     }
+}
+
+/// The words before the holders in the message of [`no_copy_here`].
+const BEFORE_HOLDERS: &str = "; the replicas are on nodes ";
+
+/// The error for a request that only a node with a replica of the shard can answer.
+pub fn no_copy_here(shard: u32, holders: &[NodeId]) -> Problem {
+    let names: Vec<String> = holders.iter().map(ToString::to_string).collect();
+    Problem::not_applied(
+        ErrorCode::Unavailable,
+        format!("this node has no replica of shard {shard}{BEFORE_HOLDERS}{}", names.join(", ")),
+        "use one of those nodes",
+    )
+}
+
+/// The holders in a message of [`no_copy_here`]; `None` for any other message.
+pub fn holders_in(message: &str) -> Option<Vec<NodeId>> {
+    message.rsplit_once(BEFORE_HOLDERS)?.1.split(", ").map(|node| node.parse().ok().map(NodeId)).collect()
 }
 
 impl Txn {

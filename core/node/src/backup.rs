@@ -15,7 +15,6 @@ use types::{
     limits::RESERVED_KEY_PREFIX,
 };
 
-pub use crate::problems::{holders_in, no_copy_here};
 use crate::{
     api::NodeConfig,
     directory::{Directory, Keyspace},
@@ -78,7 +77,7 @@ pub(crate) fn check_copy(
     }
     let mut others = holders(directory, keyspace, group);
     others.retain(|node| *node != config.node);
-    Err(no_copy_here(shard, &others))
+    Err(keyspace::no_copy_here(shard, &others))
 }
 
 /// A shard as of the last checkpoint. Requests a new checkpoint if the last lacks `index` or the session's state.

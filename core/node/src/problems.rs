@@ -114,24 +114,6 @@ pub(crate) fn no_copy_in_reach(holders: &[NodeId]) -> Problem {
     )
 }
 
-/// The words before the holders in the message of [`no_copy_here`].
-const BEFORE_HOLDERS: &str = "; the replicas are on nodes ";
-
-/// The error for a request that only a node with a replica of the shard can answer.
-pub fn no_copy_here(shard: u32, holders: &[NodeId]) -> Problem {
-    let names: Vec<String> = holders.iter().map(ToString::to_string).collect();
-    Problem::not_applied(
-        ErrorCode::Unavailable,
-        format!("this node has no replica of shard {shard}{BEFORE_HOLDERS}{}", names.join(", ")),
-        "use one of those nodes",
-    )
-}
-
-/// The holders in a message of [`no_copy_here`]; `None` for any other message.
-pub fn holders_in(message: &str) -> Option<Vec<NodeId>> {
-    message.rsplit_once(BEFORE_HOLDERS)?.1.split(", ").map(|node| node.parse().ok().map(NodeId)).collect()
-}
-
 pub(crate) fn leader_restarted(leader: NodeId) -> Problem {
     Problem::unknown(
         ErrorCode::Unavailable,

@@ -302,8 +302,7 @@ impl Keyspace {
         if !stream.is_spread(self.shards()) {
             return Ok(());
         }
-        let refusal =
-            Refusal::Spread { stream: stream.name.clone(), what: "a transactional write".to_owned() };
+        let refusal = Refusal::spread(&stream.name, "a transactional write");
         if self.shared.failures_logged.admit(Instant::now()).is_some() {
             tracing::warn!(keyspace = self.shared.name, "refused a Kafka transaction: {refusal}");
         }

@@ -7,7 +7,8 @@ use std::{
 
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use host::replica::ReplicaView;
-use node::{NodeStatus, backup::no_copy_here};
+use keyspace::no_copy_here;
+use node::NodeStatus;
 use tokio::time::Instant;
 use types::{ClusterVersion, Contract, Feature, NodeId, Problem, Role};
 

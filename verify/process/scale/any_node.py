@@ -61,10 +61,10 @@ def http_api(cluster: ChangingCluster) -> None:
     assert b"{a}/1" in events and b"{a}/2" in events, events
     for wider in "prefix=%7Ba", "prefix=%7B%7D", "start=%7Ba%7D&end=%7Bb%7D":
         equal(cluster.ask(DATA_NODE, "GET", f"{PATH}/keys?{wider}&revision={first}")[0], 400)
-    assert "{a}/1" in cli(cluster, f"top --largest --keyspace {PLACED}")
+    assert "{a}/1" in [each["key"] for each in call(cluster, "GET", f"/v1/top/largest?keyspace={PLACED}")["keys"]]
     before = call(cluster, "PUT", key_path("undone"), "earlier")["receipt"]["revision"]
     cli(cluster, "put undone later")
-    cli(cluster, f"rewind --to-revision {before} --yes")
+    cli(cluster, f"rewind --prefix undone --to-revision {before} --yes")
     equal(cli(cluster, "get undone").strip(), "earlier")
 
 
@@ -187,7 +187,8 @@ def offsets_ahead(cluster: ChangingCluster, name: str, is_planted: bool) -> int:
         proxy.shutdown()
     equal(len(captured), SHARDS)
     cli(cluster, f"restore {cluster.folder}/{name} --keyspace {PLACED} --as {name}")
-    offsets, records = call(cluster, "GET", f"/v1/keyspaces/{name}/groups/billing")["offsets"], orders(cluster, name)
+    offsets = call(cluster, "GET", f"/v1/keyspaces/{name}/groups/billing")["partitions"]
+    records = orders(cluster, name)
     equal(len(offsets), SHARDS)
     cli(cluster, f"keyspace delete {name} --yes")
     return sum(offset["committed"] > len(records[offset["partition"]]) for offset in offsets)
@@ -203,10 +204,10 @@ def backups(cluster: ChangingCluster) -> None:
     cli(cluster, f"put kept value --keyspace {PLACED}")
     cli(cluster, f"shard move 1 --keyspace {PLACED} --from 0 --to {DATA_NODE}")
     equal(json.loads(cli(cluster, f"backup {file} --json"))["is_reported"], True)
-    cli(cluster, f"backup --repository {cluster.folder}/repository")
+    cli(cluster, f"backup --to {cluster.folder}/repository")
     wait_until("the move ends", lambda: not cluster.placer()["moves"], WAIT_S, 0.5)
     streams = call(cluster, "GET", f"{PATH}/streams")["streams"]
-    for source, name in (file, "copy"), (f"--repository {cluster.folder}/repository", PLACED):
+    for source, name in (file, "copy"), (f"--from {cluster.folder}/repository", PLACED):
         report = json.loads(cli(cluster, f"restore {source} --keyspace {PLACED} --as {name} --replace --json"))
         equal((report["streams"], orders(cluster, name)), (len(streams), saved))
         # The next restore keeps this stream, and so must assign new IDs in a keyspace that exists.

@@ -224,7 +224,7 @@ impl Settings {
 }
 
 fn is_spread(contract: &Contract) -> bool {
-    contract.hint(SPREAD) == Some(true)
+    contract.spread() == Some(true)
 }
 
 fn find(name: &str) -> Result<&'static Setting, Failure> {

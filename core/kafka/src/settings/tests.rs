@@ -183,3 +183,19 @@ fn the_manual_lists_exactly_the_requests_and_settings() {
     });
     assert_eq!(rows("Topic settings"), expected.collect::<Vec<_>>());
 }
+
+#[test]
+fn spread_is_fixed_at_creation_and_needs_several_shards() {
+    let (one, spread) = (Settings::new(3, 1, Feature::SpreadStreams.since()), |value: &str| Config {
+        name: SPREAD.to_owned(),
+        value: Some(value.to_owned()),
+    });
+    let topic = |configs| NewTopic { name: "orders".to_owned(), configs, ..NewTopic::default() };
+    let several = one.with_shards(4);
+    assert_eq!(one.create(&topic(vec![spread("true")])).unwrap().spread(), None);
+    assert_eq!(several.create(&topic(Vec::new())).unwrap().spread(), Some(true));
+    assert!(several.create(&topic(vec![spread("maybe")])).is_err());
+    let whole = several.create(&topic(vec![spread("FALSE")])).unwrap();
+    assert_eq!(several.replace(whole.clone(), &[]).unwrap().spread(), Some(false));
+    assert!(several.replace(whole, &[spread("true")]).is_err());
+}

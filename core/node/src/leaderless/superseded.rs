@@ -11,7 +11,6 @@ use crate::{
         superseded::{SupersededPage, SupersededWrite},
     },
     directory::{Directory, Keyspace},
-    problems,
 };
 
 /// Bytes of writes on a page of the list.
@@ -42,7 +41,7 @@ impl LeaderlessGroups {
         if let Some((shard, group)) = lacks {
             let holders: Vec<_> =
                 directory.holders(*group).all().filter(|node| *node != config.node).collect();
-            return Ok(Err(problems::no_copy_here(shard, &holders)));
+            return Ok(Err(keyspace::no_copy_here(shard, &holders)));
         }
         let mut page = SupersededPage::default();
         for (shard, group) in (0_u32..).zip(groups) {

@@ -17,7 +17,7 @@ use cli_support::{
 };
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use node::backup::holders_in;
+use keyspace::holders_in;
 use quorate::{
     BackupOptions, Client,
     api::{backup::KNOWN_SEGMENTS_MAX, nodes::Node},

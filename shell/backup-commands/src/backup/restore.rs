@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use backup::{Kind, Section, Shard, Window};
+use backup::{Kind, Section, Shard, Subject, Window};
 use bytes::Bytes;
 use cli_support::{
     failure::{Failure, note},
@@ -314,6 +314,13 @@ impl Transfer<'_> {
         bytes: Bytes,
     ) -> Result<(), Failure> {
         let (name, kind) = (self.chosen[place].name, section.kind());
+        // The first stream was created after shard 0 was read, or the backup lacks shard 0.
+        if kind.subject() == Subject::Streams && shard > 0 && self.chosen[place].details.streams.is_empty() {
+            self.notes.extend((kind == Kind::Streams).then(|| {
+                format!("keyspace {name}: not restored: the streams of shard {shard}, since the backup of shard 0 has none")
+            }));
+            return Ok(());
+        }
         let same = kind.window().filter(|window| self.window == Some(*window));
         self.settle(same.map_or(0, |window| window.sections_max() - 1)).await?;
         self.window = kind.window();

@@ -103,8 +103,7 @@ fn described(
 
 fn spread_streams(details: &KeyspaceDetails) -> Vec<&String> {
     let is_spread = |json: &str| {
-        serde_json::from_str::<stream::Contract>(json)
-            .is_ok_and(|contract| contract.hint(stream::SPREAD) == Some(true))
+        serde_json::from_str::<stream::Contract>(json).is_ok_and(|contract| contract.spread() == Some(true))
     };
     details.streams.iter().filter(|(_, contract)| is_spread(contract)).map(|(name, _)| name).collect()
 }
