@@ -97,7 +97,7 @@ impl Node {
         attempts: u32,
     ) -> Option<NodeId> {
         let nodes = &self.directory.topology().nodes;
-        let zone_of = |node: NodeId| nodes.get(&node).and_then(|record| record.zone.as_deref());
+        let zone_of = |node: NodeId| nodes.get(&node).and_then(|record| record.addresses.zone.as_deref());
         let is_near = |node: NodeId| zone_of(node).is_some() && zone_of(node) == zone_of(self.config.node);
         replicas.sort_by_key(|node| (!is_near(*node), Some(*node) != leader));
         let turn = match leader {

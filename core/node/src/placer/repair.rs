@@ -34,8 +34,7 @@ impl Layout<'_> {
                 && !self.is_complete()
             {
                 // The replica that a lost target was to replace must not be erased.
-                let mut leaving = shard.placement.in_state(ReplicaState::Leaving);
-                let kept = leaving.find(|old| {
+                let kept = shard.placement.in_state(ReplicaState::Leaving).find(|old| {
                     !self.is_gone(*old)
                         && shard.placement.earlier_voters().first().is_some_and(|set| set.contains(&old.node))
                 });

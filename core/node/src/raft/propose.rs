@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use keyspace::{Command, LeaseCommand, Terms, entry::encode_entry, restore::Restore};
 use raft_group::{ProposeError, RaftGroup};
 use stream::RuleSet;
-use types::{ClusterVersion, Feature, GroupId, Phase, SessionToken, Sharding};
+use types::{ClusterVersion, Feature, Phase, SessionToken, Sharding};
 
 use super::{
     RaftGroups, early_acks,

@@ -1,7 +1,7 @@
 //! The leader's steps towards its group's [goal](crate::steering::groups): at most one step on each tick.
 
 use raft_group::{Progress, ReplicationState};
-use types::{Members, NodeId, Replica, Role, topology::NodeState};
+use types::{Members, Replica, Role, topology::NodeState};
 
 use super::catch_up::{is_heard, lag_ms_max};
 use crate::{
