@@ -128,7 +128,7 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
     };
     let leaders = leaders.all();
     let located = if fetch.parts.is_empty() && fetch.wait_ms == 0 {
-        LocatedBlocks::loaded(Vec::new())
+        LocatedBlocks::empty(max_bytes)
     } else {
         let only_shard = if let [only] = leaders[..] { Some(only.shard()) } else { None };
         let mut losses: FuturesUnordered<_> = leaders.iter().map(|leader| leader.lost()).collect();

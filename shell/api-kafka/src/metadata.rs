@@ -72,6 +72,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
             described.collect()
         }
     };
+    let controller_id = view.controller_id();
     // librdkafka 2.16 blocks forever in a transaction if the coordinator in its cache has left the list.
     let brokers = match call.librdkafka_release() {
         Some(release) if release >= departed::LIBRDKAFKA_FROM => view.with_departed(kafka_api).await,
@@ -79,7 +80,7 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
         None => view.brokers,
     };
     Ok(call.respond(&MetadataResponse {
-        controller_id: view.controller_id(),
+        controller_id,
         brokers: brokers.into_iter().map(Into::into).collect(),
         cluster_id: cluster_id(kafka_api),
         topics,

@@ -178,7 +178,8 @@ impl LocatedBlocks {
         Some(whole)
     }
 
-    fn empty(max_bytes: u64) -> LocatedBlocks {
+    /// The result of a fetch without parts.
+    pub fn empty(max_bytes: u64) -> LocatedBlocks {
         let max_bytes = max_bytes.min(FETCH_BYTES_MAX);
         LocatedBlocks { parts: Vec::new(), max_bytes, bytes: 0, useful_bytes: 0, blocks: 0, is_cut: false }
     }

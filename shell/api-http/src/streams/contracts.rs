@@ -23,7 +23,7 @@ use crate::route::{
     Content, Parameter, Route,
     parameters::{AFTER, IF_MATCH, KEYSPACE, OPTIONAL_LIMIT, number},
 };
-use crate::{HttpProblem, conditions, receipt, txn};
+use crate::{HttpProblem, conditions, receipt};
 
 const IF_VERSION: Parameter =
     IF_MATCH.described("Apply the request only if the stream's contract has this version (`\"2\"`).");
