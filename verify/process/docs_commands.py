@@ -49,6 +49,8 @@ PAGES = [
     "docs/concepts/watch.md",
     "docs/operating/backup.md",
     "docs/operating/observe.md",
+    "docs/operating/scaling.md",
+    "docs/reference/placement.md",
     "docs/reference/plan.md",
 ]
 
