@@ -207,7 +207,7 @@ effects! {
     }
     Placement {
         /// An operator moves a replica to another node, and back. The way back begins at once, or after the first
-        /// replica is erased.
+        /// replica is erased. Half of the faults in such a world are moves.
         MoveShard,
         /// An operator converts a keyspace, or gives it three to five replicas.
         PlaceKeyspace,

@@ -96,7 +96,11 @@ impl World {
         let next = dice.delay_us(self.plan.fault_every_us);
         self.queue.push(self.now_us + next, Event::Fault);
         let kind = dice.pick(&self.plan.faults);
-        let skipped = self.options.skip_faults.contains(number);
+        // An early outage could last until the end, and no shard would move.
+        let awaits_placement = self.plan.replicas().is_some()
+            && self.oracle.placements.shards.is_empty()
+            && kind != Fault::PlaceKeyspace;
+        let skipped = self.options.skip_faults.contains(number) || awaits_placement;
         if skipped || !self.injector.admits(kind, self.now_us, self.plan.together) {
             return Ok(());
         }

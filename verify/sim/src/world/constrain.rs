@@ -140,6 +140,10 @@ impl Constraints {
 
         if let Some(kinds) = &faults.kinds {
             plan.faults.clone_from(kinds);
+            if kinds.contains(&Fault::MoveShard) {
+                // Half of the faults are then moves, so most other faults meet a move.
+                plan.faults.extend(std::iter::repeat_n(Fault::MoveShard, kinds.len().saturating_sub(2)));
+            }
             if kinds.is_empty() {
                 plan.network.loss_per_mille = 0;
                 plan.network.duplicate_per_mille = 0;
