@@ -1,6 +1,9 @@
 //! Replicas of a placed shard: they move, drain, are erased, and return.
 
+use keyspace::{Command, Expect};
 use node::{CatalogOp, Op, api::placer::PlacerOp};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
 use storage::{Identity, wal};
 use stream::Change;
 use types::{
@@ -197,8 +200,14 @@ fn the_rows_for_a_learner_keep_the_rate_of_moves() {
     let mut cluster =
         Cluster::new(4, Limits { move_bytes_per_s: 20_000, snapshot_chunk_bytes: 4_096, ..lost::limits() });
     let (holders, others) = place(&mut cluster);
-    (0..100)
-        .for_each(|key| drop(cluster.call(holders[0], put(&format!("k{key}"), &"v".repeat(3_000))).unwrap()));
+    // The rate counts compressed bytes.
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    for key in 0..100 {
+        let mut value = vec![0; 3_000];
+        random.fill_bytes(&mut value);
+        let put = Command::Put { key: vec![key], value, expect: Expect::Anything, lease: None };
+        cluster.call(holders[0], Op::Command(put)).unwrap();
+    }
     let begun_ms = cluster.now.mono_ms;
     move_replica(&mut cluster, holders[1], others[0]);
     let took_ms = cluster.now.mono_ms - begun_ms;
