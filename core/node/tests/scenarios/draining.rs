@@ -2,7 +2,8 @@
 
 use keyspace::{Command, Expect, Outcome, provisional::ProvisionalCommand};
 use node::{
-    CatalogOp, META_NAME, Op, ReplyBody, TopologyOp,
+    CatalogOp, ContractChange, META_NAME, Op, ReplyBody, TopologyOp,
+    api::placer::PlacerOp,
     degrade::{Lookup, LookupAnswer},
 };
 use storage::Files;
@@ -104,6 +105,31 @@ fn a_leaving_node_that_is_cut_off_stays_until_it_has_drained() {
     cluster.run_ms(10_000);
     assert!(is_removed(&cluster));
     assert_left(&mut cluster, 8);
+}
+
+#[test]
+fn a_replica_that_moves_away_returns_its_reservation_from_before_the_conversion() {
+    let mut cluster = with_reservation();
+    provisional(&mut cluster, LEAVING, spend(2)).unwrap();
+    let operate = |cluster: &mut Cluster, op| {
+        call(cluster, STAYING, "stock", Op::Catalog(op)).unwrap();
+        cluster.run_ms(5_000);
+    };
+    let to = ContractChange::Whole(serde_json::from_str(r#"{"values":"counter"}"#).unwrap());
+    operate(&mut cluster, CatalogOp::Alter { to, version: None });
+    operate(&mut cluster, CatalogOp::Placer(PlacerOp::Place { replicas: Some(3) }));
+    let group = cluster.machines[&STAYING].node.keyspace_group("stock").unwrap();
+    let spare = (0..4).map(NodeId).find(|node| cluster.machines[node].node.raft(group).is_none()).unwrap();
+    if spare != LEAVING {
+        operate(&mut cluster, CatalogOp::Placer(PlacerOp::Move { shard: 0, from: LEAVING, to: spare }));
+    }
+    let stored = cluster.machines[&LEAVING].node.stored_groups();
+    assert!(!stored.contains(&group) && !stored.contains(&group.provisional_log()));
+    assert!(reserved(&mut cluster).is_empty());
+    operate(&mut cluster, CatalogOp::Placer(PlacerOp::Move { shard: 0, from: NodeId(1), to: LEAVING }));
+    let disk = cluster.kill(LEAVING);
+    cluster.boot(LEAVING, disk);
+    assert!(cluster.machines[&LEAVING].node.raft(group).unwrap().is_voter());
 }
 
 #[test]

@@ -30,6 +30,17 @@ fn bugs_that_lose_the_data_of_a_removed_node_are_caught() {
 }
 
 #[test]
+fn bugs_in_the_erasure_of_replicas_are_caught() {
+    are_caught(&[
+        (Planted::MemberIdReused, "replica_ids_are_used_once"),
+        (Planted::LogSurvivesErasure, "replica_ids_are_used_once"),
+        (Planted::ErasedBeforeSettled, "erasure_loses_nothing"),
+        (Planted::ErasedByAbsence, "erasure_loses_nothing"),
+        (Planted::StartedBeforeCheckpoint, "erasure_loses_nothing"),
+    ]);
+}
+
+#[test]
 fn moves_that_never_end_are_caught() {
     for bug in [Planted::JointNeverLeft, Planted::LaggingPeerRefusesNewDisk] {
         is_caught(bug, "moves_end");
