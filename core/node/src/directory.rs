@@ -271,6 +271,11 @@ impl Directory {
         self.keyspaces.len()
     }
 
+    /// Whether a group is a shard of a Raft keyspace.
+    pub fn is_raft_shard(&self, group: GroupId) -> bool {
+        self.groups.contains(&group) && !self.holders.contains_key(&group)
+    }
+
     /// The keyspace of a group.
     pub fn of_group(&self, group: GroupId) -> Option<&Keyspace> {
         self.values().find(|keyspace| keyspace.groups().any(|own| own == group))

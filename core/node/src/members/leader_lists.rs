@@ -134,8 +134,9 @@ impl LeaderLists {
         Some(Contact { number: list.contact_number, silent_ticks: list.confirmed?.age_ticks })
     }
 
-    pub(super) fn leads_any(&self, peer: NodeId) -> bool {
-        self.peers.get(&peer).is_some_and(|list| !list.groups.is_empty())
+    /// The groups in a peer's list.
+    pub fn groups_of(&self, peer: NodeId) -> impl Iterator<Item = GroupId> {
+        self.peers.get(&peer).into_iter().flat_map(|list| &list.groups).map(|led| led.group)
     }
 
     /// Whether this node sends a list.

@@ -117,8 +117,8 @@ impl Peers {
     }
 
     /// Notifies each stopping peer whether this node still needs it.
-    pub fn release_stopping(&mut self, needs: impl Fn(NodeId) -> bool) {
-        let needs = |peer| needs(peer) || self.lists.leads_any(peer);
+    pub fn release_stopping(&mut self, needs: impl Fn(NodeId, &LeaderLists) -> bool) {
+        let needs = |peer| needs(peer, &self.lists);
         self.stops.release(needs).into_iter().for_each(|peer| self.suspicion.on_back(peer));
     }
 

@@ -72,8 +72,11 @@ impl Node {
         self.serve_watches(now)?;
         self.poll_disk(now)?;
         let (raft, leaderless, router) = (&self.engines.raft, &self.engines.leaderless, &self.router);
-        self.peers.release_stopping(|peer| {
+        self.peers.release_stopping(|peer, lists| {
             raft.is_any_led_by(peer)
+                || lists
+                    .groups_of(peer)
+                    .any(|group| raft.serving(&self.config, &self.directory, group).is_none())
                 || router.awaits_outcome_from(peer)
                 || leaderless.awaits_outcome_from(peer)
         });

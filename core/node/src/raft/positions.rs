@@ -81,7 +81,7 @@ impl Group {
 impl RaftGroups {
     /// Adapts the frontiers to a changed list of keyspaces.
     pub fn follow_directory(&mut self, store: &Store, directory: &Directory) -> Result<(), Fatal> {
-        self.remote_ends.retain(|group, _| directory.placement(*group).is_some());
+        self.remote_ends.retain(|group, _| directory.is_raft_shard(*group));
         for group in self.groups.values_mut() {
             if std::mem::take(&mut group.frontier.is_partial) {
                 group.frontier.token.join(&keyspace::frontier(store, group.id())?);

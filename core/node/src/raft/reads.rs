@@ -48,14 +48,9 @@ impl Group {
 }
 
 impl<'a> Replicas<'a> {
-    /// The replica that serves a group's requests on this node. A placed shard's replica that does not vote may be
-    /// empty, or may no longer hear its leader.
+    /// The [replica that serves](RaftGroups::serving) a group's requests on this node.
     pub fn serving(&self, id: GroupId) -> Option<&'a Group> {
-        let group = self.raft.get(id)?;
-        let Some(placement) = self.directory.placement(id) else { return Some(group) };
-        let is_kept = placement.on(self.config.node).is_some_and(|own| own.state != ReplicaState::Erasing);
-        let votes = is_kept && group.raft.is_voter() && !group.is_new();
-        (votes || group.raft.role() == Role::Leader).then_some(group)
+        self.raft.serving(self.config, self.directory, id)
     }
 
     /// The level that a group's replica, as it is now, delivers for a read. `None`: the leader must answer.
@@ -200,6 +195,16 @@ impl Group {
 }
 
 impl RaftGroups {
+    /// The replica that serves a group's requests on this node. A placed shard's replica that does not vote may be
+    /// empty, or may no longer hear its leader.
+    pub fn serving(&self, config: &NodeConfig, directory: &Directory, id: GroupId) -> Option<&Group> {
+        let group = self.get(id)?;
+        let Some(placement) = directory.placement(id) else { return Some(group) };
+        let is_kept = placement.on(config.node).is_some_and(|own| own.state != ReplicaState::Erasing);
+        let votes = is_kept && group.raft.is_voter() && !group.is_new();
+        (votes || group.raft.role() == Role::Leader).then_some(group)
+    }
+
     /// Answers a read from this replica if that meets the requested level. Returns whether it did.
     pub(super) fn read_here(
         &mut self,

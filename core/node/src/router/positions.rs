@@ -8,7 +8,7 @@
 //! write therefore waits while this node cannot tell whether such a position exists. Usually the node's own log has the
 //! position, or receives it within milliseconds. Otherwise the group's leader decides.
 //!
-//! A write does not wait for a placed shard that has no serving replica here, since that would cost a round trip. The
+//! A write does not wait for a shard that has no serving replica here, since that would cost a round trip. The
 //! audit of the frontier checks such a position against the leader lists, or asks the shard's leader.
 
 use std::collections::BTreeSet;
@@ -61,16 +61,15 @@ impl KnownPositions<'_> {
         types::planted!(if self.config.has_bug(types::Planted::ForeignPositionTrusted) {
             return Some(index);
         });
-        if let Some(group) = self.raft.get(group) {
-            return if group.id() == GroupId::META { Some(0) } else { group.real_position(index, since_ms) };
+        if group == GroupId::META {
+            return Some(0);
+        }
+        let listed = || (index <= self.lists.commit_index(group)).then_some(index);
+        if let Some(replica) = self.raft.get(group) {
+            return replica.real_position(index, since_ms).or_else(listed);
         }
         if self.is_elsewhere(group) {
-            let is_listed = index <= self.lists.commit_index(group);
-            return if is_listed {
-                Some(index)
-            } else {
-                self.raft.real_remote_position(group, index, since_ms)
-            };
+            return listed().or_else(|| self.raft.real_remote_position(group, index, since_ms));
         }
         let created = group.create_revision();
         let is_known = self.followed.is_some_and(|followed| created <= followed);
@@ -80,10 +79,10 @@ impl KnownPositions<'_> {
         (is_known || is_disproved).then_some(0)
     }
 
-    /// Whether a group is a placed shard without a serving replica on this node.
+    /// Whether a group is a Raft shard without a serving replica on this node.
     fn is_elsewhere(&self, group: GroupId) -> bool {
-        self.raft.get(group).is_none_or(|group| group.is_new())
-            && self.directory.placement(group).is_some()
+        self.raft.serving(self.config, self.directory, group).is_none()
+            && self.directory.is_raft_shard(group)
             && !types::has_bug!(self.config.has_bug(types::Planted::RemotePositionDropped))
     }
 

@@ -396,3 +396,13 @@ fn a_data_node_holds_no_reservation() {
     let problem = call(&mut cluster, at, "k", release).unwrap_err();
     assert_eq!((problem.code, problem.applied), (ErrorCode::Unavailable, Applied::NotApplied));
 }
+
+#[test]
+fn a_data_node_keeps_a_position_in_an_unplaced_keyspace() {
+    let (mut cluster, at) = with_data_node(Contract::default());
+    let session = cluster.call(at, put("cause", "v")).unwrap().receipt.session;
+    let cause = session.seen(cluster.group());
+    call_with(&mut cluster, at, "k", put("effect", "v"), Options { session, ..Options::default() }).unwrap();
+    let reader = call(&mut cluster, NodeId(0), "k", get("effect")).unwrap().receipt.session;
+    assert_eq!(reader.seen(cluster.group()), cause);
+}
