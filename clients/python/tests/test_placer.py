@@ -3,6 +3,7 @@
 import pytest
 
 from quorate import Client, InvalidArgumentError, NodeList
+from quorate._request import Request
 
 
 def test_a_balanced_keyspace_is_shown_and_steered(endpoints: list[str]) -> None:
@@ -18,6 +19,8 @@ def test_a_balanced_keyspace_is_shown_and_steered(endpoints: list[str]) -> None:
             client.placer.move("balanced", 0, source=0, target=7)
         with pytest.raises(InvalidArgumentError, match="no shard 2"):
             client.placer.unpin("balanced", 2)
+        # Its fixed replicas would change how other tests' removals of nodes are refused.
+        client.call(Request("DELETE", "/v1/keyspaces/balanced", lambda answer: answer.status, changes=True))
 
 
 def test_only_a_data_node_that_has_joined_and_stays_gets_calls() -> None:
