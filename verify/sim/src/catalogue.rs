@@ -171,9 +171,10 @@ pub fn search(bug: Planted) -> Search {
         Planted::UnchangedAnsweredEarly => Outcomes("redis_cut_off_leaders"),
         Planted::ProgramResentInSameTerm => Outcomes("redis_partitions"),
         Planted::ProgramResentUnsearched => Outcomes("placement_redis"),
-        Planted::RouteConfirmsRead => Outcomes("placement_partitions"),
         Planted::RemoteWatchSkips => Outcomes("placement_watches"),
-        Planted::DuplicateRefusedAfterMove => Directed("core/node/tests/scenarios/without_replica.rs"),
+        Planted::RouteConfirmsRead | Planted::DuplicateRefusedAfterMove => {
+            Directed("core/node/tests/scenarios/without_replica.rs")
+        }
         Planted::PopForClosedConnection | Planted::TicketRenewed => Outcomes("redis_waiters"),
         Planted::ClockFromWall | Planted::ReaderExpiresKey => Outcomes("redis_clocks"),
         Planted::WakeNotPassedOn => Outcomes("redis_idle_workers"),

@@ -364,7 +364,7 @@ fn a_data_node_looks_up_the_provisional_writes_of_voters() {
         with_data_node(Contract { on_partition: OnPartition::Degrade, ..Contract::default() });
     call(&mut cluster, at, "k", put("a", "1")).unwrap();
     cluster.isolate(NodeId(0));
-    cluster.run_ms(10_000);
+    cluster.run_ms(12_000);
     let options = Options { may_degrade: true, ..Options::default() };
     let body = call_with(&mut cluster, NodeId(0), "k", put("a", "2"), options.clone()).unwrap().body;
     let ReplyBody::Provisional(accepted) = body else { panic!("{body:?}") };

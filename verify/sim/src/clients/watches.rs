@@ -6,13 +6,13 @@
 
 use keyspace::{
     Command, KeyRange, Keys, Outcome, Query, QueryAnswer,
-    history::{KeyEvent, NotReadable, Revision},
+    history::{NotReadable, Revision},
 };
 use node::{Input, Op, Reply, ReplyBody, Request, WatchEvent, WatchRequest};
 use scenario::Kind;
-use storage::Row;
 use types::{ErrorCode, GroupId, NodeId, Problem, SessionToken, Sharding, limits::WATCH_BUFFER_BYTES_MAX};
 
+use super::watch_events::is_change;
 use crate::{
     checks::past::Line,
     clients::transactions::TOGETHER,
@@ -53,6 +53,7 @@ struct Watcher {
     shard: Option<u32>,
     keys: Keys,
     prev: bool,
+    buffer_bytes: u64,
     /// The first revision that the client has not received. `None`: the watch begins at the newest revision.
     position: Option<u64>,
     stream: Option<Stream>,
@@ -97,6 +98,8 @@ impl Watchers {
     /// Draws the watching clients.
     pub fn new(mut dice: Dice, plan: &Plan) -> Watchers {
         let watching = if plan.idle.contains(&Kind::Watches) { 0 } else { dice.between(1, 4) };
+        // Few watches meet a node without a replica, or a move.
+        let watching = if plan.placement.is_some() { 5 * watching } else { watching };
         let all = (0..watching).map(|_| Watcher::draw(&mut dice, plan)).collect();
         Watchers { dice, all, tokens: TOKENS_FROM }
     }
@@ -146,7 +149,21 @@ impl Watcher {
         let position = if dice.chance(500) { Some(1) } else { None };
         let (prev, lazy) = (dice.chance(500), dice.chance(300));
         let sharding = if keyspace == SHARDED { plan.sharding() } else { Sharding::ONE };
-        Watcher { keyspace, sharding, shard, keys, prev, position, stream: None, lazy, asked: None }
+        // A small buffer cuts the pages of a watch without a replica.
+        let buffer_bytes =
+            if plan.placement.is_some() && dice.chance(500) { 1_024 } else { WATCH_BUFFER_BYTES_MAX };
+        Watcher {
+            keyspace,
+            sharding,
+            shard,
+            keys,
+            prev,
+            buffer_bytes,
+            position,
+            stream: None,
+            lazy,
+            asked: None,
+        }
     }
 
     fn request(&self, session: SessionToken) -> WatchRequest {
@@ -157,7 +174,7 @@ impl Watcher {
             from: self.position,
             prev: self.prev,
             session,
-            buffer_bytes: WATCH_BUFFER_BYTES_MAX,
+            buffer_bytes: self.buffer_bytes,
         }
     }
 
@@ -273,23 +290,6 @@ impl Watcher {
 /// the session has seen.
 fn in_session_of(token: u64, clients: usize) -> Option<usize> {
     token.is_multiple_of(2).then(|| (token / 2) as usize % clients)
-}
-
-/// Whether an event describes this change of a key.
-fn is_change(event: &KeyEvent, key: &[u8], before: Option<&Row>, after: Option<&Row>, prev: bool) -> bool {
-    let same = |version: &Option<keyspace::history::Version>, row: Option<&Row>| match (version, row) {
-        (None, None) => true,
-        (Some(version), Some(row)) => {
-            (version.create_revision, version.mod_revision, version.version)
-                == (row.create_revision, row.mod_revision, row.version)
-                && version.value == row.value
-        }
-        _ => false,
-    };
-    event.key == key
-        && same(&event.put, after)
-        && event.prev_revision == before.map_or(0, |row| row.mod_revision)
-        && same(&event.prev, before.filter(|_| prev))
 }
 
 impl World {
