@@ -95,6 +95,10 @@ pub(super) fn fits(scenario: &Scenario) -> Result<(), String> {
         ),
         (replicas.is_some() && has(Kind::Degrade), "placement.replicas: a placed keyspace cannot degrade"),
         (
+            placement.data_nodes.is_some() && least(&scenario.cluster.nodes) == 1,
+            "placement.data_nodes: a sole founder has to start first; use the fault add_data_node",
+        ),
+        (
             grows
                 && (least(&placement.zones) < 3
                     || placement.data_nodes.is_some()
