@@ -19,6 +19,7 @@ pub(crate) mod streams;
 pub(crate) mod transactions;
 pub(crate) mod transfers;
 pub(crate) mod typed_values;
+mod watch_events;
 pub(crate) mod watches;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
