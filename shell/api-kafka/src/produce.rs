@@ -320,10 +320,6 @@ fn respond(
 
 /// The records that caused a failure. Clients report the other records of the batch with another error.
 fn record_errors(failure: &Failure) -> Vec<RecordError> {
-    // librdkafka shows only the messages of records.
-    if let Failure::Refused(Refusal::Spread { .. }) = failure {
-        return vec![RecordError { batch_index: 0, batch_index_error_message: Some(failure.to_string()) }];
-    }
     let Failure::Batch(BatchError::Records(invalid)) = failure else { return Vec::new() };
     let errors = invalid.iter().map(|record| RecordError {
         batch_index: record.index.cast_signed(),

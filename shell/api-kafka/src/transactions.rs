@@ -88,7 +88,7 @@ async fn add(call: &Call, request: PartitionsToAdd) -> Result<AddedPartitions, C
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| known.partition(&topic.name, *index)))
         .collect();
-    let Ok(mut partitions) = partitions else {
+    let Ok(partitions) = partitions else {
         return respond(&|name, index| {
             known
                 .partition(name, index)
@@ -98,14 +98,11 @@ async fn add(call: &Call, request: PartitionsToAdd) -> Result<AddedPartitions, C
     let keyspace = call.kafka_api().keyspace();
     let is_refused =
         |name: &str| known.get(name).is_some_and(|stream| keyspace.check_transactional(stream).is_err());
-    // This response has no message, so librdkafka gets the refusal with its batch, and then cannot commit. Some other
-    // clients would commit without the batch.
-    if call.librdkafka_release().is_none() && topics.iter().any(|topic| is_refused(&topic.name)) {
+    if topics.iter().any(|topic| is_refused(&topic.name)) {
         return respond(&|name, _| {
             if is_refused(name) { Code::POLICY_VIOLATION } else { Code::OPERATION_NOT_ATTEMPTED }
         });
     }
-    partitions.retain(|at| !is_refused(&at.stream));
     if verify_only {
         let added = added(call, &transactional_id, Producer { id: producer_id, epoch: producer_epoch }).await;
         return respond(&|name, index| match &added {
