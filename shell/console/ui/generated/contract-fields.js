@@ -19,5 +19,6 @@ export const CONTRACT_FIELDS = {
   at_least: { label: "Minimum of counters", unset: "none" },
   collections: { label: "Redis collections", omitted: "whole" },
   hash: { label: "Hash of keys", omitted: "xxh3" },
+  placement: { label: "Placement", omitted: "voters" },
   redis_database: { label: "Redis database", omitted: "false" },
 };
