@@ -177,7 +177,13 @@ impl Case<'_> {
             budget: if self.is_led() { self.budget() } else { self.unled_budget() },
             says: Vec::new(),
         };
-        plan.says = if self.is_led() { words::of(self, &plan) } else { self.unled_words(&plan) };
+        plan.says = if plan.sides.is_empty() {
+            vec!["Every replica is down, so nothing is served.".to_owned()]
+        } else if self.is_led() {
+            words::of(self, &plan)
+        } else {
+            self.unled_words(&plan)
+        };
         Ok(plan)
     }
 
