@@ -78,7 +78,7 @@ pub struct Placement {
     pub repair_after_s: Option<Vec<u64>>,
     /// Number of further placed shards, which no client uses.
     pub idle_shards: Option<u64>,
-    /// Number of nodes to which the cluster grows. It then loses a node and a zone, and shrinks to its founders.
+    /// Number of nodes to which the cluster grows. It then loses a node and a zone, and shrinks again.
     pub growth: Option<u64>,
 }
 

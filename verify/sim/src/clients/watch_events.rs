@@ -4,7 +4,13 @@ use keyspace::history::KeyEvent;
 use storage::Row;
 
 /// Whether an event describes this change of a key.
-pub(super) fn is_change(event: &KeyEvent, key: &[u8], before: Option<&Row>, after: Option<&Row>, prev: bool) -> bool {
+pub(super) fn is_change(
+    event: &KeyEvent,
+    key: &[u8],
+    before: Option<&Row>,
+    after: Option<&Row>,
+    prev: bool,
+) -> bool {
     let same = |version: &Option<keyspace::history::Version>, row: Option<&Row>| match (version, row) {
         (None, None) => true,
         (Some(version), Some(row)) => {
@@ -19,4 +25,3 @@ pub(super) fn is_change(event: &KeyEvent, key: &[u8], before: Option<&Row>, afte
         && event.prev_revision == before.map_or(0, |row| row.mod_revision)
         && same(&event.prev, before.filter(|_| prev))
 }
-

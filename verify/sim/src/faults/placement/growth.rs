@@ -1,4 +1,4 @@
-//! A cluster that grows onto all machines, loses a node and a zone, and shrinks to its founders.
+//! A cluster that grows onto all machines, loses a node and a zone, and shrinks again.
 //!
 //! The placer must settle after each phase. The traffic of each node is counted at the smallest and the largest size.
 
@@ -16,6 +16,8 @@ use crate::{
 
 /// Number of nodes that operators invite or remove at the same time.
 const ORDERS_MAX: usize = 4;
+/// Factor by which the cluster shrinks. The founders stay in any case.
+const SHRINKAGE: u64 = 5;
 /// Time for which a settled cluster's traffic is counted.
 const COUNTED_US: u64 = 3 * SECOND;
 
@@ -75,8 +77,9 @@ impl World {
         match phase {
             Phase::Growing => self.spares().first().map(|node| self.invitation(*node, false, false)),
             Phase::Shrinking => {
+                let kept = self.plan.nodes.max(self.machines() / SHRINKAGE);
                 let mut staying = staying_nodes(self.oracle.membership.newest()).into_iter();
-                let node = staying.rfind(|node| node.0 >= self.plan.nodes && !self.operators.names(*node))?;
+                let node = staying.rfind(|node| node.0 >= kept && !self.operators.names(*node))?;
                 Some(TopologyChange::Remove(node, Departure::default()))
             }
             _ => None,

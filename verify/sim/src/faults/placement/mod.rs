@@ -11,7 +11,11 @@ use self::orders::PlacerStep;
 pub(crate) use self::{growth::Growth, orders::PlacerOrders, outages::Outages};
 use crate::{
     checks::placement::{LastCopy, staying_nodes},
-    world::{World, failure::Violation, plan::KEYSPACES},
+    world::{
+        World,
+        failure::Violation,
+        plan::{CONFIGURED, KEYSPACES, PLAIN},
+    },
 };
 
 /// Largest number of orders that are open at once.
@@ -20,7 +24,7 @@ const ORDERS_MAX: usize = 4;
 const REPLICAS_MAX: u64 = 5;
 
 impl World {
-    /// Lets the data nodes join, converts the configured keyspaces, and creates the idle shards.
+    /// Lets the data nodes join, converts the configured keyspaces, and creates the others.
     pub(crate) fn start_placement(&mut self) {
         let Some(placement) = self.plan.placement else { return };
         for _ in 0..placement.data_nodes {
@@ -32,6 +36,10 @@ impl World {
             if !self.plan.is_placed_late(name) {
                 self.order_placer(name, vec![PlacerStep::Place(replicas)], true);
             }
+        }
+        let has_work = self.clients.have_work();
+        for keyspace in (CONFIGURED..PLAIN).filter(|_| has_work) {
+            self.order_placer(KEYSPACES[keyspace], vec![PlacerStep::CreateUsual(keyspace)], true);
         }
         for first in (0..placement.idle_shards as u32).step_by(SHARDS_MAX as usize) {
             let shards = SHARDS_MAX.min(placement.idle_shards as u32 - first);

@@ -6,6 +6,7 @@ use node::{CatalogOp, Op, PlacerOp, Request};
 use types::{Contract, ErrorCode, GroupId, NodeId};
 
 use crate::{
+    clients::{ClientOp, TTLS_S, op},
     faults::topology::Attempt,
     world::{World, failure::Violation},
 };
@@ -15,6 +16,8 @@ use crate::{
 pub(crate) enum PlacerStep {
     /// Create the keyspace with this number of shards.
     Create(u32),
+    /// Create the keyspace with this index, as its clients do.
+    CreateUsual(usize),
     /// Place the keyspace with this number of replicas.
     Place(u32),
     /// Move a replica.
@@ -91,6 +94,15 @@ impl World {
             PlacerStep::Unpin(shard) => CatalogOp::Placer(PlacerOp::Unpin { shard: Some(shard) }),
             _ if !order.is_required && !self.in_chaos() => return Ok(true),
             PlacerStep::Create(shards) => CatalogOp::Create(Contract { shards, ..Contract::default() }),
+            PlacerStep::CreateUsual(_) if self.oracle.catalog.group(&order.keyspace).is_some() => {
+                return Ok(true);
+            }
+            PlacerStep::CreateUsual(keyspace) => {
+                match op(keyspace, &ClientOp::Create(self.operators.dice.pick(&TTLS_S))) {
+                    Op::Catalog(create) => create,
+                    other => unreachable!("{other:?} creates nothing"),
+                }
+            }
             PlacerStep::Place(replicas) => {
                 self.oracle.catalog.placed.insert((order.keyspace.clone(), replicas));
                 CatalogOp::Placer(PlacerOp::Place { replicas: Some(replicas) })
