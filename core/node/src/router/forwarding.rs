@@ -140,6 +140,11 @@ impl Router {
         let waiting = self.get(reply.id)?;
         match decoded {
             Ok(Err(problem)) if problem.applied == Applied::Unknown && self.awaits_log(reply.id) => None,
+            // Another replica may have room for the read of a watch.
+            Ok(Err(problem)) if problem.code == ErrorCode::Overloaded && waiting.is_change_read() => {
+                self.retry(reply.id, again_ms);
+                None
+            }
             Ok(Err(problem)) if is_misrouted(&problem) => {
                 // A replica that is too old for a read is no sign of a change of leaders.
                 let goes_to_leader = waiting.attempts == 1 && waiting.awaited_leader().is_none();

@@ -68,3 +68,11 @@ fn bugs_of_streams_are_caught() {
         (Planted::CommittedAtDelivery, "group_all"),
     ]);
 }
+
+#[test]
+fn bugs_of_nodes_without_a_replica_are_caught() {
+    are_caught(&[
+        (Planted::ProgramResentUnsearched, "queue_conserves"),
+        (Planted::RemoteWatchSkips, "watches_miss_nothing"),
+    ]);
+}
