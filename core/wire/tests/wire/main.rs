@@ -3,3 +3,4 @@
 mod frame;
 mod hello;
 mod leaders;
+mod reports;
