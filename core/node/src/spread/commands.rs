@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use keyspace::{Command, IdempotencyKey};
-use stream::{Bounds, Change, NewRecord, Partition, Refusal, TxnStep, batch::partition_of};
+use stream::{
+    Bounds, Change, EarlierRoute, NameState, NewRecord, Partition, Refusal, Route, TxnStep,
+    batch::partition_of,
+};
 use types::{Applied, Problem, contract::Read, limits::AUTOMATIC_KEY_TTL_MS};
 
 use super::{
@@ -81,7 +84,7 @@ pub(super) async fn apply(
     link.call(0, op_of(key, command.clone())).await
 }
 
-/// Appends records in the shard of their first partition. Returns `None` unless the stream is spread.
+/// Appends records in the shard of their first partition. Returns `None` if the stream does not exist.
 async fn append(
     link: &mut Link,
     key: Option<&IdempotencyKey>,
@@ -92,8 +95,10 @@ async fn append(
     if link.is_fenced() {
         link.bypass_cache();
     }
-    let Some(route) = link.route(name).await? else { return Ok(None) };
-    if link.is_fenced() {
+    let NameState { route, earlier, settled_ms, .. } =
+        link.states([name.to_owned()].into()).await?.remove(name).unwrap_or_default();
+    let spread = route.filter(|route| route.is_spread);
+    if link.is_fenced() && spread.is_some() {
         return Err(Problem::from(Refusal::spread(name, "an append under a fence")).into());
     }
     let (shards, lot) = (link.contract().shards, lot.to_be_bytes());
@@ -102,28 +107,35 @@ async fn append(
         let named = records.iter().find_map(|record| record.partition_among(partitions));
         named.unwrap_or_else(|| partition_of(key.map_or(&lot[..], |key| key.as_bytes()), partitions))
     };
-    let shard_with = |partitions: u32| stream::shard_of(route.id, first(partitions), shards);
-    let routed = |any: Option<u32>| {
-        let (stream, records) = (name.to_owned(), records.to_vec());
+    let shard_with = |id: u64, partitions: u32| stream::shard_of(id, first(partitions), shards);
+    let routed = |route: Option<Route>, any: Option<u32>| {
+        let (id, partitions) = route.map_or((0, 0), |route| (route.id, route.partitions));
         let change =
-            Change::AppendRouted { stream, id: route.id, partitions: route.partitions, any, records };
+            Change::AppendRouted { stream: name.to_owned(), id, partitions, any, records: records.to_vec() };
         op_of(key, Command::Stream(change.into()))
     };
-    let shard = shard_with(route.partitions);
-    if key.is_some_and(|key| route.settled_ms <= remembered_ms(link, key)) {
-        // A shard that answers `Taken` has the new number of partitions, and so refuses a delayed first try.
-        let mut earlier: BTreeSet<u32> =
-            route.earlier.iter().map(|partitions| shard_with(*partitions)).collect();
-        earlier.remove(&shard);
-        for other in earlier {
-            let reply = link.call(other, routed(None)).await?;
+    let shard = spread.map_or(0, |route| shard_with(route.id, route.partitions));
+    // Only shard 0 can have applied an append under a fence.
+    if !link.is_fenced() && key.is_some_and(|key| settled_ms <= remembered_ms(link, key)) {
+        let mut others = BTreeSet::new();
+        for route in earlier {
+            others.insert(match route {
+                EarlierRoute::Shard(other) => other,
+                EarlierRoute::Spread(start, partitions) => shard_with(start.into(), partitions),
+            });
+        }
+        others.remove(&shard);
+        // A shard that answers `Taken` has the current route, and so refuses a delayed first try.
+        for other in others {
+            let reply = link.call(other, routed(spread, None)).await?;
             if refusal_of(&reply) != Some(&Refusal::Taken) {
                 types::mark!("append_found_in_earlier_shard");
                 return Ok(Some(reply));
             }
         }
     }
-    link.call(shard, routed(Some(first(route.partitions)))).await.map(Some)
+    let Some(Route { partitions, .. }) = route else { return Ok(None) };
+    link.call(shard, routed(route, Some(first(partitions)))).await.map(Some)
 }
 
 /// The time for which a client can rely on an idempotency key.

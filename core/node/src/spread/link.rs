@@ -22,7 +22,7 @@ use crate::{
 
 /// Most cached routes of a node. A full cache is emptied.
 const ROUTES_MAX: usize = 16_384;
-/// Time for which a route is cached while a shard may lack its new partitions, in milliseconds.
+/// Time for which a route is cached while a shard may accept an earlier route, in milliseconds.
 const UNSETTLED_MS_MAX: u64 = 10_000;
 /// Most names in one query.
 const NAMES_PER_QUERY: usize = 256;
@@ -58,7 +58,7 @@ pub(super) struct Mailbox {
 
 /// The routes by the group of shard 0 and the stream's name, each with the time of its arrival. A route may be
 /// outdated, since the shards refuse a misdirected request.
-pub(super) type Routes = BTreeMap<(GroupId, String), (Option<Route>, u64)>;
+pub(super) type Routes = BTreeMap<(GroupId, String), (NameState, u64)>;
 
 /// The end of an attempt without a response for the client.
 #[derive(Debug)]
@@ -233,35 +233,42 @@ impl Link {
                 routes.clear();
             }
             routes.extend(
-                all.iter().map(|(name, state)| ((self.group, name.clone()), (state.route.clone(), now_ms))),
+                all.iter().map(|(name, state)| ((self.group, name.clone()), (state.clone(), now_ms))),
             );
         });
         Ok(all)
     }
 
-    /// The routes of those streams that are spread.
-    pub async fn routes(&mut self, mut names: BTreeSet<String>) -> Result<BTreeMap<String, Route>, Stop> {
+    /// The states of names, from the cache if possible. A name without a stream is never taken from there.
+    pub async fn states(&mut self, mut names: BTreeSet<String>) -> Result<BTreeMap<String, NameState>, Stop> {
         let (mut found, now_ms) = (BTreeMap::new(), self.now_ms());
         self.routes.with(|routes| {
-            names.retain(|name| match routes.get(&(self.group, name.clone())) {
-                _ if self.is_fresh => true,
-                Some((Some(route), since_ms)) => {
-                    // Only shard 0 can tell when all shards have learned of new partitions.
-                    let age_ms = now_ms - since_ms;
-                    let settled_ms = if route.settled_ms > 0 { route.settled_ms + age_ms } else { 0 };
-                    let is_due = settled_ms == 0 && !route.earlier.is_empty() && age_ms > UNSETTLED_MS_MAX;
-                    found.extend((!is_due).then(|| (name.clone(), Route { settled_ms, ..route.clone() })));
-                    is_due
-                }
-                cached => cached.is_none(),
+            names.retain(|name| {
+                let Some((state, since_ms)) = routes.get(&(self.group, name.clone())) else { return true };
+                // Only shard 0 can tell when all shards have given up the earlier routes.
+                let age_ms = now_ms - since_ms;
+                let settled_ms = if state.settled_ms > 0 { state.settled_ms + age_ms } else { 0 };
+                let is_unsettled = settled_ms == 0 && !state.earlier.is_empty();
+                let is_due =
+                    self.is_fresh || state.route.is_none() || is_unsettled && age_ms > UNSETTLED_MS_MAX;
+                found.extend((!is_due).then(|| (name.clone(), NameState { settled_ms, ..state.clone() })));
+                is_due
             });
         });
         if !names.is_empty() {
-            let states =
-                self.look_up(names, Some(if self.is_fresh { Read::Strong } else { Read::Eventual })).await?;
-            found.extend(states.into_iter().filter_map(|(name, state)| Some((name, state.route?))));
+            found.extend(
+                self.look_up(names, Some(if self.is_fresh { Read::Strong } else { Read::Eventual })).await?,
+            );
         }
         Ok(found)
+    }
+
+    /// The routes of those streams that are spread.
+    pub async fn routes(&mut self, names: BTreeSet<String>) -> Result<BTreeMap<String, Route>, Stop> {
+        let states = self.states(names).await?.into_iter();
+        Ok(states
+            .filter_map(|(name, state)| Some((name, state.route.filter(|route| route.is_spread)?)))
+            .collect())
     }
 
     /// The route of a stream, if it is spread.

@@ -67,7 +67,7 @@ async fn add_lags(link: &mut Link, offsets: &mut [GroupOffset]) -> Result<Backlo
     let names: BTreeSet<String> = offsets.iter().map(|offset| offset.at.stream.clone()).collect();
     let states = link.look_up(names, None).await?;
     let position = |offset: &GroupOffset| -> Option<(Place, u64)> {
-        let route = states.get(&offset.at.stream)?.route.as_ref()?;
+        let route = states.get(&offset.at.stream)?.route.filter(|route| route.is_spread)?;
         Some((
             (route.id, offset.at.partition),
             offset.committed.as_ref().map_or(0, |committed| committed.next),

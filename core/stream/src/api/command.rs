@@ -170,9 +170,10 @@ pub enum Change {
         backup: String,
         step: RestoreStep,
     },
-    /// An `Append` to a spread stream, and the same request for an idempotency key. Refused with `OtherShard` unless the
-    /// shard knows the stream with this ID and number of partitions. Records without a key go to the partition `any`.
-    /// Without `any`, the command only finds the outcome of its idempotency key, and is otherwise refused with `Taken`.
+    /// The `Append` of a keyspace with several shards, and the same request for an idempotency key. Refused with
+    /// `OtherShard` unless the shard knows the stream with this ID and number of partitions; two zeros stand for no
+    /// stream. A spread stream's records without a key go to the partition `any`. Without `any`, the command only finds
+    /// the outcome of its idempotency key, and is otherwise refused with `Taken`.
     AppendRouted {
         stream: String,
         id: u64,

@@ -97,22 +97,31 @@ impl Query {
     }
 }
 
-/// The facts from which a node finds the shards of a spread stream's records.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The facts from which a node finds the shards of a stream's records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     pub id: u64,
     pub partitions: u32,
-    /// The earlier numbers of partitions, under which a repeated append may have gone to another shard.
-    pub earlier: Vec<u32>,
-    /// Time for which all shards have had the current number, at least, in milliseconds.
-    pub settled_ms: u64,
+    pub is_spread: bool,
+}
+
+/// The way in which appends under a name have found their shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum EarlierRoute {
+    Shard(u32),
+    /// The shard of partition 0, and the number of partitions.
+    Spread(u32, u32),
 }
 
 /// The knowledge of shard 0 about a stream's name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NameState {
-    /// `None` unless a spread stream has the name.
+    /// `None` unless a stream has the name.
     pub route: Option<Route>,
+    /// The routes before added partitions and of deleted streams. Their shards may remember a repeated append.
+    pub earlier: Vec<EarlierRoute>,
+    /// Time for which no shard has accepted an earlier route, at least, in milliseconds.
+    pub settled_ms: u64,
     /// Whether all shards have the last creation, change or deletion under the name.
     pub is_copied: bool,
 }

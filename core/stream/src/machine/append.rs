@@ -21,11 +21,11 @@ const RELEASED_PER_TICK: (usize, usize) = (1_024, 2 * 1024 * 1024);
 impl Machine<'_> {
     pub(super) fn append(&mut self, name: &str, records: &[NewRecord]) -> Step<Vec<RecordPosition>> {
         let stream = self.rows.stream(name)?;
-        require(!self.rows.is_spread(&stream)?, Refusal::OtherShard)?;
+        require(self.rows.shard_row()?.shards == 1, Refusal::OtherShard)?;
         self.append_to(&stream, records, None)
     }
 
-    /// Appends to a spread stream, if it has the ID and the number of partitions by which the sender chose this shard.
+    /// Appends to a stream, if it has the ID and the number of partitions by which the sender chose this shard.
     pub(super) fn append_routed(
         &mut self,
         name: &str,
@@ -33,10 +33,14 @@ impl Machine<'_> {
         any: Option<u32>,
         records: &[NewRecord],
     ) -> Step<Vec<RecordPosition>> {
-        let stream = self.rows.stream(name)?;
-        let partitions = stream.contract.partitions;
-        require((stream.id, partitions) == expected, Refusal::OtherShard)?;
-        let any = any.ok_or(Refusal::Taken)?;
+        let stream = self.rows.get(&key::stream(name))?;
+        let (id, partitions) =
+            stream.as_ref().map_or((0, 0), |stream| (stream.id, stream.contract.partitions));
+        require((id, partitions) == expected, Refusal::OtherShard)?;
+        let (stream, any) = stream.zip(any).ok_or(Refusal::Taken)?;
+        if !self.rows.is_spread(&stream)? {
+            return self.append_to(&stream, records, None);
+        }
         for record in records {
             let (_, partition) = place_of(&stream, record.partition_among(partitions).unwrap_or(any))?;
             if !self.rows.owns(&stream, partition)? {

@@ -81,7 +81,7 @@ impl Machine<'_> {
         if !self.rows.is_spread(&old)? {
             self.rows.check_reliance(&old, &contract)?;
         } else if contract.partitions > partitions {
-            self.note_growth(&old)?;
+            self.end_route(&old)?;
         }
         self.review_partitions(old.id)?;
         self.record(Stream { version: old.version + 1, contract, ..old }, partitions)
@@ -139,6 +139,7 @@ impl Machine<'_> {
         self.rows.delete(key::stream_name(stream.id));
         self.head.streams -= 1;
         self.head.partitions -= u64::from(stream.contract.partitions);
+        self.end_route(stream)?;
         self.count_change(stream)?;
         if self.rows.is_spread(stream)? {
             self.rows.delete(key::spread(stream.id));

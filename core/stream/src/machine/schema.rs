@@ -2,13 +2,15 @@
 //!
 //! Times are those of the streams' clock ([`Head::clock_ms`]), unless their names say `wall`.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use storage::segments::Block;
 use types::{Now, rows::StreamRow};
 
 use super::rows::Value;
-use crate::{Bounds, CommittedOffset, GroupSummary, LogStart, Producer, Stream};
+use crate::{Bounds, CommittedOffset, EarlierRoute, GroupSummary, LogStart, Producer, Stream};
 
 /// Size from which a block takes no further batch.
 pub const BLOCK_BYTES: u32 = 128 * 1024;
@@ -44,7 +46,14 @@ pub mod key {
     }
     /// [`Head::last_id`] at the last deletion of a stream whose name has the same hash.
     pub fn deleted(name: &str) -> Key<u64> {
-        Key::new(StreamRow::Deleted, &[crate::batch::partition_of(name.as_bytes(), 1 << 16).into()], &[])
+        Key::new(StreamRow::Deleted, &[hash_of(name)], &[])
+    }
+    pub fn routes(name: &str) -> Key<RoutesRow> {
+        Key::new(StreamRow::Spread, &[0, hash_of(name)], &[])
+    }
+    /// Bounds the number of rows that outlast their streams.
+    fn hash_of(name: &str) -> u64 {
+        crate::batch::partition_of(name.as_bytes(), 1 << 16).into()
     }
     pub fn log((stream, partition): Place) -> Key<Log> {
         Key::new(StreamRow::Partition, &[stream, partition.into()], &[])
@@ -94,8 +103,8 @@ pub mod key {
     pub fn spread(id: u64) -> Key<SpreadRow> {
         Key::new(StreamRow::Spread, &[id], &[])
     }
-    /// The stream's ID and the list's version at a change that another shard may lack.
-    pub fn uncopied(name: &str) -> Key<(u64, u64)> {
+    /// The stream's name and the list's version at a change that another shard may lack.
+    pub fn uncopied(name: &str) -> Key<(String, u64)> {
         Key::new(StreamRow::Uncopied, &[], name.as_bytes())
     }
     /// The start of a partition of another shard.
@@ -185,12 +194,19 @@ impl ShardRow {
     }
 }
 
-/// The history of a spread stream.
+/// The earlier routes of the names with one hash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutesRow {
+    pub earlier: BTreeSet<EarlierRoute>,
+    /// The version of the list that ended the last spread route, until all shards have it.
+    pub unconfirmed: Option<u64>,
+    /// The time from which no shard has accepted these routes.
+    pub settled_at_ms: u64,
+}
+
+/// The origin of a spread stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpreadRow {
-    /// In shard 0: the earlier numbers of partitions, and the time from which all shards had the current number.
-    pub earlier: Vec<u32>,
-    pub settled_at_ms: Option<u64>,
     /// In shard 0: the stream's ID in the backup from which it was restored.
     pub backup_id: Option<u64>,
     /// In other shards: see [`crate::StreamCopy`].

@@ -8,7 +8,15 @@ use super::{
     schema::{Log, Place, ShardRow, key},
     within,
 };
-use crate::{Backlog, Contract, NameState, Partition, Refusal, Route, SPREAD, Stream, limits::UNCOPIED_MAX};
+use crate::{
+    Backlog, Contract, EarlierRoute, NameState, Partition, Refusal, Route, SPREAD, Stream,
+    limits::UNCOPIED_MAX,
+};
+
+/// Time for which earlier routes matter, in milliseconds: the longest `idempotency_ttl_s`.
+const ROUTES_KEPT_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+/// Most earlier routes of a name. Beyond it, every shard counts as a route.
+const EARLIER_ROUTES_MAX: usize = 64;
 
 impl Rows<'_> {
     pub fn shard_row(&self) -> Step<ShardRow> {
@@ -71,21 +79,19 @@ impl Rows<'_> {
     }
 
     pub fn name_state(&self, name: &str) -> Step<NameState> {
-        let route = match self.get(&key::stream(name))? {
-            Some(stream) if self.is_spread(&stream)? => {
-                let (row, now_ms) =
-                    (self.get(&key::spread(stream.id))?.unwrap_or_default(), self.clock_ms()?);
-                let settled_ms = row.settled_at_ms.map_or(0, |at_ms| now_ms - at_ms);
-                Some(Route {
-                    id: stream.id,
-                    partitions: stream.contract.partitions,
-                    earlier: row.earlier,
-                    settled_ms,
-                })
-            }
-            _ => None,
-        };
-        Ok(NameState { route, is_copied: self.get(&key::uncopied(name))?.is_none() })
+        let shards = self.shard_row()?.shards;
+        let route = self.get(&key::stream(name))?.map(|stream| Route {
+            id: stream.id,
+            partitions: stream.contract.partitions,
+            is_spread: stream.is_spread(shards),
+        });
+        let row = self.get(&key::routes(name))?.unwrap_or_default();
+        Ok(NameState {
+            route,
+            settled_ms: if row.unconfirmed.is_some() { 0 } else { self.clock_ms()? - row.settled_at_ms },
+            earlier: row.earlier.into_iter().collect(),
+            is_copied: self.get(&key::uncopied(name))?.is_none(),
+        })
     }
 
     pub fn backlog(&self, log: &Log, offset: u64) -> Step<Backlog> {
@@ -122,33 +128,50 @@ impl Machine<'_> {
         }
         let mut row = ShardRow { version: self.head.version, ..self.rows.shard_row()? };
         row.uncopied += u64::from(self.rows.get(&key::uncopied(&stream.name))?.is_none());
-        self.rows.put(key::uncopied(&stream.name), &(stream.id, row.version));
+        self.rows.put(key::uncopied(&stream.name), &(stream.name.clone(), row.version));
         self.rows.put(key::shard(), &row);
         Ok(())
     }
 
-    /// Notes the number of partitions that a spread stream is about to outgrow.
-    pub(super) fn note_growth(&mut self, old: &Stream) -> Step {
-        let mut row = self.rows.get(&key::spread(old.id))?.unwrap_or_default();
-        row.earlier.push(old.contract.partitions);
-        row.settled_at_ms = None;
-        self.rows.put(key::spread(old.id), &row);
+    /// Notes the route of a stream that the next change of the list deletes, or gives more partitions.
+    pub(super) fn end_route(&mut self, old: &Stream) -> Step {
+        let shards = self.rows.shard_row()?.shards;
+        if shards == 1 || self.rows.shard() > 0 {
+            return Ok(());
+        }
+        let mut row = self.rows.get(&key::routes(&old.name))?.unwrap_or_default();
+        if row.unconfirmed.is_none() && self.head.clock_ms - row.settled_at_ms > ROUTES_KEPT_MS {
+            row.earlier.clear();
+        }
+        if old.is_spread(shards) {
+            row.earlier.insert(EarlierRoute::Spread(old.shard_of(0, shards), old.contract.partitions));
+            row.unconfirmed = Some(self.head.version + 1);
+        } else {
+            row.earlier.insert(EarlierRoute::Shard(0));
+        }
+        if row.earlier.len() > EARLIER_ROUTES_MAX {
+            row.earlier = (0..shards).map(EarlierRoute::Shard).collect();
+        }
+        row.settled_at_ms = self.head.clock_ms;
+        self.rows.put(key::routes(&old.name), &row);
         Ok(())
     }
 
     /// Notes that all shards have the list of streams up to a version.
     pub(super) fn confirm_copies(&mut self, version: u64) -> Step {
         let mut shard = self.rows.shard_row()?;
-        for (name, (id, changed)) in self.rows.take(key::uncopied("").onwards(0), usize::MAX)? {
+        for (uncopied, (name, changed)) in self.rows.take(key::uncopied("").onwards(0), usize::MAX)? {
             if changed > version {
                 continue;
             }
-            self.rows.delete(name);
+            self.rows.delete(uncopied);
             shard.uncopied -= 1;
             self.rows.put(key::shard(), &shard);
-            if let Some(mut row) = self.rows.get(&key::spread(id))? {
-                row.settled_at_ms.get_or_insert(self.head.clock_ms);
-                self.rows.put(key::spread(id), &row);
+            if let Some(mut row) = self.rows.get(&key::routes(&name))?
+                && row.unconfirmed.is_some_and(|ended| ended <= version)
+            {
+                (row.unconfirmed, row.settled_at_ms) = (None, self.head.clock_ms);
+                self.rows.put(key::routes(&name), &row);
             }
         }
         Ok(())

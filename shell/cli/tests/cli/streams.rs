@@ -164,4 +164,17 @@ async fn spread(cluster: &Cluster) {
     assert_eq!(cluster.json(0, "stream lag counters --keyspace wide").await["lag"], 300);
     run(0, "delete clicks --yes").await;
     run(3, "put clicks late --partition 1").await;
+
+    // Repeated appends find their outcomes in the shards of a deleted stream.
+    let mut repeated = Vec::new();
+    for is_spread in [true, false, true] {
+        run(0, &format!("create views --partitions 3 --spread {is_spread}")).await;
+        for partition in 0..3 {
+            let put = format!("put views old --partition {partition} --idempotency-key view-{partition}");
+            repeated.push(run(0, &put).await.contains("by an earlier request"));
+        }
+        run(0, "put views new").await;
+        run(0, "delete views --yes").await;
+    }
+    assert_eq!(repeated, [[false; 3], [true; 3], [true; 3]].concat());
 }

@@ -18,6 +18,7 @@ use crate::{
 const NAME: &str = "brief";
 
 pub async fn run(client: Client) -> Result<(), Violation> {
+    let mut last_append = None;
     while client.think().await {
         let contract = Contract { partitions: 1 + client.below(2) as u32, ..Contract::default() };
         let stream =
@@ -27,7 +28,11 @@ pub async fn run(client: Client) -> Result<(), Violation> {
         else {
             unreachable!("a list has a version")
         };
-        append_while_growing(&client, &stream).await?;
+        // The repetition of an append to the deleted stream must add no record to this stream.
+        if let Some(append) = &last_append {
+            apply(&client, append).await?;
+        }
+        last_append = Some(append_while_growing(&client, &stream).await?);
         apply(&client, &once(&client, Change::Delete { stream: NAME.into(), version: None })).await?;
 
         // A deposed leader of shard 0 sends the stream that it still knows.
@@ -39,8 +44,9 @@ pub async fn run(client: Client) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Repeats an append after the stream has got more partitions, so that its key may select another shard.
-async fn append_while_growing(client: &Client, stream: &Stream) -> Result<(), Violation> {
+/// Repeats an append after the stream has got more partitions, so that its key may select another shard. Returns
+/// the append.
+async fn append_while_growing(client: &Client, stream: &Stream) -> Result<Op, Violation> {
     let record = NewRecord {
         key: client.chance(700).then(|| client.unique().to_string().into()),
         ..NewRecord::default()
@@ -54,11 +60,11 @@ async fn append_while_growing(client: &Client, stream: &Stream) -> Result<(), Vi
     let described = persist(client, async || describe(client, NAME).await).await;
     let records = described.map(|(_, bounds)| bounds.iter().map(|bounds| bounds.end).sum::<u64>());
     if first == second && records == Ok(1) {
-        return Ok(());
+        return Ok(append);
     }
     let message =
         format!("an append got {first:?} and then {second:?}, and its stream has {records:?} records");
-    Err(Violation::safety("stream_once", message)).unless_left_out()
+    Err(Violation::safety("stream_once", message)).unless_left_out().map(|()| append)
 }
 
 /// Creates or alters the stream.
