@@ -99,6 +99,14 @@ async fn add(call: &Call, request: PartitionsToAdd) -> Result<AddedPartitions, C
     let is_refused =
         |name: &str| known.get(name).is_some_and(|stream| keyspace.check_transactional(stream).is_err());
     if topics.iter().any(|topic| is_refused(&topic.name)) {
+        // librdkafka aborts after this refusal, and would fail for good if no transaction were open.
+        if !verify_only {
+            let open = |by| Change::Join { by, partitions: Vec::new() };
+            let (code, ..) = apply(call, transactional_id.clone(), producer_id, producer_epoch, open).await?;
+            if code != Code::NONE {
+                return respond(&|_, _| code);
+            }
+        }
         return respond(&|name, _| {
             if is_refused(name) { Code::POLICY_VIOLATION } else { Code::OPERATION_NOT_ATTEMPTED }
         });

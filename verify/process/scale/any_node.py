@@ -207,7 +207,7 @@ def backups(cluster: ChangingCluster) -> None:
         report = json.loads(cli(cluster, f"restore {source} --keyspace {PLACED} --as {name} --replace --json"))
         equal((report["streams"], orders(cluster, name)), (len(streams), saved))
         # The next restore keeps this stream, and so must assign new IDs in a keyspace that exists.
-        cli(cluster, f"stream create after-{name} --keyspace {PLACED}")
+        call(cluster, "PUT", f"{PATH}/streams/after-{name}", "{}")
         append_and_commit(cluster, PLACED)
     # `default` cannot be deleted, so this restore converts it.
     line = f"restore {file} --keyspace {PLACED} --as default --replace --shards 1 --hash xxh3 --drop idempotency-keys"
@@ -233,7 +233,7 @@ def set_up(cluster: ChangingCluster) -> None:
     cluster.invite(DATA_NODE, "--data")
     cluster.start(DATA_NODE).wait_voters(FOUNDERS, data_nodes=[DATA_NODE])
     cluster.wait_ready([DATA_NODE])
-    cli(cluster, f"stream create orders --partitions {SHARDS} --keyspace {PLACED}")
+    call(cluster, "PUT", f"{PATH}/streams/orders", json.dumps({"partitions": SHARDS}))
     append_and_commit(cluster, PLACED)
 
 
