@@ -22,6 +22,8 @@ use crate::{
 };
 
 const LOOK_EVERY_US: u64 = 50 * MS;
+/// Longest pause of a client from the probes on. Slow clients would miss the deadlines of the stages by themselves.
+const FINALE_THINK_US_MAX: u64 = 40 * MS;
 
 /// Stage of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +73,7 @@ impl World {
                 }
             }
         }
+        self.plan.think_us = self.plan.think_us.min(FINALE_THINK_US_MAX);
         // The clients' own pauses between the probes are no delay of the cluster.
         let pauses_us = self.clients.tasks.len() as u64 * self.plan.think_us / self.plan.clients.max(1);
         self.stage = Stage::Probing { by_us: self.now_us + self.plan.progress_us + pauses_us };
