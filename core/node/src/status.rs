@@ -64,7 +64,7 @@ pub struct NodeStatus {
     pub decided_anew: u64,
     /// The conditions that changes of the nodes wait for.
     pub change_waits: Vec<ChangeWait>,
-    /// The placement of the balanced keyspaces.
+    /// The placement of the balanced keyspaces. Its leaders, sizes and obstacles can be a second old.
     pub placer: PlacerStatus,
 }
 

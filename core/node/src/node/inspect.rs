@@ -63,7 +63,7 @@ impl Node {
             upgrade: self.catalog.upgrade_status(now, config, directory.topology()),
             decided_anew: self.engines.paxos.decided_anew(),
             change_waits: self.change_waits(now),
-            placer: self.placer_status(now),
+            placer: self.recent_placer_status(now),
         }
     }
 

@@ -1,7 +1,10 @@
 //! The node's part in the [placer](crate::placer): it times the silence of its peers. As the meta group's leader, it
 //! writes the placer's steps.
 
-use std::collections::BTreeMap;
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use types::{GroupId, NodeId, Now, Role};
 
@@ -16,6 +19,8 @@ use crate::{
 const PLAN_EVERY_MS: u64 = 200;
 /// Interval between plans while nothing changes, or while a write has not taken effect, in milliseconds.
 const IDLE_PLAN_EVERY_MS: u64 = 1_000;
+/// Longest time for which a node's status repeats the placer's status, in milliseconds.
+const STATUS_AGE_MS_MAX: u64 = 1_000;
 
 /// The times of the placer's work.
 #[derive(Debug, Default)]
@@ -25,12 +30,31 @@ pub(super) struct PlacerTimes {
     silent_since_ms: BTreeMap<NodeId, u64>,
     /// The revisions of the topology and the placements that need no further plan, and the time until then.
     planned: Option<((u64, u64), u64)>,
+    recent: RefCell<Option<RecentStatus>>,
+}
+
+#[derive(Debug)]
+struct RecentStatus {
+    /// The revisions of the topology and the placements, and the reachable nodes.
+    basis: (u64, u64, BTreeSet<NodeId>),
+    until_ms: u64,
+    status: PlacerStatus,
 }
 
 impl Node {
     /// The placement of all balanced keyspaces, as this node knows it: perhaps not the newest.
     pub fn placer_status(&self, now: Now) -> PlacerStatus {
         placer::status(&self.placer_input(&self.placer_facts(now)))
+    }
+
+    /// Like [`Node::placer_status`], but it reuses a recent result. A result costs a plan, and each probe asks for it.
+    pub(super) fn recent_placer_status(&self, now: Now) -> PlacerStatus {
+        let basis = (self.directory.topology().revision, self.directory.placed.revision, self.reachable(now));
+        let mut recent = self.placer.recent.borrow_mut();
+        recent.take_if(|recent| recent.basis != basis || now.mono_ms >= recent.until_ms);
+        let until_ms = now.mono_ms + STATUS_AGE_MS_MAX;
+        let compute = || RecentStatus { basis, until_ms, status: self.placer_status(now) };
+        recent.get_or_insert_with(compute).status.clone()
     }
 
     /// This node's knowledge of the nodes, with the leaders.
