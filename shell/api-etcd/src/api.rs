@@ -150,7 +150,7 @@ impl EtcdApi {
 
     /// A status of this node, with its replica of the keyspace's first shard, or else with the leader's replica.
     pub(super) async fn with_replica(&self, known: NodeStatus) -> Result<(NodeStatus, ReplicaView), Status> {
-        let replica = self.gateway().replicas(&known, self.keyspace()).await.into_iter().next();
+        let replica = self.gateway().first_replica(&known, self.keyspace()).await;
         let replica = replica.ok_or_else(|| {
             status(&Problem::not_applied(
                 ErrorCode::KeyspaceNotFound,

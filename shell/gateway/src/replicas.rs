@@ -28,7 +28,7 @@ impl NodeHandle {
     /// Completes this node's status, whose permission the caller has, with other nodes' replicas of a keyspace. The
     /// list is empty if there is no such keyspace.
     pub fn replicas<'a>(&'a self, status: &'a NodeStatus, keyspace: &'a str) -> BoxFuture<'a, ShardReplicas> {
-        Box::pin(find(self.running(), status, keyspace))
+        Box::pin(find(self.running(), status, keyspace, u32::MAX))
     }
 }
 
@@ -37,14 +37,27 @@ impl Gateway {
     pub fn replicas<'a>(&'a self, status: &'a NodeStatus, keyspace: &'a str) -> BoxFuture<'a, ShardReplicas> {
         Box::pin(async move {
             let Ok(node) = self.running() else { return Vec::new() };
-            find(node, status, keyspace).await
+            find(node, status, keyspace, u32::MAX).await
+        })
+    }
+
+    /// The first of [`Gateway::replicas`]. It waits for no other shard.
+    pub fn first_replica<'a>(
+        &'a self,
+        status: &'a NodeStatus,
+        keyspace: &'a str,
+    ) -> BoxFuture<'a, Option<Result<ReplicaView, Problem>>> {
+        Box::pin(async move {
+            let node = self.running().ok()?;
+            find(node, status, keyspace, 1).await.pop()
         })
     }
 }
 
-async fn find(node: &RunningNode, status: &NodeStatus, keyspace: &str) -> ShardReplicas {
+async fn find(node: &RunningNode, status: &NodeStatus, keyspace: &str, shards_max: u32) -> ShardReplicas {
     let (view, leadership) = (node.link.view(), node.link.view().leadership());
     let Some(Contract { shards, replication, .. }) = view.contract(keyspace) else { return Vec::new() };
+    let shards = shards.min(shards_max);
     let mut found = view.own_replicas(status, keyspace);
     // The leader has the newest state. Without a leader, the first replica that responds stands for its shard.
     let sources = |shard: u32| match leadership.leader(keyspace, shard) {
