@@ -87,6 +87,7 @@ impl Gateway {
     }
 
     /// Reads a key of a keyspace for a probe of its health. Nothing is checked, and nothing of the key is returned.
+    /// An eventual read is skipped if this node would forward it, since its liveness must not depend on other nodes.
     pub fn probe_read<'a>(
         &'a self,
         keyspace: &'a str,
@@ -94,10 +95,24 @@ impl Gateway {
         time_limit: Duration,
     ) -> BoxFuture<'a, Result<(), Problem>> {
         Box::pin(async move {
+            if read == Some(Read::Eventual) && self.forwards_probe(keyspace).await? {
+                return Ok(());
+            }
             let mut request = Request::new(keyspace, Op::Query(Query::Get { key: PROBE_KEY.to_vec() }));
             request.options.read = read;
             self.node(&Caller::server("probes"))?.unpaced().request(request, time_limit).await.map(drop)
         })
+    }
+
+    async fn forwards_probe(&self, keyspace: &str) -> Result<bool, Problem> {
+        let view = self.view()?;
+        let is_data = view.topology().borrow().is_data(self.node_id());
+        let Some(contract) = view.contract(keyspace).filter(|contract| contract.is_placed() || is_data)
+        else {
+            return Ok(false);
+        };
+        let status = self.probe_status().await?;
+        Ok(!view.own_replicas(&status, keyspace).contains_key(&contract.sharding().shard_of(PROBE_KEY)))
     }
 }
 
