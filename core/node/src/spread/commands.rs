@@ -72,7 +72,7 @@ pub(super) async fn apply(
         } else if let Some(name) = listed_name(change) {
             // A refusal waits too, since it may answer the repetition of a change.
             let reply = link.call(0, op_of(key, command.clone())).await?;
-            return match await_copies(link, name).await {
+            return match link.await_copies(name, Some(Read::Strong)).await {
                 Ok(()) => Ok(reply),
                 Err(stop) => Err(uncopied(stop, refusal_of(&reply).is_none()).into()),
             };
@@ -143,18 +143,8 @@ fn remembered_ms(link: &Link, key: &IdempotencyKey) -> u64 {
     if key.is_automatic() { AUTOMATIC_KEY_TTL_MS } else { link.contract().idempotency_ttl_s * 1_000 }
 }
 
-/// Waits until all shards have the last change under a name.
-async fn await_copies(link: &mut Link, name: &str) -> Result<(), Stop> {
-    loop {
-        let states = link.look_up([name.to_owned()].into(), Some(Read::Strong)).await?;
-        if states.get(name).is_none_or(|state| state.is_copied) {
-            return Ok(());
-        }
-        link.pause().await?;
-    }
-}
-
-/// The error for a change of the list that may not have reached all shards.
+/// The error for a change of the list that may not have reached all shards. Its outcome counts as unknown, so that
+/// clients repeat the request, which then waits again.
 fn uncopied(stop: Stop, is_applied: bool) -> Problem {
     let cause = match stop {
         Stop::Failed(problem) => *problem,
@@ -164,9 +154,9 @@ fn uncopied(stop: Stop, is_applied: bool) -> Problem {
         return cause;
     }
     Problem {
-        applied: Applied::Applied,
+        applied: Applied::Unknown,
         message: format!("the change is stored, but not confirmed by all shards: {}", cause.message),
-        next_step: "each shard gets the change once it has a leader; quorate status shows the shards".into(),
+        next_step: "send the request again once quorate status shows a leader for each shard".into(),
         ..cause
     }
 }

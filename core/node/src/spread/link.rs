@@ -239,6 +239,17 @@ impl Link {
         Ok(all)
     }
 
+    /// Waits until all shards have the last change under a name.
+    pub async fn await_copies(&mut self, name: &str, read: Option<Read>) -> Result<(), Stop> {
+        loop {
+            let states = self.look_up([name.to_owned()].into(), read).await?;
+            if states.get(name).is_none_or(|state| state.is_copied) {
+                return Ok(());
+            }
+            self.pause().await?;
+        }
+    }
+
     /// The states of names, from the cache if possible. A name without a stream is never taken from there.
     pub async fn states(&mut self, mut names: BTreeSet<String>) -> Result<BTreeMap<String, NameState>, Stop> {
         let (mut found, now_ms) = (BTreeMap::new(), self.now_ms());

@@ -44,6 +44,8 @@ pub(super) async fn answer(link: &mut Link, query: &Query) -> Result<Reply, Stop
     let mut reply = link.call(0, op_of(query.clone())).await?;
     let found = match answer_of(&mut reply) {
         Some(Answer::Stream { stream, partitions }) if stream.is_spread(link.contract().shards) => {
+            // A caller that finds its change here acknowledges it without a command.
+            link.await_copies(&stream.name, None).await?;
             let found =
                 backlogs(link, &ends_of(stream.id, stream.contract.partitions), None).await?.complete()?;
             for (partition, bounds) in (0..).zip(partitions) {
