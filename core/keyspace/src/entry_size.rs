@@ -4,14 +4,19 @@ use storage::{ReadRows, StoreError};
 use types::GroupId;
 
 use crate::{
-    Command, Keys, LogCommand, Txn, TxnOp,
+    Command, Keys, LogCommand, Restore, Txn, TxnOp,
     codec::{FORMAT_VERSION, kind},
     entry::{command_in, decode_entry},
     program,
     query::visible_end,
 };
 
-/// Whether a log entry is a program or a transaction that may make more than `most` changes to these rows.
+/// Number of changes that a row counts as if reading it may wait for the disk.
+const UNCACHED_WEIGHT: usize = 16;
+/// A shard exceeds the caches once it has this many keys for each change that the event loop may apply.
+const CACHED_KEYS_PER_CHANGE: u64 = 64;
+
+/// Whether applying a program, a transaction or a step of a restore may take longer than `most` changes in memory.
 ///
 /// # Errors
 /// If the store cannot be read.
@@ -22,10 +27,17 @@ pub fn changes_more_than(
     most: usize,
 ) -> Result<bool, StoreError> {
     let mut count = program::codec::changes_in(data).unwrap_or(0);
-    if let Some([FORMAT_VERSION, kind::TXN, ..]) = command_in(data)
-        && let Ok(LogCommand { command: Command::Txn(txn), .. }) = decode_entry(data)
+    if let Some([FORMAT_VERSION, kind::TXN | kind::RESTORE, ..]) = command_in(data)
+        && let Ok(LogCommand { command, .. }) = decode_entry(data)
     {
-        count_changes(rows, group, &txn, most, &mut count)?;
+        match command {
+            Command::Txn(txn) => count_changes(rows, group, &txn, most, &mut count)?,
+            // These records arrive in the order of their age, so each is looked up in another page.
+            Command::Restore { restore: Restore::Once(records), .. } => {
+                count = records.len() * UNCACHED_WEIGHT
+            }
+            _ => {}
+        }
     }
     Ok(count > most)
 }
@@ -41,8 +53,9 @@ fn count_changes(
     for op in txn.then.iter().chain(&txn.otherwise) {
         match op {
             TxnOp::Delete { keys: Keys::Range(range), .. } if *count <= most => {
+                let is_cached = rows.state(group).keys / CACHED_KEYS_PER_CHANGE < most as u64;
                 rows.scan_meta(group, &range.start, Some(visible_end(range)), &mut |_, _| {
-                    *count += 1;
+                    *count += if is_cached { 1 } else { UNCACHED_WEIGHT };
                     *count <= most
                 })?;
             }

@@ -68,6 +68,13 @@ class GrowingCluster(ChangingCluster):
         ran = subprocess.run(command, capture_output=True, text=True, timeout=JOB_S)
         assert ran.returncode == 0, f"{arguments}: {ran.stderr}"
 
+    def add_voter(self) -> None:
+        self.invite(1)
+        self.start(1)
+        # A second node votes only on request, which is refused until it has caught up.
+        wait_until("the promotion", lambda: self.run("node", "promote", "1", at=[0]).returncode == 0, JOB_S, 1)
+        self.wait_voters([0, 1], JOB_S)
+
     def group(self) -> Any:
         return next(group for group in self.call("GET", "/v1/status")["groups"] if group["keyspace"] == "default")
 
@@ -182,11 +189,7 @@ def large(options: argparse.Namespace, folder: str, dice: Random) -> str:
         print(f"  {disk(cluster)}", flush=True)
         evict(cluster)
         with job(cluster, "join"):
-            cluster.invite(1)
-            cluster.start(1)
-            # A second node votes only on request, which is refused until it has caught up.
-            wait_until("the promotion", lambda: cluster.run("node", "promote", "1", at=[0]).returncode == 0, JOB_S, 1)
-            cluster.wait_voters([0, 1], JOB_S)
+            cluster.add_voter()
         check(cluster, options, dice)
         evict(cluster)
         with job(cluster, "backup"):
@@ -205,6 +208,7 @@ def large(options: argparse.Namespace, folder: str, dice: Random) -> str:
     shutil.rmtree(cluster.folder)
     with GrowingCluster(options.binary, os.path.join(folder, "new")) as cluster:
         cluster.cli("keyspace", "create", "beside")
+        cluster.add_voter()
         with job(cluster, "restore"):
             cluster.run_job("restore", backup)
         assert cluster.group()["keys"] == options.keys

@@ -127,6 +127,25 @@ fn a_large_entry_appears_at_once_and_ends_no_renewed_lease() {
 }
 
 #[test]
+fn a_job_deletes_even_a_short_range_of_a_large_shard() {
+    let mut cluster = Cluster::new(1, limits());
+    let at = cluster.elect();
+    let range = KeyRange { start: b"a".to_vec(), end: Some(b"b".to_vec()) };
+    let clear = Txn { then: vec![TxnOp::delete(Keys::Range(range))], ..Txn::default() };
+    for (others, waiting) in [(10, 0), (200, 1)] {
+        for key in (0..others).map(|number| number.to_string()).chain(["a".to_owned()]) {
+            cluster.call(at, put(&key, "")).unwrap();
+        }
+        cluster.busy.insert(at);
+        cluster.ask(at, Op::Command(Command::Txn(clear.clone())), 60_000);
+        cluster.run_ms(100);
+        assert_eq!(keys(&cluster, at), others + waiting);
+        end_jobs(&mut cluster);
+        assert_eq!(keys(&cluster, at), others);
+    }
+}
+
+#[test]
 fn a_checkpoint_during_a_large_entry_loses_nothing() {
     let mut cluster = Cluster::new(1, Limits { log_bytes_per_checkpoint: 20_000, ..limits() });
     let at = cluster.elect();
