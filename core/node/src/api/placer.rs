@@ -58,6 +58,7 @@ pub struct PlacerStatus {
     /// Whether an operator holds the placer.
     pub is_held: bool,
     /// Whether no move is under way, and none is due. A move that an obstacle prevents is not due, except for a hold.
+    /// It is false while a node joins that may get replicas.
     pub is_settled: bool,
     /// All bound nodes, sorted.
     pub nodes: Vec<NodeLoad>,

@@ -29,7 +29,10 @@ pub fn status(input: &PlacerInput<'_>) -> PlacerStatus {
             && !shard.placement.is_changing_voters()
             && shard.placement.replicas.iter().all(rests)
     };
-    let is_settled = next.waiting.is_empty() && next.shards.iter().all(is_at_rest);
+    // A node that was just bound may not have been heard yet.
+    let awaits_node = !input.keyspaces.is_empty()
+        && crate::steering::expects_host(input.topology, |node| !input.facts.dead.contains(&node));
+    let is_settled = !awaits_node && next.waiting.is_empty() && next.shards.iter().all(is_at_rest);
     layout.obstacles = next.obstacles;
     (0..layout.shards.len()).for_each(|at| layout.note_dangers(at));
     let obstacles =

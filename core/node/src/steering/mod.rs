@@ -65,6 +65,13 @@ pub fn next_step<'a>(
     (next != *topology).then_some(next)
 }
 
+/// Whether a learner that `may_catch_up` then becomes a voter or a data node without an operator.
+pub(crate) fn expects_host(topology: &Topology, may_catch_up: impl Fn(NodeId) -> bool) -> bool {
+    let promoted = nodes_to_promote(topology, &may_catch_up);
+    let mut learners = topology.in_state(NodeState::Learner).map(|learner| learner.node);
+    learners.any(|node| promoted.contains(&node) || (topology.is_data(node) && may_catch_up(node)))
+}
+
 /// The learners and data nodes that become voters without an operator.
 fn nodes_to_promote(topology: &Topology, is_caught_up: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let (mut after, mut ready, mut has_successor) = (Cow::Borrowed(topology), Vec::new(), false);

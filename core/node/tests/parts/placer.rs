@@ -205,6 +205,20 @@ fn copying(shard: &ShardPlacement) -> Vec<NodeId> {
 }
 
 #[test]
+fn the_placer_is_not_settled_while_a_node_joins() {
+    let mut model = Model::new(3, 0, &[12]);
+    model.add_nodes(1);
+    model.set_state(3, NodeState::Learner);
+    assert!(!model.status().is_settled);
+    model.topology.nodes.get_mut(&NodeId(3)).unwrap().promotion.is_manual = true;
+    assert!(model.status().is_settled);
+    model.topology.nodes.get_mut(&NodeId(3)).unwrap().promotion.is_data = true;
+    assert!(!model.status().is_settled);
+    model.dead.insert(NodeId(3));
+    assert!(model.status().is_settled);
+}
+
+#[test]
 fn a_new_keyspace_needs_no_move() {
     for (nodes, zones, shards) in [(3, 0, 12), (6, 0, 12), (9, 0, 12), (9, 3, 12), (7, 0, 64), (60, 3, 64)] {
         let mut model = Model::new(nodes, zones, &[shards]);
