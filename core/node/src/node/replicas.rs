@@ -177,6 +177,10 @@ impl Node {
             let Some(running) = engines.raft.get(group).filter(|running| running.own().id == member) else {
                 return Ok(report);
             };
+            // The placer expects the unreported rest of a copy on top of the used space, which includes this file.
+            if running.is_new() {
+                report.bytes += running.staged_bytes();
+            }
             report.is_caught_up = running.is_caught_up(context);
             report.is_settled = is_durable && running.is_settled(context);
             match state {

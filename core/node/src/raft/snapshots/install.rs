@@ -40,6 +40,8 @@ struct Installation {
     transfer: u64,
     /// Number of the transfer's last chunk.
     last: u64,
+    /// Size of the staged file.
+    staged_bytes: u64,
     /// Log writes that must wait for the installation.
     held: Vec<GroupReady>,
 }
@@ -76,6 +78,15 @@ impl SnapshotReceiver {
 
     pub fn check_invariants(&self, raft: &RaftGroup) {
         assert!(self.installing.is_none() || (raft.is_installing() && self.receiving.is_none()));
+    }
+}
+
+impl Group {
+    /// Size of the file with the snapshot that is being received or installed.
+    pub(crate) fn staged_bytes(&self) -> u64 {
+        let SnapshotReceiver { receiving, installing } = &self.snapshot;
+        receiving.as_ref().map_or(0, |receiving| receiving.staging.received_bytes())
+            + installing.as_ref().map_or(0, |installing| installing.staged_bytes)
     }
 }
 
@@ -397,8 +408,9 @@ impl RaftGroups {
         context.effects.push(Effect::LogSkipped { group: group.id() });
         group.forwarded_programs = crate::raft::programs::ForwardedPrograms::after(position.index);
         let IncomingSnapshot { from, transfer, next, staging, .. } = receiving;
+        let staged_bytes = staging.received_bytes();
         group.snapshot.installing =
-            Some(Installation { position, from, transfer, last: next - 1, held: Vec::new() });
+            Some(Installation { position, from, transfer, last: next - 1, staged_bytes, held: Vec::new() });
         let job = context.store.begin_install(group.id(), staging, position)?;
         context.effects.push(Effect::Output(Output::Install(Box::new(job))));
         Ok(())
