@@ -17,7 +17,7 @@ use types::{ClusterVersion, ErrorCode, Feature, Problem, SessionToken};
 
 use super::{
     channels::Channels, clients::Clients, cluster::Masters, connection::ReadAheadMemory, cursors::Cursors,
-    optimistic::Expiries, scripts::ScriptCache, turns::Places,
+    key_counts::KeyCounts, optimistic::Expiries, scripts::ScriptCache, turns::Places,
 };
 
 /// Time limit of a command. Commands that cannot run are rejected earlier.
@@ -82,6 +82,7 @@ pub(crate) struct SharedState {
     places: Places,
     read_ahead: ReadAheadMemory,
     cursors: Cursors,
+    key_counts: KeyCounts,
     expiries: Expiries,
     channels: Arc<Channels>,
 }
@@ -98,6 +99,7 @@ impl SharedState {
         let cursors = Cursors::new(gateway.node_id());
         SharedState {
             gateway,
+            key_counts: KeyCounts::new(&databases),
             databases,
             creates_databases,
             creation: tokio::sync::Mutex::default(),
@@ -182,6 +184,10 @@ impl RedisApi {
     /// Keyspaces by the numbers of their databases.
     pub(super) fn databases(&self) -> &BTreeMap<u32, String> {
         &self.shared.databases
+    }
+
+    pub(super) fn key_counts(&self) -> &KeyCounts {
+        &self.shared.key_counts
     }
 
     pub(super) fn creates_databases(&self) -> bool {

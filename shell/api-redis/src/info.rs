@@ -7,6 +7,7 @@ use std::{
 
 use access::{Action, Kind, Need};
 use bytes::Bytes;
+use futures_util::future::join_all;
 use redis::{ARGUMENT_BYTES_MAX, Answer, Failure, Reply, VERSION, glob};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 use types::contract::Replication;
@@ -215,14 +216,13 @@ impl RedisApi {
         Ok(Reply::text(text))
     }
 
-    /// Many clients send a plain `INFO` when they connect. Its numbers are those of one replica of each shard, which
-    /// need neither a scan nor a majority.
+    /// Unless the numbers must be exact, a database with an unknown shard is omitted, so that clients can connect.
     async fn keyspace_section(
         &self,
         session: KeyspaceSession<'_>,
         is_exact: bool,
     ) -> Result<String, Failure> {
-        let (mut text, mut status) = ("# Keyspace\r\n".to_owned(), None);
+        let (mut text, mut listed) = ("# Keyspace\r\n".to_owned(), Vec::new());
         if is_exact {
             self.gateway().view().map_err(|problem| Failure::from(&problem))?;
         }
@@ -236,21 +236,24 @@ impl RedisApi {
             if !is_raft || !self.may(&Need::all(Action::Read, keyspace, Kind::Keys)) {
                 continue;
             }
-            let (keys, expires) = if is_exact {
-                self.tally(KeyspaceSession { keyspace, ..session }).await?
-            } else {
-                if status.is_none() {
-                    status = self.gateway().probe_status().await.ok();
-                }
-                let Some(status) = &status else { continue };
-                let replicas: Result<Vec<_>, _> =
-                    self.gateway().replicas(status, keyspace).await.into_iter().collect();
-                // A client that connects must not fail because of one shard, and a partial sum would be wrong.
-                let Ok(replicas) = replicas else { continue };
-                replicas.iter().fold((0, 0), |(keys, expires), shard| {
-                    (keys + shard.keys as usize, expires + shard.deadlines as usize)
-                })
-            };
+            listed.push((*number, keyspace.as_str()));
+        }
+        let mut counts: Vec<Option<(usize, usize)>> = Vec::new();
+        if is_exact {
+            for &(_, keyspace) in &listed {
+                counts.push(Some(self.tally(KeyspaceSession { keyspace, ..session }).await?));
+            }
+        } else if !listed.is_empty()
+            && let Ok(status) = self.gateway().probe_status().await
+        {
+            let mut pending = Vec::new();
+            for &(_, keyspace) in &listed {
+                pending.push(self.key_counts().of(self.gateway(), &status, keyspace));
+            }
+            counts = join_all(pending).await;
+        }
+        for ((number, _), counts) in listed.into_iter().zip(counts) {
+            let Some((keys, expires)) = counts else { continue };
             if keys > 0 {
                 text += &format!("db{number}:keys={keys},expires={expires},avg_ttl=0\r\n");
             }

@@ -14,6 +14,7 @@ mod cursors;
 mod databases;
 mod degraded;
 mod info;
+mod key_counts;
 mod leaderless;
 mod login;
 mod optimistic;
