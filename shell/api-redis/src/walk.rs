@@ -52,7 +52,7 @@ impl RedisApi {
         Ok(own.map_or(vec![None], |shards| shards.into_iter().map(Some).collect()))
     }
 
-    /// The shards that a count or a deletion visits.
+    /// The shards that a count visits.
     async fn visited_shards(&self, keyspace: &str) -> Result<Vec<Option<u32>>, Failure> {
         Ok(match self.own_shards(keyspace, Duration::ZERO).await? {
             Some(own) => own.into_iter().map(Some).collect(),
@@ -278,11 +278,15 @@ impl RedisApi {
     /// protected, or if the client may not change all its keys.
     pub(super) async fn flush(&self, keyspaces: &[&str], session: &SessionToken) -> Answer {
         for keyspace in keyspaces {
+            if self.masters().is_some() {
+                self.slot_sharding(keyspace)?;
+            }
             self.check_flush(keyspace).await.map_err(|problem| Failure::from(&problem))?;
         }
         let node = self.node().map_err(|problem| Failure::from(&problem))?;
         for &keyspace in keyspaces {
-            let shards = self.visited_shards(keyspace).await?;
+            // Also at the cluster port: a shard can move to a master that the client has already flushed.
+            let shards = self.each_shard(keyspace);
             let steps = Box::pin(async move {
                 for shard in shards {
                     self.delete_all(keyspace, shard, session).await?;

@@ -80,7 +80,7 @@ impl RedisApi {
         self.gateway().view().ok()?.leadership().leader(keyspace, shard)
     }
 
-    fn slot_sharding(&self, keyspace: &str) -> Result<Sharding, Failure> {
+    pub(super) fn slot_sharding(&self, keyspace: &str) -> Result<Sharding, Failure> {
         let sharding = self.setup(keyspace).contract.sharding();
         sharding.has_slots().then_some(sharding).ok_or(Failure::known(
             "ERR quorate: not carried out: the cluster port needs a keyspace with one shard or with hash = slots; \

@@ -123,11 +123,12 @@ def check_all_keys(cluster: Cluster, nodes: list[Connection], plain: Connection)
         wait_until("new leaders", lambda: not {last, None} & set(leaders(cluster, (last + 1) % 3)))
     finally:
         os.kill(cluster.pids[last], signal.SIGCONT)
-    owners = settled_leaders(cluster)
+    settled_leaders(cluster)
     assert found < found | set(scan(nodes[last])) == set(keys)
     for node in range(3):
+        assert plain.all(*(["SET", key, key] for key, *_ in by_shard)) == ["OK"] * SHARDS
         assert nodes[node].one("FLUSHALL") == "OK"
-        assert plain.one("DBSIZE") == sum(len(by_shard[shard]) for shard in range(SHARDS) if owners[shard] > node)
+        assert plain.one("DBSIZE") == 0, "each master empties all shards"
     for first, _, (_, port, *_) in nodes[0].one("CLUSTER", "SLOTS"):
         key = next(key for key in map(b"%d".__mod__, range(10**6)) if binascii.crc_hqx(key, 0) % 16384 == first)
         assert Connection(port).one("INCR", key) == 1, "a master serves each of its slots, also without a shard"
