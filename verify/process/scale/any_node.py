@@ -150,24 +150,14 @@ def orders(cluster: ChangingCluster, keyspace: str) -> list[list[str]]:
     return [[each["value_base64"] for each in call(cluster, "GET", f"{path}{at}")["records"]] for at in range(SHARDS)]
 
 
-def offsets_ahead(cluster: ChangingCluster, name: str, is_planted: bool) -> int:
-    """Counts the restored offsets that are beyond their records, if a group progresses after each captured shard.
-
-    A proxy makes that progress. For the bug offsets-captured-last, it also captures the other shards before shard 0.
-    """
-    captured: dict[str, Any] = {}
+def proxied_backup(cluster: ChangingCluster, name: str, capture: Callable[[str, dict[str, str]], Any]) -> None:
+    """Takes a backup through a proxy. `capture` gets the path and query of each request for a shard, and responds."""
 
     class Proxy(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             url = urllib.parse.urlsplit(self.path)
             if url.path == f"{PATH}/backup":
-                query = dict(urllib.parse.parse_qsl(url.query))
-                for shard in map(str, reversed(range(SHARDS))) if is_planted else [query["shard"]]:
-                    if shard not in captured:
-                        path = f"{url.path}?{urllib.parse.urlencode(query | {'shard': shard})}"
-                        captured[shard] = cluster.ask(0, "GET", path, timeout=WAIT_S)
-                        append_and_commit(cluster, PLACED)
-                status, headers, body = captured[query["shard"]]
+                status, headers, body = capture(url.path, dict(urllib.parse.parse_qsl(url.query)))
             else:
                 status, headers, body = cluster.ask(0, "GET", self.path)
             self.send_response_only(status)
@@ -181,6 +171,24 @@ def offsets_ahead(cluster: ChangingCluster, name: str, is_planted: bool) -> int:
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         cluster.cli("backup", f"{cluster.folder}/{name}", "--keyspace", PLACED, at=[DATA_NODE + 1])
         proxy.shutdown()
+
+
+def offsets_ahead(cluster: ChangingCluster, name: str, is_planted: bool) -> int:
+    """Counts the restored offsets that are beyond their records, if a group progresses after each captured shard.
+
+    A proxy makes that progress. For the bug offsets-captured-last, it also captures the other shards before shard 0.
+    """
+    captured: dict[str, Any] = {}
+
+    def capture(route: str, query: dict[str, str]) -> Any:
+        for shard in map(str, reversed(range(SHARDS))) if is_planted else [query["shard"]]:
+            if shard not in captured:
+                path = f"{route}?{urllib.parse.urlencode(query | {'shard': shard})}"
+                captured[shard] = cluster.ask(0, "GET", path, timeout=WAIT_S)
+                append_and_commit(cluster, PLACED)
+        return captured[query["shard"]]
+
+    proxied_backup(cluster, name, capture)
     equal(len(captured), SHARDS)
     cli(cluster, f"restore {cluster.folder}/{name} --keyspace {PLACED} --as {name}")
     offsets = call(cluster, "GET", f"/v1/keyspaces/{name}/groups/billing")["partitions"]
@@ -193,6 +201,22 @@ def offsets_ahead(cluster: ChangingCluster, name: str, is_planted: bool) -> int:
 def capture_order(cluster: ChangingCluster) -> None:
     equal(offsets_ahead(cluster, "correct", is_planted=False), 0)
     assert offsets_ahead(cluster, "planted", is_planted=True) > 0, "offsets-captured-last was not caught"
+
+
+def deletion_during_backup(cluster: ChangingCluster) -> None:
+    stream = f"{PATH}/streams/brief"
+    call(cluster, "PUT", stream, json.dumps({"partitions": SHARDS}))
+
+    def capture(route: str, query: dict[str, str]) -> Any:
+        response = cluster.ask(0, "GET", f"{route}?{urllib.parse.urlencode(query)}", timeout=WAIT_S)
+        cluster.ask(0, "DELETE", stream, timeout=WAIT_S)
+        return response
+
+    proxied_backup(cluster, "torn", capture)
+    cli(cluster, f"restore {cluster.folder}/torn --keyspace {PLACED} --as torn")
+    equal(cluster.ask(0, "GET", "/v1/keyspaces/torn/streams/brief")[0], 404)
+    equal(orders(cluster, "torn"), orders(cluster, PLACED))
+    cli(cluster, "keyspace delete torn --yes")
 
 
 def backups(cluster: ChangingCluster) -> None:
@@ -222,7 +246,15 @@ def backups(cluster: ChangingCluster) -> None:
         equal((name, contract["placement"], contract["replicas"]), (name, "balanced", 3))
 
 
-STEPS: list[Callable[[ChangingCluster], None]] = [http_api, etcd_api, redis_api, kafka_api, capture_order, backups]
+STEPS: list[Callable[[ChangingCluster], None]] = [
+    http_api,
+    etcd_api,
+    redis_api,
+    kafka_api,
+    capture_order,
+    deletion_during_backup,
+    backups,
+]
 
 
 def set_up(cluster: ChangingCluster) -> None:

@@ -115,6 +115,7 @@ impl ClusterSource {
                 let pending = self.pending.get(&(name.clone(), shard)).unwrap_or(&none);
                 let request = ShardRequest { keyspace: name, shard, pending };
                 self.copier.copy(request, contract.replication, output).await?;
+                output.check_streams(name)?;
             }
         }
         for section in &self.cluster_state {

@@ -20,6 +20,7 @@ mod reshard;
 mod restore;
 mod restrictions;
 mod save;
+mod spread;
 mod stopped;
 mod target;
 mod voters;

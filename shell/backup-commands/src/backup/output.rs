@@ -16,7 +16,10 @@ use cli_support::{
 };
 use repository::{Committed, Recipients, Repository, Summary, Writer};
 
-use super::file::{BackupFile, FilePosition};
+use super::{
+    file::{BackupFile, FilePosition},
+    spread::SpreadStreams,
+};
 use crate::args::Backup;
 
 /// The place to which a backup is written.
@@ -92,6 +95,7 @@ pub struct Output<'a> {
     sink: Sink,
     contents: Contents,
     progress: &'a Progress,
+    spread: SpreadStreams,
     is_spoiled: bool,
 }
 
@@ -142,7 +146,7 @@ impl<'a> Output<'a> {
                 (Sink::Repository(Box::new(writer)), Contents::of_increment())
             }
         };
-        Ok(Output { sink, contents, progress, is_spoiled: false })
+        Ok(Output { sink, contents, progress, spread: SpreadStreams::default(), is_spoiled: false })
     }
 
     /// Totals of the sections so far.
@@ -158,7 +162,19 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Whether a rewind has failed, so that the backup cannot be completed.
+    /// Checks that the last shard has its part of each spread stream, or else spoils the backup.
+    ///
+    /// # Errors
+    /// If a restore would give a stream empty partitions.
+    pub fn check_streams(&mut self, keyspace: &str) -> Result<(), Failure> {
+        let Some(name) = self.spread.missing(&self.contents) else { return Ok(()) };
+        self.is_spoiled = true;
+        let message =
+            format!("stream {name} of keyspace {keyspace} was deleted or created during the backup");
+        Err(Failure::error(message).next("take the backup again"))
+    }
+
+    /// Whether a rewind or a check has failed, so that the backup cannot be completed.
     pub fn is_spoiled(&self) -> bool {
         self.is_spoiled
     }
@@ -177,6 +193,7 @@ impl<'a> Output<'a> {
     /// If the section is invalid here, or cannot be written.
     pub async fn add_encoded(&mut self, found: &LocatedSection) -> Result<(), SectionFailure> {
         self.contents.take(found).map_err(SectionFailure::Invalid)?;
+        self.spread.add(&found.section, &self.contents);
         self.progress.add_paths(found.section.keys());
         self.progress.add_bytes(found.bytes.len() as u64);
         let written = match &mut self.sink {
