@@ -99,11 +99,8 @@ impl Watchers {
     pub fn new(mut dice: Dice, plan: &Plan) -> Watchers {
         let watching = if plan.idle.contains(&Kind::Watches) { 0 } else { dice.between(1, 4) };
         // Few watches meet a node without a replica, or a move.
-        let watching = if plan.placement.is_some() {
-            (5 * watching).min(plan.limits.watchers_max as u64)
-        } else {
-            watching
-        };
+        let more = (5 * watching).min(plan.limits.watchers_max as u64);
+        let watching = if plan.placement.is_some() { more } else { watching };
         let all = (0..watching).map(|_| Watcher::draw(&mut dice, plan)).collect();
         Watchers { dice, all, tokens: TOKENS_FROM }
     }
