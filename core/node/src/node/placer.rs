@@ -2,8 +2,8 @@
 //! writes the placer's steps.
 
 use std::{
-    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, PoisonError},
 };
 
 use types::{GroupId, NodeId, Now, Role};
@@ -30,7 +30,7 @@ pub(super) struct PlacerTimes {
     silent_since_ms: BTreeMap<NodeId, u64>,
     /// The revisions of the topology and the placements that need no further plan, and the time until then.
     planned: Option<((u64, u64), u64)>,
-    recent: RefCell<Option<RecentStatus>>,
+    recent: Mutex<Option<RecentStatus>>,
 }
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Node {
     /// Like [`Node::placer_status`], but it reuses a recent result. A result costs a plan, and each probe asks for it.
     pub(super) fn recent_placer_status(&self, now: Now) -> PlacerStatus {
         let basis = (self.directory.topology().revision, self.directory.placed.revision, self.reachable(now));
-        let mut recent = self.placer.recent.borrow_mut();
+        let mut recent = self.placer.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.take_if(|recent| recent.basis != basis || now.mono_ms >= recent.until_ms);
         let until_ms = now.mono_ms + STATUS_AGE_MS_MAX;
         let compute = || RecentStatus { basis, until_ms, status: self.placer_status(now) };
