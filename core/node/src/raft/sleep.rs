@@ -219,10 +219,11 @@ impl Group {
                 ticks: !self.sleep.is_suspended,
             });
         }
+        let must_compare = self.comparing.is_requested() && self.raft.members().all().count() > 1;
         let rests = self.sleep.is_suspended
             && context.now.mono_ms < self.sleep.turn_ms + TURN_EVERY_MS / 2
             && !self.has_chores()
-            && !(self.comparing.is_requested() && self.raft.members().all().count() > 1)
+            && !must_compare
             && !self.owes_lost_bound()
             && !self.has_timer_soon(context)?;
         if rests {
