@@ -19,6 +19,9 @@ use crate::api::placer::ObstacleKind;
 pub const COPIES_MAX: u32 = 2;
 /// Share of its disk that a target may use with the new replica, in percent.
 pub(super) const DISK_PERCENT_MAX: u64 = 80;
+/// Share of its disk above which a target gives up its copy, in percent. The distance from the limit for new copies
+/// keeps the move from beginning again.
+pub(super) const ABANDON_PERCENT: u64 = 90;
 /// Number of steps from which a plan takes no more. A last chain of leaders can add a step for each other node.
 const STEPS_MAX: usize = TXN_OPS_MAX - NODES_MAX;
 
@@ -214,7 +217,9 @@ impl<'a> Layout<'a> {
         let shard = &self.shards[at];
         let kept = shard.placement.on(node).filter(|replica| replica.state == ReplicaState::Leaving);
         kept.is_some_and(|replica| self.input.facts.is_caught_up(shard.group, replica.member))
-            || self.stays_within(node, DISK_PERCENT_MAX, shard.bytes)
+            || (self.stays_within(node, DISK_PERCENT_MAX, shard.bytes)
+                // A snapshot stays on the disk until its rows are installed.
+                && self.stays_within(node, ABANDON_PERCENT, shard.bytes.saturating_mul(2)))
     }
 
     /// Whether a node has to end other work before it becomes a shard's voter.

@@ -7,12 +7,8 @@ use types::{
     topology::{MoveReason, NodeState, ReplicaState},
 };
 
-use super::layout::Layout;
+use super::layout::{ABANDON_PERCENT, Layout};
 use crate::api::placer::ObstacleKind;
-
-/// Share of its disk above which a target gives up its copy, in percent. The distance from the limit for new copies
-/// keeps the move from beginning again.
-const ABANDON_PERCENT: u64 = 90;
 
 impl Layout<'_> {
     pub(super) fn repair(&mut self) {
