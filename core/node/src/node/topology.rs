@@ -23,7 +23,8 @@ use crate::{
     },
 };
 
-/// Interval at which a node computes its report, in milliseconds.
+/// Interval at which a node computes its report, in milliseconds. A report visits all groups, so the interval is at
+/// least a millisecond for each.
 const REPORT_EVERY_MS: u64 = 100;
 /// Time after which a step that has not taken effect is proposed again, in milliseconds.
 const REPEAT_STEP_MS: u64 = 1_000;
@@ -173,7 +174,8 @@ impl Node {
         if revision == 0 || now.mono_ms < self.steering.next_report_ms || !is_durable || self.is_joining() {
             return Ok(());
         }
-        self.steering.next_report_ms = now.mono_ms + REPORT_EVERY_MS;
+        self.steering.next_report_ms =
+            now.mono_ms + REPORT_EVERY_MS.max(self.engines.raft.ids().len() as u64);
         let report = self.own_report(now)?;
         if self.steering.reports.set_own(self.config.node, report) {
             self.peers.hasten_heartbeats();
