@@ -85,7 +85,15 @@ impl Rows<'_> {
             partitions: stream.contract.partitions,
             is_spread: stream.is_spread(shards),
         });
-        let row = self.get(&key::routes(name))?.unwrap_or_default();
+        let mut row = self.get(&key::routes(name))?.unwrap_or_default();
+        // A backup has no routes, so any shard may have the key of an append from before the restore.
+        if shards > 1
+            && let Some(restore) = self.get(&key::restore())?
+            && self.clock_ms()? - restore.clock_ms <= ROUTES_KEPT_MS
+        {
+            row.earlier = (0..shards).map(EarlierRoute::Shard).collect();
+            row.settled_at_ms = row.settled_at_ms.max(restore.clock_ms);
+        }
         Ok(NameState {
             route,
             settled_ms: if row.unconfirmed.is_some() { 0 } else { self.clock_ms()? - row.settled_at_ms },
