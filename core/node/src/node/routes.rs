@@ -33,9 +33,12 @@ impl Node {
     /// Follows the routes that may have changed.
     pub(super) fn follow_routes(&mut self, now: Now) {
         if self.router.routes.is_sweep_due(now) {
+            self.engines.raft.was_data_node |= self.directory.topology().is_data(self.config.node);
             let routed = self.directory.values().filter(|keyspace| {
                 keyspace.contract.replication == Replication::Raft
-                    && (keyspace.contract.is_placed() || self.engines.raft.get(keyspace.group).is_none())
+                    && (keyspace.contract.is_placed()
+                        || self.engines.raft.was_data_node
+                        || self.engines.raft.get(keyspace.group).is_none())
             });
             let shards: BTreeSet<GroupId> = routed.flat_map(|keyspace| keyspace.groups()).collect();
             self.router.routes.sweep(now, shards);

@@ -104,6 +104,8 @@ pub(crate) struct RaftGroups {
     move_budget: streams::budget::ByteBudget,
     /// While the disk is full: when this node next tries to transfer the leadership of its groups.
     transfer_not_before_ms: u64,
+    /// Whether this node has been a data node since its start.
+    pub was_data_node: bool,
 }
 
 /// A client's request, and the ways in which it may be handled.
@@ -153,6 +155,7 @@ impl RaftGroups {
             applied_bytes: 0,
             spare_output: None,
             postponed_snapshots: None,
+            was_data_node: false,
             slow_log: LeadershipTransfers::default(),
             key_use: streams::pace::KeyUse::default(),
             budget: WorkBudget::default(),

@@ -199,7 +199,11 @@ impl RaftGroups {
     /// empty, or may no longer hear its leader.
     pub fn serving(&self, config: &NodeConfig, directory: &Directory, id: GroupId) -> Option<&Group> {
         let group = self.get(id)?;
-        let Some(placement) = directory.placement(id) else { return Some(group) };
+        let Some(placement) = directory.placement(id) else {
+            // A promoted data node has clients already, so it forwards until it has its copy.
+            let forwards = self.was_data_node && id != GroupId::META && group.is_new();
+            return (!forwards).then_some(group);
+        };
         let is_kept = placement.on(config.node).is_some_and(|own| own.state != ReplicaState::Erasing);
         let votes = is_kept && group.raft.is_voter() && !group.is_new();
         (votes || group.raft.role() == Role::Leader).then_some(group)

@@ -406,3 +406,23 @@ fn a_data_node_keeps_a_position_in_an_unplaced_keyspace() {
     let reader = call(&mut cluster, NodeId(0), "k", get("effect")).unwrap().receipt.session;
     assert_eq!(reader.seen(cluster.group()), cause);
 }
+
+#[test]
+fn a_promoted_data_node_forwards_until_it_has_its_copy() {
+    let (mut cluster, at) = with_data_node(Contract::default());
+    let group = cluster.group();
+    cluster.call(at, put("kept", "1")).unwrap();
+    create_stream(&mut cluster, at);
+    cluster.run_ms(2_000);
+    cluster.deaf = Some((at, group));
+    cluster.change_nodes(NodeId(0), TopologyChange::Promote(at)).unwrap();
+    cluster.run_ms(5_000);
+    assert_eq!(cluster.machines[&at].node.raft(group).map(|raft| raft.applied_index()), Some(0));
+    cluster.call(at, append(10)).unwrap();
+    assert_eq!(batches(&cluster.call(at, fetch(0, 0))).unwrap().len(), 1);
+    cluster.watch(at, 1, of_prefix("kept", Some(1)));
+    assert_eq!(cluster.changes(at, 1), [(1, "kept".into())]);
+    cluster.deaf = None;
+    cluster.run_until("all nodes vote", Cluster::is_settled);
+    assert_eq!(read(&mut cluster, at, "kept", Read::Eventual).unwrap().receipt.served_by, at);
+}
