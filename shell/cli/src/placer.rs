@@ -5,7 +5,10 @@ use std::time::Instant;
 use comfy_table::{Table, presets};
 use quorate::{
     Applied, Client, Read, ReadCall, Response, WriteCall,
-    api::placer::{PlacedReplica, PlacerStatus, ShardMove},
+    api::{
+        nodes::Membership,
+        placer::{PlacedReplica, PlacerStatus, ShardMove},
+    },
 };
 use survey::words::counted;
 use tokio::time::sleep;
@@ -188,6 +191,14 @@ fn is_idle(status: &PlacerStatus) -> bool {
     status.is_settled || (status.is_held && status.moves.iter().all(|it| it.waits_for == "unreachable"))
 }
 
+/// The end of a progress line while a node joins, since the placer is not settled until then.
+async fn joining_node(client: &Client) -> Option<String> {
+    let listed = client.nodes().send().await.ok()?.into_result();
+    let step =
+        listed.nodes.iter().filter(|node| node.membership == Membership::Learner).find_map(wait::step_of)?;
+    Some(format!("; waiting for a node to join: {step}"))
+}
+
 /// Reads the placement until it has reached a goal. The placer plans one move at a time, so no share is known.
 async fn until(
     client: &Client,
@@ -204,7 +215,11 @@ async fn until(
                 answered = Instant::now();
                 let count = counted(status.moves.len() as u64, "move");
                 let first = status.moves.first().map(|ShardMove { message, .. }| format!("; {message}"));
-                display.show(0.0, &format!("{count} under way{}", first.unwrap_or_default()));
+                let detail = match first {
+                    Some(first) => first,
+                    None => joining_node(client).await.unwrap_or_default(),
+                };
+                display.show(0.0, &format!("{count} under way{detail}"));
             }
             Err(failure) if failure.exit == Exit::Unavailable && answered.elapsed() < SILENCE_MAX => {
                 display.show(0.0, "no majority answers");

@@ -149,7 +149,7 @@ fn activity(nodes: &Nodes) -> String {
 }
 
 /// The step that a joining or leaving node is taking.
-pub(super) fn step_of(node: &Node) -> Option<String> {
+pub fn step_of(node: &Node) -> Option<String> {
     let step = match (node.membership, &node.report) {
         _ if !node.changing => return None,
         (Membership::Voter | Membership::Other, _) => return None,
