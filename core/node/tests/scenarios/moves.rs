@@ -119,6 +119,32 @@ fn an_erased_replica_frees_its_disk_and_returns_as_another_member() {
 }
 
 #[test]
+fn a_node_whose_replica_of_meta_differs_erases_nothing() {
+    let mut cluster = Cluster::new(4, Limits::default());
+    let (holders, others) = place(&mut cluster);
+    let (from, group) = (holders[1], cluster.group());
+    let disk = cluster.kill(from);
+    cluster.run_ms(3_000);
+    begin_move(&mut cluster, from, others[0]);
+    cluster.run_until("the target votes", |cluster| {
+        state_on(cluster, from) == Some(ReplicaState::Leaving) && !placement(cluster).is_changing_voters()
+    });
+    // Without comparisons, the replica of meta is neither cleared nor rebuilt, and still follows its log.
+    cluster.catch_comparisons = true;
+    storage::differing::note(&disk, GroupId::META, 1).unwrap();
+    cluster.boot(from, disk);
+    cluster.run_until("the node has the order to erase", |cluster| {
+        let own = cluster.machines[&from].node.placement(group).and_then(|placement| placement.on(from));
+        own.is_some_and(|replica| replica.state == ReplicaState::Erasing)
+    });
+    cluster.run_ms(5_000);
+    assert_eq!(cluster.machines[&from].node.group_state(group).keys, 1);
+    cluster.catch_comparisons = false;
+    await_placed(&mut cluster);
+    assert!(has_nothing(&cluster, from));
+}
+
+#[test]
 fn a_move_ends_whenever_both_of_its_nodes_restart() {
     let mut cluster = Cluster::new(4, lost::limits());
     let (holders, others) = place(&mut cluster);

@@ -150,6 +150,19 @@ fn leases_end_in_time() {
     assert!(do_leases_end_in_time(three_nodes()));
 }
 
+#[test]
+fn a_redis_key_expires_in_time() {
+    let mut cluster = three_nodes();
+    let [leader, ..] = fall_asleep(&mut cluster);
+    let due_ms = cluster.now.mono_ms + 20_700;
+    cluster.redis(leader, "SET k v PX 20700");
+    fall_asleep(&mut cluster);
+    assert!(cluster.now.mono_ms < due_ms);
+    wait_for(&mut cluster, |cluster| cluster.machines[&leader].node.group_state(cluster.group()).keys == 0);
+    let end_ms = cluster.now.mono_ms;
+    assert!((due_ms..=due_ms + 200).contains(&end_ms), "due at {due_ms}, and removed at {end_ms}");
+}
+
 /// Whether a new leader records only the election as an outage, by which it prolongs leases.
 fn is_outage_short(mut cluster: Cluster) -> bool {
     let [leader, follower, _] = fall_asleep(&mut cluster);
