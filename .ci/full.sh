@@ -130,7 +130,7 @@ step_degrade() {
 
 step operations "emptied disks, old copies, restarts, full disks, logs and descriptors, backups" quorate mount redis-cli
 step_operations() {
-    each process disks restart readiness disk_space full_disk events placer surroundings
+    each process disks restart readiness disk_space full_disk events placer placer_obstacles surroundings
     process backup --golden core/backup/testdata/golden.qbk
 }
 
