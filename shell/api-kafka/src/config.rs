@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct KafkaDoor {
     /// `host:port` of the Kafka API.
     pub listen: String,
-    /// The keyspace whose streams are served as Kafka topics. It must have `replication = raft` and one shard.
+    /// The keyspace whose streams are served as Kafka topics. It must have `replication = raft`.
     pub keyspace: String,
     /// Whether a missing topic is created when a client first requests it.
     pub auto_create_topics: bool,

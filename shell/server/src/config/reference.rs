@@ -140,7 +140,12 @@ fn defaults(name: &str) -> BTreeMap<String, Value> {
         }
         "KafkaDoor" => table(&KafkaDoor::default()),
         "LimitsConfig" => table(&limits()),
-        "TimingConfig" => table(&TimingConfig::default().timing()),
+        "TimingConfig" => {
+            let repair_after_s = Some(TimingConfig::default().repair_after_s());
+            let mut all = table(&TimingConfig { repair_after_s, ..TimingConfig::default() });
+            all.extend(table(&TimingConfig::default().timing()));
+            all
+        }
         _ => Table::new(),
     };
     table.into_iter().collect()
