@@ -30,8 +30,8 @@ REMOVED = (8, 0, 1, 7, 2, 3)
 
 
 def wait_members(cluster: ChangingCluster, nodes: list[int]) -> None:
-    voters = [node for node in nodes if node < VOTERS_MAX]
-    cluster.wait_voters(voters, data_nodes=set(nodes) - set(voters))
+    """A data node takes the place of a removed voter."""
+    cluster.wait_voters(nodes[:VOTERS_MAX], data_nodes=nodes[VOTERS_MAX:])
 
 
 def check_even(cluster: ChangingCluster, nodes: list[int]) -> None:
