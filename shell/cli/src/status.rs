@@ -15,7 +15,7 @@ use crate::{
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, answers) = ask_all(connection).await?;
     let denied = denial(&answers);
-    let mut notes = notes(&answers);
+    let mut notes = notes(&endpoints, &answers);
     let shown = match Copies::of(&connection.keyspace, &endpoints, &answers) {
         Some(copies) => show_copies(&copies, json),
         None => {

@@ -8,7 +8,7 @@ mod overview;
 pub use copies::Copies;
 pub use overview::Overview;
 
-use std::time::Duration;
+use std::{iter, time::Duration};
 
 use quorate::{
     Client,
@@ -166,8 +166,29 @@ fn endpoint_at(address: &str, endpoints: &[Endpoint]) -> Option<Endpoint> {
 }
 
 /// The lines below the table of `quorate status`.
-pub fn notes(answers: &[StatusResult]) -> Vec<String> {
-    [free_space(answers), disk_usage(answers), membership(answers), warnings(answers)].concat()
+pub fn notes(endpoints: &[Endpoint], answers: &[StatusResult]) -> Vec<String> {
+    let omitted = omitted_members(endpoints, answers);
+    [omitted, free_space(answers), disk_usage(answers), membership(answers), warnings(answers)].concat()
+}
+
+/// Names the members without a row in one line, according to the node with the newest topology.
+fn omitted_members(endpoints: &[Endpoint], answers: &[StatusResult]) -> Vec<String> {
+    let rows = overview::NodeRow::all(endpoints, answers.to_vec());
+    let newest = statuses(answers)
+        .max_by_key(|status| newest_meta(iter::once(*status)).map(|meta| meta.applied_index));
+    let omitted: Vec<String> = newest
+        .into_iter()
+        .flat_map(|status| &status.members)
+        .filter(|member| rows.iter().all(|row| row.node != Some(member.node)))
+        .map(|member| match &member.http {
+            Some(address) => format!("node {} at {address}", member.node),
+            None => format!("node {}", member.node),
+        })
+        .collect();
+    if omitted.is_empty() {
+        return omitted;
+    }
+    vec![format!("members not shown: {}; name their addresses in --endpoints", omitted.join(", "))]
 }
 
 /// Names the voters in one line, unless all nodes vote.
@@ -230,9 +251,18 @@ mod tests {
     use serde_json::json;
 
     use super::{
-        fixtures::{report, silent},
+        fixtures::{endpoints, report, silent},
         *,
     };
+
+    #[test]
+    fn members_without_an_endpoint_are_named() {
+        assert_eq!(
+            notes(&endpoints(1), &[report(json!({}))])[0],
+            "members not shown: node 2 at 127.0.0.1:7402; name their addresses in --endpoints"
+        );
+        assert!(omitted_members(&endpoints(3), &[report(json!({})), silent(), silent()]).is_empty());
+    }
 
     #[test]
     fn free_space_is_described_in_words() {
