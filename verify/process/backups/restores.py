@@ -28,7 +28,9 @@ def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         stream = "stream orders of keyspace default gets the backup's contract: partitions: 3 -> 1"
         equal((cli.json("restore all.qbk --replace --keep-users")["changes"], logins()), ([stream], [401, 200]))
         users = ['the user "ann" was added', 'the user "bea" was removed', 'the user "admin" was changed: tokens']
-        equal((cli.json("restore all.qbk --replace")["changes"], logins()), (users, [200, 401]))
+        restored = cli.json("restore all.qbk --replace")
+        equal((restored["changes"], logins()), (users, [200, 401]))
+        assert "quorate access recover" in "".join(restored["notes"]), restored
         equal(cli.json("restore all.qbk --replace")["changes"], [])
         cli.run("keyspace create wide --shards 4")
         cli.fails("restore all.qbk --keyspace narrow --as wide", "shards: 4 -> 2", code=0)

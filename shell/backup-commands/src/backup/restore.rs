@@ -28,6 +28,10 @@ use super::{
 };
 use crate::args::Restore;
 
+/// The note of a restore that has changed the cluster's access control.
+const CREDENTIALS_NOTE: &str = "the backup's passwords and tokens apply from now on, so yours may no longer work; if \
+    no administrator can log in, run `quorate access recover --data-dir DIR` on a node's machine";
+
 /// Result of a section that was sent concurrently.
 struct SectionResult {
     /// Position of its keyspace among the chosen keyspaces.
@@ -361,6 +365,7 @@ impl Transfer<'_> {
         sections.sort_by_key(|(kind, _)| *kind == Kind::Access);
         sections.retain(|(kind, _)| *kind == Kind::LostWrites || !self.args.keep_users);
         for (kind, bytes) in sections {
+            let earlier_changes = self.changes.lines().len();
             let Some(skipped) = self.target.cluster_section(kind, bytes, self.changes).await? else {
                 self.notes.push(format!(
                     "{CLUSTER_STATE_NOUNS} were not restored, since only `root` restores them"
@@ -370,6 +375,9 @@ impl Transfer<'_> {
             if kind == Kind::Access {
                 self.access =
                     if skipped.is_empty() { RestoredAccess::All } else { RestoredAccess::Protections };
+                if skipped.is_empty() && self.changes.lines().len() > earlier_changes {
+                    self.notes.push(CREDENTIALS_NOTE.to_owned());
+                }
             }
             self.notes.extend(skipped.iter().map(|data| format!("not restored: {data}")));
         }
