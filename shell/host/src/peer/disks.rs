@@ -159,6 +159,9 @@ fn log_standing(standing: Participation, roster: &Roster) {
         Participation::Waiting => tracing::info!(
             "the data directory is new: this node votes when all other members have confirmed that they are new too"
         ),
+        Participation::Refused if roster.records().is_removed => {
+            tracing::info!("this node is no longer a member: it neither votes nor serves");
+        }
         Participation::Refused => {
             let reason = roster.refusal().unwrap_or_default();
             tracing::error!(%reason, "this node's disk is refused: it neither votes nor serves");
