@@ -7,8 +7,9 @@ use quorate::{AccessError, wire::Transport};
 
 use crate::{failure::Failure, input};
 
-/// The ways to log in, for a next step.
-pub const LOGIN_ADVICE: &str = "pass --token-file FILE, or --login USER with --login-password-file FILE";
+/// The ways to log in, for a next step. After some commands, `--user` and `--password-file` describe another user.
+pub const LOGIN_ADVICE: &str =
+    "pass --token-file FILE, or --user USER --password-file FILE right after `quorate`";
 
 /// The credential of a command.
 #[derive(Clone, Debug, Default, Args)]
@@ -67,11 +68,11 @@ impl Credential {
             (Some(user), Some(file)) => (user, file),
             (Some(_), None) => {
                 return Err(Failure::usage("the login has a user, but no password; nothing was done")
-                    .next("pass --login-password-file FILE, or set QUORATE_PASSWORD_FILE"));
+                    .next("pass --password-file FILE right after `quorate`, or set QUORATE_PASSWORD_FILE"));
             }
             (None, Some(_)) => {
                 return Err(Failure::usage("the login has a password, but no user; nothing was done")
-                    .next("pass --login USER, or set QUORATE_USER"));
+                    .next("pass --user USER right after `quorate`, or set QUORATE_USER"));
             }
         };
         // The path is left out, since a mistaken argument may be the password itself.
