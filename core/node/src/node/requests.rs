@@ -218,7 +218,9 @@ impl Node {
             let problem = self.router.why_late(&self.config, &self.directory, &self.engines, id);
             self.answer(id, Err(problem));
         }
-        for (id, problem) in self.router.give_up_without_leader(now, &self.config, &mut self.engines.raft) {
+        for (id, problem) in
+            self.router.give_up_without_leader(now, &self.config, &self.directory, &mut self.engines.raft)
+        {
             self.answer(id, Err(problem));
         }
     }

@@ -1,7 +1,7 @@
 //! Requests that end without an answer from their group, and the reason that they are given.
 
 use types::{
-    GroupId, Now, Problem,
+    ErrorCode, GroupId, Now, Problem,
     contract::{Read, Replication},
 };
 
@@ -17,12 +17,17 @@ impl Router {
         &mut self,
         now: Now,
         config: &NodeConfig,
+        directory: &Directory,
         raft: &mut RaftGroups,
     ) -> Vec<(u64, Problem)> {
         let (mut lost, limit_ms) = (Vec::new(), config.timing.no_quorum_after_ms);
         let mut groups = self.routes.without_leader(now, limit_ms);
         for (group, name, proposed) in raft.give_up_proposed(now, limit_ms) {
-            lost.extend(proposed.into_iter().map(|id| (id, problems::no_quorum_unknown(&name))));
+            lost.extend(
+                proposed
+                    .into_iter()
+                    .map(|id| (id, self.naming_shard(directory, id, problems::no_quorum_unknown(&name)))),
+            );
             // A replica that does not serve may just not hear the leader.
             groups.extend(Some(group).filter(|group| !self.routes.is_remote(*group)));
         }
@@ -33,9 +38,9 @@ impl Router {
         {
             // Repeatable requests do not wait for an answer from the lost leader.
             if !self.retry_repeatable(id, 0) {
-                lost.extend(
-                    self.get(id).map(|waiting| (id, problems::no_quorum_unknown(&waiting.request.keyspace))),
-                );
+                let problem =
+                    self.get(id).map(|waiting| problems::no_quorum_unknown(&waiting.request.keyspace));
+                lost.extend(problem.map(|problem| (id, self.naming_shard(directory, id, problem))));
             }
         }
         lost
@@ -60,7 +65,8 @@ impl Router {
             raft.no_leader_ms(now, group)
         };
         let (silent_ms, waiting) = (silent_ms?, self.get(id)?);
-        (silent_ms >= config.timing.no_quorum_after_ms).then(|| why_no_leader(directory, waiting))
+        (silent_ms >= config.timing.no_quorum_after_ms)
+            .then(|| self.naming_shard(directory, id, why_no_leader(directory, waiting)))
     }
 
     /// Why a request is refused at its deadline, and whether it may have been applied.
@@ -78,7 +84,7 @@ impl Router {
             Some(route) if route.is_remote => route.leader.is_none(),
             _ => raft.get(group).is_none_or(|group| group.raft().leader().is_none()),
         };
-        match waiting.place {
+        let problem = match waiting.place {
             Place::Unrouted => {
                 let group = group_of(directory, &waiting.request, waiting.group).and_then(Result::ok);
                 if group.and_then(|group| raft.get(group)?.differs()).is_some() {
@@ -103,8 +109,32 @@ impl Router {
                 (false, true) => problems::no_quorum_unknown(name),
                 (false, false) => problems::deadline_unknown(),
             },
-        }
+        };
+        self.naming_shard(directory, id, problem)
     }
+
+    /// Makes a request's `NO_QUORUM` name its shard if the keyspace has several, since the others may work.
+    fn naming_shard(&self, directory: &Directory, id: u64, mut problem: Problem) -> Problem {
+        if problem.code == ErrorCode::NoQuorum
+            && let Some(waiting) = self.get(id)
+            && let Some(shard) = shard_among_several(directory, waiting)
+        {
+            let whole = format!("keyspace {:?}", waiting.request.keyspace);
+            problem.message = problem.message.replacen(&whole, &format!("shard {shard} of {whole}"), 1);
+        }
+        problem
+    }
+}
+
+fn shard_among_several(directory: &Directory, waiting: &PendingRequest) -> Option<usize> {
+    let keyspace =
+        directory.get(&waiting.request.keyspace).filter(|keyspace| keyspace.contract.shards > 1)?;
+    let group = match waiting.place {
+        Place::Raft(group) | Place::Proposing(group) | Place::Forwarded(group, _) => group,
+        Place::Unrouted => group_of(directory, &waiting.request, waiting.group)?.ok()?,
+        _ => return None,
+    };
+    keyspace.groups().position(|own| own == group)
 }
 
 /// Why a request that found no leader in time is refused.
