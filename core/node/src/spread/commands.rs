@@ -10,7 +10,7 @@ use stream::{
 use types::{Applied, Problem, contract::Read, limits::AUTOMATIC_KEY_TTL_MS};
 
 use super::{
-    link::{Link, Stop, refusal_of},
+    link::{Link, ONCE_ALL_LEAD, Stop, refusal_of},
     queries::backlogs,
 };
 use crate::api::{Op, Reply};
@@ -156,7 +156,7 @@ fn uncopied(stop: Stop, is_applied: bool) -> Problem {
     Problem {
         applied: Applied::Unknown,
         message: format!("the change is stored, but not confirmed by all shards: {}", cause.message),
-        next_step: "send the request again once quorate status shows a leader for each shard".into(),
+        next_step: ONCE_ALL_LEAD.into(),
         ..cause
     }
 }

@@ -28,6 +28,9 @@ const UNSETTLED_MS_MAX: u64 = 10_000;
 const NAMES_PER_QUERY: usize = 256;
 /// The first and the longest pause of a task, in milliseconds. Each pause doubles the one before.
 const PAUSES_MS: (u64, u64) = (5, 320);
+/// The next step after a change that has not reached all shards.
+pub(super) const ONCE_ALL_LEAD: &str =
+    "send the request again once quorate status shows a leader for each shard";
 
 /// State that a task shares with the node. Both run on one thread, so nobody waits for the lock.
 #[derive(Debug, Default)]
@@ -246,7 +249,13 @@ impl Link {
             if states.get(name).is_none_or(|state| state.is_copied) {
                 return Ok(());
             }
-            self.pause().await?;
+            self.pause().await.map_err(|late| Problem {
+                message: format!(
+                    "a shard did not receive the last change of stream {name:?} in time, and may have no leader"
+                ),
+                next_step: ONCE_ALL_LEAD.into(),
+                ..late
+            })?;
         }
     }
 
