@@ -79,11 +79,18 @@ async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem
 
 /// `GET streams/{stream}`.
 async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
-    let first = query.known("first")?.unwrap_or(0);
+    let first: u64 = query.known("first")?.unwrap_or(0);
     let limit = query.optional_limit()?.unwrap_or(usize::MAX);
     query.end("first, limit, read")?;
-    let (stream, partitions, receipt) = look_up(&call).await?;
-    let partitions = (0..).zip(partitions).map(|(partition, Bounds { start, stable, end, bytes })| {
+    let (from, (stream, partitions, receipt)) = if limit == 1
+        && let Ok(partition) = u32::try_from(first)
+        && let Some(found) = look_up_one(&call, partition).await?
+    {
+        (partition, found)
+    } else {
+        (0, look_up(&call).await?)
+    };
+    let partitions = (from..).zip(partitions).map(|(partition, Bounds { start, stable, end, bytes })| {
         api::Bounds { partition, start, stable, high_watermark: end, bytes }
     });
     let partitions = partitions.filter(|bounds| u64::from(bounds.partition) >= first).take(limit);
@@ -169,6 +176,32 @@ async fn look_up(call: &Call) -> Result<(Stream, Vec<Bounds>, Receipt), Problem>
     let access = call.streams()?;
     match access.query(Query::Stream { stream: call.name() }).await? {
         Answer::Stream { stream, partitions } => Ok((*stream, partitions, access.receipt()?)),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Like [`look_up`] for one partition, which needs only its own shard and shard 0. Returns `None` if the keyspace has
+/// one shard, or the caller sees no such partition.
+async fn look_up_one(call: &Call, partition: u32) -> Result<Option<(Stream, Vec<Bounds>, Receipt)>, Problem> {
+    let (access, name) = (call.streams()?, call.name());
+    if access.shards() == 1 {
+        return Ok(None);
+    }
+    let mut after = None;
+    let listed = loop {
+        let Answer::Streams { streams, more } = access.query(Query::Streams { after }).await? else {
+            return Err(unexpected());
+        };
+        after = streams.last().filter(|last| more && last.name < name).map(|last| last.name.clone());
+        if after.is_none() {
+            break streams.into_iter().find(|stream| stream.name == name);
+        }
+    };
+    let Some(stream) = listed.filter(|stream| partition < stream.contract.partitions) else {
+        return Ok(None);
+    };
+    match access.query(Query::Bounds { at: Partition::new(name, partition) }).await? {
+        Answer::Bounds(bounds) => Ok(Some((stream, vec![bounds], access.receipt()?))),
         _ => Err(unexpected()),
     }
 }

@@ -35,7 +35,8 @@ pub struct ReaderRequest {
 
 impl ReaderRequest {
     pub(super) fn new(stream: Stream, from: Start, follows: bool) -> ReaderRequest {
-        let source = Source { stream, level: Read::Strong, patience: Duration::from_secs(60) };
+        let source =
+            Source { stream, level: Read::Strong, patience: Duration::from_secs(60), described: None };
         ReaderRequest { source, from, follows, only: None, resumed: BTreeMap::new() }
     }
 
@@ -63,10 +64,13 @@ impl ReaderRequest {
     }
 
     async fn begin(self) -> Result<Reader, Error> {
-        let ReaderRequest { source, from, follows, only, resumed } = self;
-        let state = source.stream.describe().read(source.level).await?;
+        let ReaderRequest { mut source, from, follows, only, resumed } = self;
+        let state =
+            source.first_description(only.filter(|only| resumed.keys().all(|named| named == only))).await?;
         let count = state.partitions.len();
-        if let Some(missing) = only.iter().chain(resumed.keys()).find(|named| **named as usize >= count) {
+        if source.described.is_none()
+            && let Some(missing) = only.iter().chain(resumed.keys()).find(|named| **named as usize >= count)
+        {
             let detail =
                 format!("partition {missing} does not exist: the stream has {count}, numbered from 0");
             return Err(Error::invalid(detail, "name an existing partition"));
@@ -115,9 +119,27 @@ struct Source {
     stream: Stream,
     level: Read,
     patience: Duration,
+    /// The only partition in the descriptions, which then do not need the other partitions' shards.
+    described: Option<u32>,
 }
 
 impl Source {
+    /// Describes `only` one partition if that is possible, and otherwise all.
+    async fn first_description(&mut self, only: Option<u32>) -> Result<StreamState, Error> {
+        if let Some(partition) = only {
+            match self.stream.describe().partitions(partition, 1).read(self.level).await {
+                Ok(state) if !state.partitions.is_empty() => {
+                    self.described = only;
+                    return Ok(state);
+                }
+                Err(error) if error.is_temporary() => return Err(error),
+                // The partition is missing, or the node's release cannot select partitions.
+                _ => {}
+            }
+        }
+        self.stream.describe().read(self.level).await
+    }
+
     /// Repeats a call while it fails temporarily.
     async fn call<T: Send + 'static>(self, call: impl Fn(&Stream) -> ReadCall<T>) -> Result<T, Error> {
         let client = &self.stream.keyspace.client;
@@ -194,7 +216,12 @@ impl Reader {
         let (source, pause) = (self.source.clone(), if self.waits() { WAIT } else { SCAN_INTERVAL });
         self.calls.spawn(async move {
             tokio::time::sleep(pause).await;
-            source.call(Stream::describe).await.map(Response::Described)
+            let described = source.described;
+            let describe = move |stream: &Stream| match described {
+                Some(partition) => stream.describe().partitions(partition, 1),
+                None => stream.describe(),
+            };
+            source.call(describe).await.map(Response::Described)
         });
     }
 

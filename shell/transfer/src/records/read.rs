@@ -5,7 +5,7 @@ use std::time::Duration;
 use cli_support::{
     failure::{Failure, note},
     provisional::words::counted,
-    streams::CommandKeyspace,
+    streams::{CommandKeyspace, all_pages},
 };
 use quorate::streams::{Batch, Bounds, Delivery, Group, Start, Stream};
 use serde_json::json;
@@ -28,10 +28,7 @@ pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
     let format = Format::of(json, args.values);
     let Some(group) = &args.group else { return from_position(&remote, &stream, args, format).await };
     // A poll would count an attempt, and lease records that this command cannot commit.
-    if !args.no_commit
-        && *remote.read(stream.describe()).await?.stream.contract.get("delivery")
-            == json!(Delivery::ExactlyOnce)
-    {
+    if !args.no_commit && is_exactly_once(&remote, &stream, &args.named.stream).await? {
         let message = "the stream has delivery = exactly_once, and printing cannot be part of a transaction";
         return Err(Failure::usage(message).next("add --no-commit, and commit with `quorate txn`"));
     }
@@ -39,6 +36,16 @@ pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
     let patience = if args.follow { PATIENCE.max(connection.timeout()) } else { connection.timeout() };
     let remote = CommandKeyspace::within(connection, patience)?;
     Member { group: remote.keyspace.group(group), remote, format }.consume(args).await
+}
+
+/// Looks in the list of streams first, which does not need the partitions' shards.
+async fn is_exactly_once(remote: &CommandKeyspace, stream: &Stream, name: &str) -> Result<bool, Failure> {
+    let listed = all_pages(&remote.keyspace, quorate::Keyspace::streams).await?;
+    let summary = match listed.into_iter().find(|summary| summary.name == name) {
+        Some(summary) => summary,
+        None => remote.read(stream.describe()).await?.stream,
+    };
+    Ok(*summary.contract.get("delivery") == json!(Delivery::ExactlyOnce))
 }
 
 async fn from_position(
@@ -70,7 +77,14 @@ async fn from_position(
         left -= count;
     }
     if left > 0 && !matches!(format, Format::Json) {
-        note_open_transactions(&remote.read(stream.describe().read(level)).await?.partitions, args.partition);
+        let state = if let Some(partition) = args.partition
+            && let Ok(state) = stream.describe().partitions(partition, 1).read(level).await
+        {
+            state
+        } else {
+            remote.read(stream.describe().read(level)).await?
+        };
+        note_open_transactions(&state.partitions, args.partition);
     }
     Ok(())
 }
