@@ -104,6 +104,21 @@ impl Progress {
         self.bar.suspend(|| tell!("{text}"));
     }
 
+    /// Awaits `work`, and prints `text` once if no bytes are counted for some seconds, unless the progress is quiet.
+    pub async fn noting_stall<T>(&self, text: &str, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            let before = self.bytes.load(Ordering::Relaxed);
+            if let Ok(result) = tokio::time::timeout(LINE_EVERY, &mut work).await {
+                return result;
+            }
+            if self.bytes.load(Ordering::Relaxed) == before && (self.lines || !self.bar.is_hidden()) {
+                self.say(&format!("{}: {text}", self.doing));
+                return work.await;
+            }
+        }
+    }
+
     /// Runs a function that prints, while the bar is hidden.
     pub fn suspend(&self, print: impl FnOnce()) {
         self.bar.suspend(print);

@@ -114,7 +114,11 @@ impl ClusterSource {
             for shard in 0..contract.shards {
                 let pending = self.pending.get(&(name.clone(), shard)).unwrap_or(&none);
                 let request = ShardRequest { keyspace: name, shard, pending };
-                self.copier.copy(request, contract.replication, output).await?;
+                let progress = output.progress();
+                let text = format!("waiting for shard {shard} of keyspace {name:?}; see `quorate status`");
+                progress
+                    .noting_stall(&text, Box::pin(self.copier.copy(request, contract.replication, output)))
+                    .await?;
                 output.check_streams(name)?;
             }
         }

@@ -149,6 +149,11 @@ impl<'a> Output<'a> {
         Ok(Output { sink, contents, progress, spread: SpreadStreams::default(), is_spoiled: false })
     }
 
+    /// The display of the backup's progress.
+    pub fn progress(&self) -> &'a Progress {
+        self.progress
+    }
+
     /// Totals of the sections so far.
     pub fn contents(&self) -> &Contents {
         &self.contents
