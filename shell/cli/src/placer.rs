@@ -184,7 +184,12 @@ fn activity(status: &PlacerStatus) -> String {
     };
     let moves = status.moves.iter().map(|it| it.message.clone());
     let obstacles = status.obstacles.iter().map(|it| format!("warning: {}", it.message));
-    Vec::from_iter(moves.chain(obstacles).chain([state.to_owned()])).join("\n")
+    let elsewhere =
+        status.shards.iter().filter(|it| it.leader.is_some_and(|node| node != it.preferred_leader)).count();
+    let leaders = (elsewhere > 0).then(|| {
+        format!("the preferred node has yet to take the lead in {}", counted(elsewhere as u64, "shard"))
+    });
+    Vec::from_iter(moves.chain(obstacles).chain(leaders).chain([state.to_owned()])).join("\n")
 }
 
 fn is_idle(status: &PlacerStatus) -> bool {
