@@ -210,8 +210,9 @@ impl View {
         first.take_if(|_| !is_confirmed);
         let leader = first.clone();
         // A node that is cut off lists all brokers, so that its clients can find the others.
+        let is_cut_off = leaders.iter().all(|(leader, _)| leader.is_none());
         let (brokers, offline): (Vec<_>, _) = replicas.iter().cloned().partition(|broker| {
-            leader.is_none()
+            is_cut_off
                 || leaders.iter().any(|(leader, _)| leader.as_ref() == Some(broker))
                 || node_of(broker) == kafka_api.gateway().node_id()
                 || kafka_api
