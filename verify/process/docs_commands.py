@@ -28,7 +28,6 @@ PAGES = [
     "docs/reference/history-format.md",
     "docs/reference/http-api.md",
     "docs/reference/leaderless.md",
-    "docs/reference/placement.md",
     "docs/reference/streams.md",
     "docs/coming-from/etcd.md",
     "docs/coming-from/kafka.md",
