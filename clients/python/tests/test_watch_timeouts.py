@@ -21,7 +21,7 @@ def test_a_watch_loses_no_change_after_timeouts(keyspace: Keyspace, endpoints: l
     async def work() -> None:
         async with AsyncClient(endpoints) as client:
             there = client.keyspace(keyspace.name)
-            watch = there.watch("a", from_revision=1)
+            watch = there.watch("a", from_revision=(await there.put("other", "b")).revision)
             changes = aiter(watch)
             for _ in range(3):
                 await time_out(changes)
