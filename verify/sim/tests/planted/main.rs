@@ -472,7 +472,7 @@ fn a_read_that_skips_the_index_is_caught() {
 }
 
 /// For each family of invariants, a bug that only this family finds in the given seeds.
-const ALONE: [(&str, Planted); 21] = [
+const ALONE: [(&str, Planted); 22] = [
     ("linearizability", Planted::ReadUnconfirmed),
     ("transactions", Planted::TxnAppliedInPart),
     ("sessions", Planted::SessionIgnored),
@@ -489,6 +489,7 @@ const ALONE: [(&str, Planted); 21] = [
     ("consensus", Planted::LeaseOutlastsRefusal),
     ("durability", Planted::VoteNotPersisted),
     ("topology", Planted::RetiredBeforeDrained),
+    ("placement", Planted::RepairIgnoresZones),
     ("damage", Planted::RefusalLeavesNote),
     ("keyspaces", Planted::DeletionMissed),
     ("liveness", Planted::RoomNeverNoticed),
