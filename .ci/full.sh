@@ -387,7 +387,8 @@ step_spread_topics() {
 
 step capacity "each of six or nine nodes stores only its share" quorate kafka-libraries
 step_capacity() {
-    "$venv/python3" benches/capacity.py "$quorate" --check --loads http,redis,kafka --rounds 1 --idle-shards 0
+    "$venv/python3" benches/capacity.py "$quorate" --check --loads http,redis,kafka --rounds 1 --idle-shards 0 \
+        --writes 60000
 }
 
 step large_join "a node copies a large stream in bounded memory, and is killed meanwhile" quorate
