@@ -3,6 +3,8 @@
 //! While a checkpoint runs, the next memtable may grow at the rate that fills it when the checkpoint is expected to
 //! end. If the checkpoint takes longer, the rate halves whenever the delay doubles. Writes therefore continue for minutes
 //! behind a job that holds up checkpoints, such as a copy of the state file.
+//!
+//! A leader paces its proposals, and a follower the entries that it takes.
 
 use storage::Store;
 use types::{GroupId, Limits, Now};
@@ -65,6 +67,11 @@ impl MemtableAllowance {
     /// Whether memory has no room for more changes before a checkpoint ends.
     pub fn is_used_up(self, store: &Store) -> bool {
         store.memtable_bytes() >= self.bytes_max
+    }
+
+    /// The allowance for a leader's entries. It is larger, so that a follower as fast as its leader refuses none.
+    pub fn of_follower(self) -> Self {
+        Self { bytes: self.bytes.saturating_add(self.bytes_max / 8).min(self.bytes_max), ..self }
     }
 
     /// Whether a group may write, after commands of `command_bytes` that are not applied yet. A group with less than

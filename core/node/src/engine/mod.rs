@@ -190,6 +190,11 @@ impl<'a> EngineContext<'a> {
         self.allowance.has_room(self.store, group, command_bytes)
     }
 
+    /// Whether the pace of checkpoints lets a group take entries from its leader now.
+    pub fn may_follow(&self, group: GroupId) -> bool {
+        self.allowance.of_follower().has_room(self.store, group, 0)
+    }
+
     /// Whether the node runs with this bug.
     #[cfg(feature = "planted")]
     pub fn has_bug(&self, bug: types::Planted) -> bool {

@@ -324,7 +324,7 @@ impl RaftGroups {
             return context.disconnect(from, "a snapshot was announced without its data");
         }
         let is_append = raft.kind == RaftKind::Append as i32 && !raft.entries.is_empty();
-        let memory_full = context.is_memory_full() || streams::appends::is_tail_full(context, id);
+        let has_room = context.may_follow(id) && !streams::appends::is_tail_full(context, id);
         if is_append && self.list_before_append(context, id, &raft) {
             types::mark!("append_waits_for_lost_list");
             return;
@@ -337,7 +337,7 @@ impl RaftGroups {
         if matches!(raft.kind(), RaftKind::Append | RaftKind::Heartbeat) {
             group.on_leader_heard(context.now, &raft);
         }
-        let can_accept = !memory_full && group.raft.can_accept_entries();
+        let can_accept = has_room && group.raft.can_accept_entries();
         let held = if is_append { group.raft.held_of(&raft) } else { 0 };
         let taken = if can_accept { context.entries_taken((id, &group.raft), &raft, held) } else { held };
         if is_append && taken < raft.entries.len() {

@@ -83,8 +83,8 @@ pub struct Cluster {
     pub catch_snapshots: bool,
     /// Whether installations of snapshots never end.
     pub stall_installs: bool,
-    /// Time that a checkpoint takes.
-    pub checkpoint_ms: u64,
+    /// Time that a node's checkpoints take.
+    pub checkpoint_ms: BTreeMap<NodeId, u64>,
     /// Whether comparisons of replicas vanish.
     pub catch_comparisons: bool,
     /// A group whose messages vanish.
@@ -187,7 +187,7 @@ impl Cluster {
             sent: Vec::new(),
             catch_snapshots: false,
             stall_installs: false,
-            checkpoint_ms: 0,
+            checkpoint_ms: BTreeMap::new(),
             catch_comparisons: false,
             mute: None,
             deaf: None,
@@ -398,9 +398,9 @@ impl Cluster {
                 Output::Checkpoint(_) if self.full.contains(&id) => {
                     machine.node.handle(self.now, Input::CheckpointDone(None)).expect("no node fails");
                 }
-                Output::Checkpoint(job) if self.checkpoint_ms > 0 => {
+                Output::Checkpoint(job) if self.checkpoint_ms.contains_key(&id) => {
                     machine.checkpoint =
-                        Some((job.run().expect("it is written"), now.mono_ms + self.checkpoint_ms));
+                        Some((job.run().expect("it is written"), now.mono_ms + self.checkpoint_ms[&id]));
                 }
                 Output::Checkpoint(job) => {
                     let done = job.run().expect("the checkpoint is written");

@@ -149,7 +149,7 @@ fn a_move_ends_whenever_both_of_its_nodes_restart() {
     let mut cluster = Cluster::new(4, lost::limits());
     let (holders, others) = place(&mut cluster);
     let (mut from, mut to) = (holders[0], others[0]);
-    cluster.checkpoint_ms = 60;
+    cluster.checkpoint_ms = cluster.machines.keys().map(|node| (*node, 60)).collect();
     for after_ms in (0..2_000).step_by(140) {
         begin_move(&mut cluster, from, to);
         cluster.run_ms(after_ms);

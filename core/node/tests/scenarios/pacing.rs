@@ -14,7 +14,13 @@ const NODE: NodeId = NodeId(0);
 
 /// A node whose checkpoints take this time, with the keyspace `busy`.
 fn node(replication: Replication, checkpoint_ms: u64) -> Cluster {
-    let mut cluster = Cluster::new(1, Limits { overlay_bytes: 512 * 1024, ..Limits::default() });
+    let mut cluster = nodes(1, replication);
+    cluster.checkpoint_ms.insert(NODE, checkpoint_ms);
+    cluster
+}
+
+fn nodes(count: u64, replication: Replication) -> Cluster {
+    let mut cluster = Cluster::new(count, Limits { overlay_bytes: 512 * 1024, ..Limits::default() });
     cluster.elect();
     let contract = match replication {
         Replication::Leaderless => Contract {
@@ -30,7 +36,6 @@ fn node(replication: Replication, checkpoint_ms: u64) -> Cluster {
     let token = cluster.ask_keyspace(NODE, "busy", Op::Catalog(CatalogOp::Create(contract)), 5_000);
     cluster.run_ms(1_000);
     cluster.answer(NODE, token).unwrap().as_ref().unwrap();
-    cluster.checkpoint_ms = checkpoint_ms;
     cluster
 }
 
@@ -59,6 +64,21 @@ fn writes_slow_down_evenly_with_every_engine() {
         let mut cluster = node(replication, 6_000);
         let [first_ms, later_ms] = [7_000, 12_000].map(|ms| write_for(&mut cluster, ms));
         assert!(first_ms <= 300 && later_ms <= 60, "{replication:?}: {first_ms} and {later_ms} ms");
+    }
+}
+
+#[test]
+fn writes_slow_down_evenly_behind_a_slow_leader_or_follower() {
+    for slow in [NODE, NodeId(1)] {
+        let mut cluster = nodes(2, Replication::Raft);
+        cluster.run_ms(2_000);
+        cluster.checkpoint_ms.insert(slow, 6_000);
+        for _ in 0..10 {
+            let longest_ms = write_for(&mut cluster, 2_000);
+            assert!(longest_ms <= 400, "{longest_ms} ms behind node {slow}");
+            let beside = cluster.ask(NODE, put("k", "v"), 5_000);
+            assert!(cluster.answer(NODE, beside).is_some_and(Result::is_ok), "another keyspace waits");
+        }
     }
 }
 
