@@ -210,6 +210,7 @@ pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, R
             (has_quorum, is_empty, risks::of_holders(&keyspace.contract, has_quorum, is_empty))
         };
         is_needed |= !has_quorum && keyspace.contract.replication != Replication::Leaderless;
+        is_needed |= planner.blocks_removal(keyspace, known);
         let (name, group) = (keyspace.name.clone(), keyspace.group);
         keyspaces.push(KeyspacePlan { name, group, has_quorum, is_empty, risks });
     }
@@ -416,6 +417,19 @@ impl<'a> Planner<'a> {
             term: highest(|other| other.term) + self.jump.div_ceil(JUMP_PER_TERM),
             revision: highest(|other| other.revision).max(revisions_from) + self.jump,
         }
+    }
+
+    /// Whether the survivors are no majority of a placed shard's goal, or of an earlier goal. Running nodes may then
+    /// refuse to remove a lost node, even if the shard's log never had these voters.
+    fn blocks_removal(&self, keyspace: &KeyspaceSummary, known: &Inspection) -> bool {
+        let survivors: BTreeSet<NodeId> = self.inspections.iter().map(|found| found.replica.node).collect();
+        let KeyspaceSummary { name, contract, .. } = keyspace;
+        keyspace.groups().any(|group| {
+            known.placements.get(&group).is_some_and(|placement| {
+                let shard = placement.shard_replicas(&known.topology, name, group, *contract, &survivors);
+                shard.judge(&[], &survivors).spare_nodes.is_none()
+            })
+        })
     }
 
     /// The placements that have only surviving replicas.

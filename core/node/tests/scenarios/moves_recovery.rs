@@ -7,7 +7,7 @@ use types::{
 };
 
 use super::{
-    moves::{await_placed, move_replica, place, placement},
+    moves::{await_placed, begin_move, move_replica, place, placement},
     recovery::{Disks, has_key, recover},
 };
 use crate::cluster::{Cluster, nodes::INVITATION, put};
@@ -34,6 +34,22 @@ fn a_shard_with_a_majority_of_added_replicas_needs_no_recovery() {
     (0..2).for_each(|at| move_replica(&mut cluster, holders[at], others[at]));
     let planned = Disks::stop(&mut cluster).plan(&[holders[0], others[0], others[1]]);
     assert_eq!(planned, Err(RecoveryError::HasQuorum));
+}
+
+#[test]
+fn a_move_that_lost_its_target_and_a_voter_is_recovered_without_loss() {
+    let mut cluster = Cluster::new(5, Limits::default());
+    let (holders, others) = place(&mut cluster);
+    let group = cluster.group();
+    cluster.deaf = Some((others[0], group));
+    begin_move(&mut cluster, holders[1], others[0]);
+    cluster.run_ms(1_000);
+    cluster.deaf = None;
+    // The survivors are a majority of the log's voters, but not of the goal by which a removal is judged.
+    let plan = recover(&mut cluster, &[holders[0], holders[1], others[1]]);
+    assert!(plan.raft_groups[&group].has_quorum);
+    await_placed(&mut cluster);
+    assert!(has_key(&mut cluster, others[1], "default", "kept"));
 }
 
 #[test]
