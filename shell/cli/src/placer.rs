@@ -87,9 +87,8 @@ pub async fn shard(command: ShardCommand, json: bool) -> Result<(), Failure> {
             replicas
                 .any(|replica| replica.node == to && matches!(replica.state.as_str(), "joining" | "voter"))
         };
-        let has_ended = |status: &PlacerStatus| {
-            !has_target(status) || status.is_settled || status.moves.iter().all(|it| it.shard != shard)
-        };
+        let has_ended =
+            |status: &PlacerStatus| !has_target(status) || status.is_settled || has_moved(status, shard);
         status = until(&client, || keyspace.placement(), has_ended, json).await?;
         if !has_target(&status) {
             let message = format!("the move was recorded, but a later change took the shard from node {to}");
@@ -101,6 +100,13 @@ pub async fn shard(command: ShardCommand, json: bool) -> Result<(), Failure> {
     }
     say_result!(json, status.json(), "shard {shard} of {} {summary}", connection.keyspace);
     Ok(())
+}
+
+/// Whether a shard's move has ended, except for the old replicas that silent nodes keep.
+fn has_moved(status: &PlacerStatus, shard: u32) -> bool {
+    let mut replicas = status.shards.iter().filter(|it| it.shard == shard).flat_map(|it| &it.replicas);
+    replicas.all(|replica| replica.state != "joining")
+        && status.moves.iter().all(|it| it.shard != shard || it.waits_for == "unreachable")
 }
 
 async fn submit(call: WriteCall<PlacerStatus>) -> Result<Response<PlacerStatus>, Failure> {
