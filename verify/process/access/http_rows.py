@@ -279,7 +279,7 @@ ROWS = [
     row("DELETE /v1/placer/hold", OPERATE),
     row("POST ~/place", OPERATE, error="422"),
     row("POST ~/shards/{shard}/move", OPERATE, body="{from: 0, to: 1}", error="422"),
-    row("PUT ~/shards/{shard}/leader", OPERATE, body="{node: 0}"),
+    row("PUT ~/shards/{shard}/leader", OPERATE, body="{node: 0}", error="422"),
     row("DELETE ~/shards/{shard}/pin", OPERATE),
     row("GET /v1/backup", BACKUP),
     row("GET /v1/backup?read=eventual", BACKUP, case="without a majority"),

@@ -32,7 +32,7 @@ pub enum PlacerOp {
         /// Number of the shard; by default all shards.
         shard: Option<u32>,
     },
-    /// Set and pin the preferred leader, in any Raft keyspace.
+    /// Set and pin the preferred leader, in a Raft keyspace that is balanced or has several shards.
     PreferLeader {
         /// Number of the shard; by default all shards in which the node votes.
         shard: Option<u32>,

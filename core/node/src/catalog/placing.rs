@@ -6,7 +6,7 @@
 
 use keyspace::{Outcome, QueryAnswer, TxnOp, TxnOutcome};
 use types::{
-    ClusterVersion, Contract, ErrorCode, Feature, GroupId, NodeId, Problem, Replica,
+    Contract, ErrorCode, Feature, GroupId, NodeId, Problem, Replica,
     contract::{Placement, Replication},
     topology::{ChangeFacts, MoveReason, NodeState, PlacedReplica, ReplicaState, ShardMove, ShardPlacement},
     versions,
@@ -138,6 +138,10 @@ impl Draft {
                 );
             } else if shards > 1 {
                 settings.leaders.insert(group, node);
+            } else {
+                let message =
+                    format!("keyspace {name:?} has one shard on all voters, which prefers no leader");
+                return Err(invalid(message, "run `quorate keyspace place` first"));
             }
         }
         self.set_settings(settings);
@@ -226,8 +230,6 @@ impl PlacingTask {
                 let groups = draft.select(name, shard)?;
                 draft.unpin(&groups);
             }
-            // Leaders stay where they are in such a cluster.
-            PlacerOp::PreferLeader { .. } if !self.version.has(Feature::LeaderLists) => {}
             PlacerOp::PreferLeader { shard, node } => {
                 let groups = draft.select(name, shard)?;
                 draft.prefer_leader(name, groups, node)?;
