@@ -5,10 +5,12 @@ The test needs Kafka's libraries.
 """
 
 import argparse
+import asyncio
 import base64
 import hashlib
 import http.server
 import json
+import logging
 import sys
 import threading
 import urllib.parse
@@ -20,10 +22,14 @@ from typing import Any
 HERE = Path(__file__).resolve().parent
 sys.path[1:1] = [str(HERE.parent / folder) for folder in ("", "kafka_clients", "redis_clients")]
 
+from aiokafka import AIOKafkaProducer
+from aiokafka.errors import PolicyViolationError
+from aiokafka.protocol.produce import ProduceRequest_v8
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import ConfigResource, NewPartitions, OffsetSpec
 
 import harness
+import wire
 from parts import equal
 from rdkafka import Kafka, checked, refused, result, send
 from resp import Connection
@@ -33,6 +39,9 @@ from topology_cluster import ETCD, FOUNDERS, KAFKA, REDIS, WAIT_S, ChangingClust
 DATA_NODE, SHARDS = 3, 4
 PLACED = "placed"
 PATH = f"/v1/keyspaces/{PLACED}"
+
+# aiokafka logs each refusal with a traceback, also through a future that it never awaits.
+logging.disable(logging.ERROR)
 
 
 def cli(cluster: ChangingCluster, line: str) -> str:
@@ -131,12 +140,41 @@ def kafka_api(cluster: ChangingCluster) -> None:
         transactional.commit_transaction(WAIT_S)
     equal((kafka.values("whole", 1), kafka.committed("readers", "spread", 2)), ([b"sum"], 3))
     equal(result(kafka.admin.delete_records([TopicPartition("spread", 2, 1)])).low_watermark, 1)
-    transactional.begin_transaction()
-    transactional.produce("spread", b"refused", partition=1)
-    with refused("POLICY_VIOLATION"):
-        transactional.commit_transaction(WAIT_S)
-    transactional.abort_transaction(WAIT_S)
-    assert any("quorate.spread=false" in cluster.log(node) for node in FOUNDERS)
+
+
+async def refuse_aiokafka(bootstrap: str) -> None:
+    """If only Produce refused the second record, aiokafka would commit the first."""
+    async with AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id="refused") as producer:
+        await producer.begin_transaction()
+        await producer.send_and_wait("whole", b"half", partition=0)
+        report = await producer.send("spread", b"refused", partition=1)
+        outcomes = await asyncio.gather(report, producer.commit_transaction(), return_exceptions=True)
+        assert all(isinstance(outcome, Exception) for outcome in outcomes), outcomes
+        equal(type(outcomes[1].__cause__), PolicyViolationError)
+
+
+def refused_transactions(cluster: ChangingCluster) -> None:
+    kafka, setting = Kafka(cluster.address(DATA_NODE, KAFKA)), "quorate.spread=false"
+    asyncio.run(asyncio.wait_for(refuse_aiokafka(cluster.address(DATA_NODE, KAFKA)), WAIT_S))
+    producer = kafka.transactional("refused")
+    for accepted in [], [b"half"]:
+        producer.begin_transaction()
+        send(producer, "whole", accepted, partition=0)
+        producer.produce("spread", b"refused", partition=1)
+        with refused("POLICY_VIOLATION"):
+            producer.commit_transaction(WAIT_S)
+        producer.abort_transaction(WAIT_S)
+    assert any(setting in cluster.log(node) for node in FOUNDERS)
+    with wire.Connection(("127.0.0.1", cluster.port(DATA_NODE, KAFKA))) as broker:
+        topics = [("spread", [(1, wire.batch([b"refused"], (0, 0), 0, transactional=True))])]
+        response = broker.ask(ProduceRequest_v8("refused", -1, WAIT_S * 1000, topics))
+    code, *_, message = wire.only_partition(response.topics)
+    assert wire.error_name(code) == "INVALID_RECORD" and setting in message, response
+    producer.begin_transaction()
+    send(producer, "whole", [b"next"], partition=0)
+    producer.commit_transaction(WAIT_S)
+    equal(kafka.values("whole"), [b"next"])
+    equal(kafka.values("spread", 1, {"isolation.level": "read_uncommitted"}), [b"1"] * 2)
 
 
 def append_and_commit(cluster: ChangingCluster, keyspace: str) -> None:
@@ -251,6 +289,7 @@ STEPS: list[Callable[[ChangingCluster], None]] = [
     etcd_api,
     redis_api,
     kafka_api,
+    refused_transactions,
     capture_order,
     deletion_during_backup,
     backups,
