@@ -6,12 +6,17 @@ use backup::{
     Contents, Kind, LocatedSection, ShardContent, ShardEnd,
     stream_records::{GroupRecord, StreamCounts, StreamRecord},
 };
-use cli_support::{failure::Failure, output::say, progress::Progress, provisional::words::counted};
+use cli_support::{
+    failure::{Failure, note},
+    output::say,
+    progress::Progress,
+    provisional::words::counted,
+};
 use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::{caveats::Caveats, input::Input, withheld::PendingDraws};
+use super::{caveats::Caveats, input::Input, spread::SpreadStreams, withheld::PendingDraws};
 
 /// A backup that was read to its end without an error.
 #[derive(Default)]
@@ -89,10 +94,21 @@ pub async fn verify(
 ) -> Result<VerifiedBackup, Failure> {
     let (mut reader, mut verified) = (input.sections()?, VerifiedBackup::default());
     let progress = Progress::of_bytes("verify", input.bytes, is_quiet);
+    let mut spread = SpreadStreams::default();
     let read = async {
         while let Some(found) = reader.take().await? {
             verified.contents.take(&found).map_err(|damage| input.refused(&damage))?;
             verified.add(&found);
+            spread.add(&found.section, &verified.contents);
+            // Release 0.3.0 completes such a backup.
+            if found.section.kind() == Kind::ShardEnd
+                && let Some(name) = spread.missing(&verified.contents)
+            {
+                let message = format!(
+                    "the backup lacks partitions of stream {name}, which was created or deleted meanwhile"
+                );
+                note(&message, Some("take that stream from another backup"));
+            }
             visit(&found, &verified.contents)?;
             progress.add_bytes(found.bytes.len() as u64);
         }
