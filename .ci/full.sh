@@ -372,6 +372,15 @@ step_any_node() {
     process_in_venv scale/any_node
 }
 
+step older_clients "the command lines of all releases beside balanced keyspaces" quorate zstd
+step_older_clients() {
+    local release
+    for release in "${releases[@]}"; do
+        provide_release "$release"
+        process scale/older_clients --old "target/releases/quorate-$release"
+    done
+}
+
 step nine_nodes "three nodes of release 0.3.0 grow to nine with placed keyspaces, and shrink, under load and kills" \
     quorate check kafka-libraries zstd
 step_nine_nodes() {

@@ -257,7 +257,7 @@ impl Contents {
         if self.cluster_kind.is_some() {
             return Err("a shard follows the sections of the whole cluster".to_owned());
         }
-        let contract: Contract = serde_json::from_str(&head.contract)
+        let contract: Contract = serde_json::from_str(head.whole_contract.as_ref().unwrap_or(&head.contract))
             .map_err(|error| format!("the contract of keyspace {:?} is invalid: {error}", head.keyspace))?;
         if head.shard >= contract.shards {
             return Err(format!("keyspace {:?} has no shard {}", head.keyspace, head.shard));

@@ -74,6 +74,9 @@ pub struct Shard {
     /// Absent if the node ran release 0.3.0 or earlier.
     #[prost(message, optional, tag = "10")]
     pub origin: Option<Origin>,
+    /// The contract as JSON, if `contract` lacks fields that the backup's writer would have rejected.
+    #[prost(string, optional, tag = "11")]
+    pub whole_contract: Option<String>,
 }
 
 /// The cluster of a keyspace, and the protections that the keyspace had there.

@@ -15,7 +15,9 @@ use quorate_api::keyspaces::{
 use tokio::time::Instant;
 use types::{Contract, ErrorCode, Receipt, contract::Changes};
 
-use super::{HttpProblem, RequestState, body, conditions, idempotency, options, params, path, receipt};
+use super::{
+    HttpProblem, RequestState, body, conditions, idempotency, older_clients, options, params, path, receipt,
+};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
     parameters::{DEADLINE, IF_MATCH, KEYSPACE, READ, SESSION},
@@ -81,7 +83,12 @@ pub(super) fn routes() -> Vec<Route> {
 async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let scope = read_scope(String::new(), &uri, &headers)?;
     let (answer, receipt) = state.node()?.catalog(scope, CatalogOp::List).await?;
-    let CatalogAnswer::Listed(found) = answer else { return Err(unexpected().into()) };
+    let CatalogAnswer::Listed(mut found) = answer else { return Err(unexpected().into()) };
+    if older_clients::is_older(&headers) {
+        for keyspace in &mut found {
+            keyspace.contract = older_clients::listed(keyspace.contract, receipt.acks.of);
+        }
+    }
     let keyspaces = found.into_iter().map(described).collect();
     let body = Keyspaces { keyspaces, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
@@ -90,8 +97,11 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
 /// `GET /v1/keyspaces/{keyspace}`.
 async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let scope = read_scope(path::keyspace_alone(&uri)?, &uri, &headers)?;
-    let (found, receipt) = state.node()?.keyspace(scope).await?;
+    let (mut found, receipt) = state.node()?.keyspace(scope).await?;
     let explanation = explained(planner::explain(&found.contract, receipt.acks.of));
+    if older_clients::is_older(&headers) {
+        found.contract = backups::without_later_fields(found.contract);
+    }
     let body =
         KeyspaceDetails { keyspace: described(found), explanation, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
@@ -121,12 +131,17 @@ async fn create(
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let bytes = body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes;
     let contract = if bytes.is_empty() { Contract::default() } else { parse(&bytes)? };
-    let time_limit = deadline.saturating_duration_since(Instant::now());
+    let time_left = || deadline.saturating_duration_since(Instant::now());
     let op = match conditions::of_contract(&headers)? {
         None => CatalogOp::Create(contract),
+        Some(version) if older_clients::is_older(&headers) => {
+            let (found, _) = state.node()?.keyspace(Scope::new(name.clone(), time_left())).await?;
+            let to = ContractChange::Whole(older_clients::completed(contract, &bytes, &found.contract));
+            CatalogOp::Alter { to, version }
+        }
         Some(version) => CatalogOp::Alter { to: ContractChange::Whole(contract), version },
     };
-    let (answer, receipt) = ask(&state, name, op, time_limit).await?;
+    let (answer, receipt) = ask(&state, name, op, time_left()).await?;
     let (keyspace, created) = match answer {
         CatalogAnswer::Created { keyspace, created } => (keyspace, created),
         CatalogAnswer::Altered { keyspace, .. } => (keyspace, false),

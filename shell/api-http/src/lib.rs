@@ -39,6 +39,7 @@ mod login;
 mod lost;
 mod metrics;
 mod nodes;
+mod older_clients;
 mod openapi;
 mod options;
 mod params;

@@ -109,6 +109,9 @@ pub struct Keyspace {
     /// Version of the contract.
     pub version: u64,
     /// The keyspace's contract: its replication, consistency and durability settings.
+    ///
+    /// A read omits `hash`, `placement` and `redis_database` for clients up to release 0.3.0. Their requests have
+    /// `Quorate-Timeout-Ms`, and none of `User-Agent`, `Accept` and `Accept-Encoding`.
     pub contract: Contract,
 }
 

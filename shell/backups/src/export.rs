@@ -9,7 +9,7 @@ use backup::{Kind, LocalCopy, Origin, Section, SectionBuilder, Shard, Users};
 use node::backup::ShardView;
 use prost::Message;
 use storage::{ReadRows, StoreError};
-use types::{ErrorCode, Problem, contract::Replication};
+use types::{Contract, ErrorCode, Problem, contract::Replication};
 
 use crate::{
     majority::Majority,
@@ -67,6 +67,8 @@ pub(crate) struct ShardExport<'a> {
     pub view: &'a ShardView,
     /// The format whose kinds of sections the receiver reads.
     pub format: u32,
+    /// Whether the client rejects the contract fields of releases after 0.3.0.
+    pub is_older_client: bool,
     /// The users of the etcd API.
     pub users: Option<Vec<u8>>,
     /// Digests of the closed segments that the receiver has.
@@ -115,6 +117,12 @@ pub(crate) fn emit_all(
     records.finish()
 }
 
+/// A contract that release 0.3.0 can parse. The later fields have their defaults, which are never written.
+pub fn without_later_fields(contract: Contract) -> Contract {
+    let Contract { hash, placement, redis_database, .. } = Contract::default();
+    Contract { hash, placement, redis_database, ..contract }
+}
+
 impl ShardExport<'_> {
     /// Emits all sections of the shard. The call blocks.
     pub(crate) fn run(mut self, emit: Emit<'_>) -> Result<(), ExportError> {
@@ -155,9 +163,12 @@ impl ShardExport<'_> {
                 lacks_causes: replication == Replication::Leaderless && view.lacks_causes()?,
             })
         };
+        let json = |contract: Contract| serde_json::to_string(&contract).expect("a contract is plain data");
+        let readable = if self.is_older_client { without_later_fields(view.contract) } else { view.contract };
         Ok(Shard {
             keyspace: self.keyspace.to_owned(),
-            contract: serde_json::to_string(&view.contract).expect("a contract is plain data"),
+            contract: json(readable),
+            whole_contract: (readable != view.contract).then(|| json(view.contract)),
             nodes: view.nodes,
             shard: self.shard,
             revision: state.revision,

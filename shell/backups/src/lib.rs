@@ -10,7 +10,7 @@ mod running;
 mod state;
 pub mod stopped;
 
-pub use export::{Emit, ExportError};
+pub use export::{Emit, ExportError, without_later_fields};
 pub use restore::{Target, restore_shard};
 pub use running::{CLIENT_PAUSE_MAX, SectionStream, ShardRequest, export_shard};
 pub use state::{

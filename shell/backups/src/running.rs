@@ -41,6 +41,8 @@ pub struct ShardRequest {
     pub shard: u32,
     /// The format whose kinds of sections the client reads.
     pub format: u32,
+    /// Whether the client rejects the contract fields of releases after 0.3.0.
+    pub is_older_client: bool,
     /// Whether the node sends its own copy, without asking a majority.
     pub is_eventual: bool,
     /// The users of the etcd API.
@@ -68,7 +70,8 @@ async fn stream(
     deadline: Instant,
     place: OwnedSemaphorePermit,
 ) -> Result<SectionStream, Problem> {
-    let ShardRequest { cluster, keyspace, shard, format, is_eventual, users, known } = request;
+    let ShardRequest { cluster, keyspace, shard, format, is_older_client, is_eventual, users, known } =
+        request;
     let needs = [Need::Copy(keyspace.clone().into())];
     let (node, runtime) = (node.under(needs.to_vec()), Handle::current());
     let majority = Majority { node: node.clone(), keyspace: keyspace.clone(), runtime: runtime.clone() };
@@ -107,6 +110,7 @@ async fn stream(
             shard,
             view: &view,
             format,
+            is_older_client,
             users,
             known: &known,
             authority,

@@ -35,7 +35,18 @@ pub fn export_shard(
         _ => None,
     };
     let authority = Authority::Stopped { unconfirmed_entries };
-    ShardExport { keyspace, shard, view: &view, format: FORMAT, users, known, authority, origin }.run(emit)
+    ShardExport {
+        keyspace,
+        shard,
+        view: &view,
+        format: FORMAT,
+        is_older_client: false,
+        users,
+        known,
+        authority,
+        origin,
+    }
+    .run(emit)
 }
 
 /// Emits the sections of the whole cluster.

@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use types::{ErrorCode, Problem};
 
 use crate::{
-    HttpProblem, RequestState, body, idempotency, params, path,
+    HttpProblem, RequestState, body, idempotency, older_clients, params, path,
     route::{
         Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
         parameters::{DEADLINE, KEYSPACE, SHARD},
@@ -145,8 +145,17 @@ async fn read_increment(
             "use another node, or wait until a backup ends",
         )
     })?;
-    let request =
-        ShardRequest { cluster: state.cluster(), keyspace, shard, format, is_eventual, users, known };
+    let is_older_client = older_clients::is_older(&headers);
+    let request = ShardRequest {
+        cluster: state.cluster(),
+        keyspace,
+        shard,
+        format,
+        is_older_client,
+        is_eventual,
+        users,
+        known,
+    };
     let stream = backups::export_shard(&node, request, deadline, place).await?;
     let body = Body::from_stream(ReceiverStream::new(stream));
     Ok((
@@ -205,6 +214,9 @@ async fn restore(
             skipped: vec![skipped.to_owned()],
             changes: Vec::new(),
         }));
+    }
+    if older_clients::is_older(&headers) {
+        older_clients::restore_hidden_fields(&node, &keyspace, &section, deadline).await?;
     }
     let target = Target { node: &node, keyspace, shard, backup: crate::list::hex(&id), replace, deadline };
     Ok(Json(backups::restore_shard(&target, section).await?))

@@ -34,6 +34,8 @@ const ANSWER_MARGIN_MS: u64 = 100;
 const NODE_MS_MAX: u64 = 60_000;
 
 pub(crate) const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("quorate-timeout-ms");
+/// Without this header, a node hides the contract fields that release 0.3.0 does not know.
+const USER_AGENT: HeaderValue = HeaderValue::from_static(concat!("quorate/", env!("CARGO_PKG_VERSION")));
 /// Time after which idle connections are closed. It must be shorter than the time after which nodes close them,
 /// since a request that crosses the closing has an unknown outcome.
 const IDLE_MAX: Duration = Duration::from_secs(5);
@@ -276,7 +278,11 @@ impl Transport {
         })
     }
 
-    async fn respond(&self, request: http::Request<Full<Bytes>>) -> Result<Response<Incoming>, AttemptError> {
+    async fn respond(
+        &self,
+        mut request: http::Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, AttemptError> {
+        request.headers_mut().entry(header::USER_AGENT).or_insert(USER_AGENT);
         self.http.request(request).await.map_err(|error| {
             let reason = innermost(&error);
             // With TLS 1.3 a client learns only with the first response that its certificate was rejected.
