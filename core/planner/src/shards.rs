@@ -46,7 +46,7 @@ pub fn shard_risks(shards: &[ShardReplicas], voters: &BTreeSet<NodeId>, faults: 
     let stopped = shards.iter().filter(|shard| shard.needs_quorum() && spare_nodes(shard, faults).is_none());
     let stuck = shards.iter().filter(|shard| shard.judge(&destroyed, voters).needs_recovery);
     let stopped = name_keyspaces(stopped).map(|names| {
-        format!("Shards of {names} have no quorum, because their data is on only some of the nodes.")
+        format!("Shards of {names} have no quorum, because too few of their replicas can be reached.")
     });
     let stuck = name_keyspaces(stuck).map(|names| format!("Shards of {names} need `quorate recover`."));
     let losses = KeyspaceLoss::of(&shards, &destroyed);

@@ -237,7 +237,7 @@ fn heading(cluster: &Cluster, faults: &Faults) -> String {
     let cut = faults.cut.iter().map(|(one, other)| format!("{one}-{other}")).collect::<Vec<_>>();
     let all = [
         ("lost", list(&lost)),
-        ("lost already, its leader hears nothing of it:", list(&cluster.silent)),
+        ("already unreachable", list(&cluster.silent)),
         ("destroyed", list(&faults.destroyed)),
         ("no link", cut.join(", ")),
         ("slow", slow.join(", ")),
