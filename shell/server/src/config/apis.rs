@@ -50,6 +50,7 @@ impl ServerConfig {
             ("etcd", self.etcd.is_some()),
             ("etcd_member_changes = true", self.etcd_member_changes),
             ("[redis]", redis.is_some()),
+            ("redis.cluster_listen", redis.is_some_and(|redis| redis.cluster_listen.is_some())),
             ("redis.password_file", redis.is_some_and(|redis| redis.password_file.is_some())),
             ("redis.login_required = true", redis.is_some_and(|redis| redis.login_required)),
             ("redis.scripts = false", redis.is_some_and(|redis| !redis.scripts)),
