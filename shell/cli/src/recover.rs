@@ -12,7 +12,7 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 use server::offline::{self, ApplyOutcome, Inspection, OfflineError, Plan, PlanRequest, name_nodes};
-use types::NodeId;
+use types::{GroupId, NodeId};
 
 use crate::{
     args::RecoverCommand,
@@ -78,19 +78,34 @@ fn check_consent(
         return Err(Failure::usage("the plan may lose acknowledged writes; nothing was changed")
             .next("read the plan's risks, and repeat this command with --accept-data-loss"));
     }
-    let empty: Vec<&str> = plan
+    let empty: Vec<String> = plan
         .keyspaces
         .iter()
         .filter(|keyspace| keyspace.is_empty)
-        .map(|keyspace| keyspace.name.as_str())
+        .map(|keyspace| {
+            format!(
+                "{} of {}",
+                empty_shards(plan, keyspace.group).unwrap_or_else(|| "a shard".to_owned()),
+                keyspace.name
+            )
+        })
         .collect();
     if !accepts_empty && !empty.is_empty() {
-        let message = format!("no survivor has data of a shard of {}; nothing was changed", empty.join(", "));
+        let message = format!("no survivor has data of {}; nothing was changed", empty.join(", "));
         return Err(
             Failure::usage(message).next("inspect further disks, or repeat this command with --accept-empty")
         );
     }
     Ok(())
+}
+
+/// The shards of a Raft keyspace that become empty, as in "12 of 24 shards". `first` is the group of its first shard.
+fn empty_shards(plan: &Plan, first: GroupId) -> Option<String> {
+    let next = plan.keyspaces.iter().map(|keyspace| keyspace.group).filter(|group| *group > first).min();
+    let shards = plan.raft_groups.range(first..).filter(|(group, _)| next.is_none_or(|next| **group < next));
+    let all = shards.clone().count();
+    let empty = shards.filter(|(_, shard)| !shard.has_quorum && shard.last_index == 0).count();
+    (all > 1 && empty > 0).then(|| format!("{empty} of {all} shards"))
 }
 
 fn apply(plan: &Plan, data_dir: &Path, json: bool) -> Result<(), Failure> {
@@ -173,6 +188,9 @@ fn print_risks(plan: &Plan) {
     }
     for keyspace in &plan.keyspaces {
         tell!("{}:", keyspace.name);
+        if let Some(shards) = empty_shards(plan, keyspace.group) {
+            tell!("  no survivor has data of {shards}");
+        }
         keyspace.risks.iter().for_each(|risk| tell!("  {risk}"));
         if keyspace.risks.is_empty() {
             tell!("  no acknowledged write is lost");
