@@ -69,6 +69,18 @@ pub async fn shard(command: ShardCommand, json: bool) -> Result<(), Failure> {
     let &NamedShard { shard, ref connection } = named;
     let client = connection.client()?;
     let keyspace = client.keyspace(&connection.keyspace);
+    // The cluster accepts a move that is already made, so that a retry is safe. If this read fails, the move says why.
+    let is_in_place = match command {
+        ShardCommand::Move { from, .. } => {
+            keyspace.placement().read(Read::Strong).send().await.is_ok_and(|before| {
+                before
+                    .shards
+                    .iter()
+                    .any(|it| it.shard == shard && it.replicas.iter().all(|replica| replica.node != from))
+            })
+        }
+        ShardCommand::Lead { .. } | ShardCommand::Unpin(_) => false,
+    };
     let (call, mut summary) = match command {
         ShardCommand::Move { from, to, .. } => (
             keyspace.move_shard(shard, from, to),
@@ -97,6 +109,11 @@ pub async fn shard(command: ShardCommand, json: bool) -> Result<(), Failure> {
             );
         }
         summary = format!("has moved from node {from} to node {to}, and is pinned");
+    }
+    if is_in_place && let ShardCommand::Move { from, to, .. } = command {
+        summary = format!(
+            "is already on node {to} and not on node {from}, so there was nothing to move; it is pinned"
+        );
     }
     say_result!(json, status.json(), "shard {shard} of {} {summary}", connection.keyspace);
     Ok(())

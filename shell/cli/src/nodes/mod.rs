@@ -21,7 +21,7 @@ use crate::{
     },
     client::Call,
     differing,
-    failure::Failure,
+    failure::{Exit, Failure},
     output::{say, tell},
 };
 pub use report::{losses, standing};
@@ -106,7 +106,14 @@ async fn remove(args: RemoveNode, json: bool) -> Result<(), Failure> {
         below_three,
         dry_run: options.dry_run,
     };
-    let change = submit(client.remove_node(node, &removal)).await?;
+    let change = submit(client.remove_node(node, &removal)).await.map_err(|failure| {
+        if !loss.lost || failure.exit != Exit::Unavailable {
+            return failure;
+        }
+        let first = failure.next_step.as_deref().unwrap_or("start the stopped nodes");
+        let step = format!("{first}; if a majority of the disks is lost, see `quorate recover --help`");
+        failure.next(step)
+    })?;
     let membership = change.cluster.get(node).map(|listed| listed.membership);
     let summary = match (membership, change.changed, options.dry_run) {
         (None, false, _) => format!("there is no such node: node {node} is neither a member nor invited"),
