@@ -1,5 +1,7 @@
 //! The data that a backup lacks, or may lack. The backup records it, so all commands name it in the same words.
 
+use std::collections::BTreeSet;
+
 use backup::{Contents, Omission, Start, inventory::GAPS};
 use cli_support::{
     failure::note,
@@ -122,8 +124,10 @@ impl Caveats {
         for omission in &self.start.omissions {
             note(&format!("the backup does not contain {}", described(omission)), None);
         }
-        for alike in self.risks.chunk_by(|a, b| (&a.keyspace, &a.reason) == (&b.keyspace, &b.reason)) {
-            note(&format!("keyspace {} may lack writes: {}", alike[0].keyspace, alike[0].reason), None);
+        for (keyspace, reason) in
+            BTreeSet::from_iter(self.risks.iter().map(|risk| (&risk.keyspace, &risk.reason)))
+        {
+            note(&format!("keyspace {keyspace} may lack writes: {reason}"), None);
         }
         if self.open_transactions > 0 {
             let transactions = counted(self.open_transactions, "open transaction");

@@ -148,9 +148,10 @@ impl<'a> KeyspacePlan<'a> {
         if !replaces && let Some(common) = listed("stream", &common) {
             let message = format!("nothing was restored: keyspace {name} already has {common} of the backup");
             let failure = coded(Exit::Conflict, ErrorCode::Conflict, message);
-            return Err(
-                failure.next("restore under another name with --as, or replace the streams with --replace")
-            );
+            return Err(failure.next(
+                "restore under another name with --as, or add --replace, which replaces these streams and \
+                 deletes all keys of the keyspace first",
+            ));
         }
         if !common.is_empty() {
             for old in all_pages(&client.keyspace(name), Keyspace::streams).await? {
