@@ -34,6 +34,8 @@ pub const FETCHES_WAITING_MAX: usize = 8_192;
 pub const PRODUCERS_MAX: u64 = 100_000;
 /// Time after which an idle producer is forgotten, in milliseconds.
 pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1_000;
+/// Time after which one of several shards forgets a producer that has not written to it, in milliseconds.
+pub const SHARDED_PRODUCER_IDLE_MS: u64 = 30 * PRODUCER_IDLE_MS;
 /// Idle time after which a producer makes room for a new one at the limit, in milliseconds.
 pub const PRODUCER_EVICTED_MS: u64 = 15 * 60 * 1_000;
 /// Time after which an idle transactional ID is forgotten, in milliseconds.

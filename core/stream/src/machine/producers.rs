@@ -8,12 +8,14 @@ use super::{
     Machine, Step,
     log::{check_size, header_of},
     require,
-    schema::{ProducedBatch, ProducerRow, RECENT_BATCHES, Sequence, ShardRow, Timer, USE_NOTED_MS, key},
+    schema::{ProducedBatch, ProducerRow, RECENT_BATCHES, Sequence, Timer, USE_NOTED_MS, key},
     within,
 };
 use crate::{
     BatchPosition, Partition, Producer, Refusal, Stream,
-    limits::{PRODUCER_EVICTED_MS, PRODUCER_IDLE_MS, PRODUCERS_MAX, TRANSACTIONAL_IDLE_MS},
+    limits::{
+        PRODUCER_EVICTED_MS, PRODUCER_IDLE_MS, PRODUCERS_MAX, SHARDED_PRODUCER_IDLE_MS, TRANSACTIONAL_IDLE_MS,
+    },
 };
 
 /// Producers that one search for an idle producer examines.
@@ -92,19 +94,22 @@ impl Machine<'_> {
         }
         let known = self.rows.get(&key::producer(id))?;
         let is_registered = known.is_some();
-        let row = match known {
-            Some(row) => row,
-            None => ProducerRow::new(id, self.may_have_forgotten(id)?),
-        };
+        let row = known.unwrap_or_else(|| ProducerRow::new(id, true));
         Ok(last.insert(Sender { row, is_registered, is_unsaved: false }))
     }
 
-    /// Whether a producer without a row may have had one. Shard 0 registers a producer when it assigns the ID. Other
-    /// shards do so at the first batch, which must have sequence number 0 because it could have overtaken another.
-    fn may_have_forgotten(&self, id: i64) -> Step<bool> {
-        Ok(self.rows.shard() == 0
-            || id <= self.rows.shard_row()?.forgotten
-            || has_bug!(NewProducerStartsAnywhere))
+    /// Whether a producer's first known batch in a partition may have any sequence number.
+    ///
+    /// A shard sees only a part of a spread stream's batches, so a missing row does not prove that the producer was
+    /// idle. Its batch may have overtaken the first. Only a recovery lifts the check there.
+    fn may_start_anywhere(&self, row: &ProducerRow, stream: &Stream) -> Step<bool> {
+        let is_forgotten = if self.rows.is_spread(stream)? {
+            row.producer.id <= self.rows.shard_row()?.forgotten
+                || row.returned && has_bug!(NewProducerStartsAnywhere)
+        } else {
+            row.returned
+        };
+        Ok(is_forgotten || self.is_older_than(row.producer.id, stream)?)
     }
 
     /// Whether a producer may continue the sequence numbers that it used in a deleted stream with the same name.
@@ -165,7 +170,7 @@ impl Machine<'_> {
                 let expected = recent.last().map_or(0, |last| last.next);
                 (recent, expected)
             }
-            None if row.returned || self.is_older_than(producer.id, &stream)? => (Vec::new(), first),
+            None if self.may_start_anywhere(row, &stream)? => (Vec::new(), first),
             _ => (Vec::new(), 0),
         };
         if let Some(&ProducedBatch { offset, append_ms, .. }) =
@@ -196,8 +201,13 @@ impl Machine<'_> {
 
     pub(super) fn expire_producer(&mut self, id: i64) -> Step {
         if let Some(row) = self.rows.get(&key::producer(id))? {
-            let idle_ms =
-                if row.transactional_id.is_some() { TRANSACTIONAL_IDLE_MS } else { PRODUCER_IDLE_MS };
+            let idle_ms = if row.transactional_id.is_some() {
+                TRANSACTIONAL_IDLE_MS
+            } else if self.rows.shard_row()?.shards > 1 {
+                SHARDED_PRODUCER_IDLE_MS
+            } else {
+                PRODUCER_IDLE_MS
+            };
             let left_ms = (row.used_ms + USE_NOTED_MS + idle_ms).saturating_sub(self.head.clock_ms);
             if left_ms > 0 || row.open.is_some() {
                 self.arm(left_ms.max(USE_NOTED_MS), Timer::Producer(id));
@@ -220,23 +230,25 @@ impl Machine<'_> {
             _ => (self.head.producer_base + self.ids_from, self.head.last_id - self.ids_from),
         };
         let anywhere = lowest + self.head.clock_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) % used.max(1);
+        let (is_sharded, mut idle) = (self.rows.shard_row()?.shards > 1, Vec::new());
         for from in [0, anywhere as i64] {
             let rows = self.rows.take(key::producer(from).onwards(0), EXAMINED_MAX)?;
-            if let Some((_, row)) = rows.iter().find(|(_, row)| is_idle(row)) {
-                return self.forget_producer(row.producer.id);
+            idle.extend(
+                rows.iter().filter(|(_, row)| is_idle(row)).map(|(_, row)| (row.used_ms, row.producer.id)),
+            );
+            if !is_sharded && !idle.is_empty() {
+                break;
             }
         }
-        Ok(())
+        // A spread stream refuses a forgotten producer, so the longest idle time decides there.
+        let evicted = if is_sharded { idle.iter().min() } else { idle.first() };
+        evicted.map_or(Ok(()), |&(_, id)| self.forget_producer(id))
     }
 
     pub(super) fn forget_producer(&mut self, id: i64) -> Step {
         if let Some(row) = self.rows.get(&key::producer(id))? {
             self.head.producers -= 1;
             self.rows.delete(key::producer(id));
-            if self.rows.shard() > 0 {
-                let shard = self.rows.shard_row()?;
-                self.rows.put(key::shard(), &ShardRow { forgotten: shard.forgotten.max(id), ..shard });
-            }
             if let Some(name) = &row.transactional_id {
                 self.rows.delete(key::transactional(name));
             }

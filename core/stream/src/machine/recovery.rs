@@ -131,6 +131,13 @@ impl<'a> Machine<'a> {
         for (_, mut row) in self.rows.take(key::producer(0).onwards(0), usize::MAX)? {
             self.finish_transaction(&mut row, false)?;
             self.forget_producer(row.producer.id)?;
+            let shard = self.rows.shard_row()?;
+            if shard.shards > 1 {
+                self.rows.put(
+                    key::shard(),
+                    &ShardRow { forgotten: shard.forgotten.max(row.producer.id), ..shard },
+                );
+            }
         }
         Ok(())
     }

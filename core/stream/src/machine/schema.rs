@@ -182,7 +182,7 @@ pub struct ShardRow {
     pub version: u64,
     /// In shard 0: the number of [`key::uncopied`] rows.
     pub uncopied: u64,
-    /// In other shards: the highest ID of a forgotten producer, or -1.
+    /// The highest ID of a producer that a recovery has removed, or -1.
     pub forgotten: i64,
     /// In other shards: the sum of the recoveries' jumps.
     pub skipped: u64,
