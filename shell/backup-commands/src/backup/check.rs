@@ -16,7 +16,9 @@ use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::{caveats::Caveats, input::Input, spread::SpreadStreams, withheld::PendingDraws};
+use super::{
+    caveats::Caveats, input::Input, offsets::PartitionEnds, spread::SpreadStreams, withheld::PendingDraws,
+};
 
 /// A backup that was read to its end without an error.
 #[derive(Default)]
@@ -46,6 +48,8 @@ pub struct KeyspaceDetails {
     pub newest_key_revision: u64,
     /// The amounts that pending writes take from reservations.
     pub draws: PendingDraws,
+    /// The ends of spread partitions, which bound the groups' offsets.
+    pub ends: PartitionEnds,
 }
 
 impl VerifiedBackup {
@@ -62,6 +66,7 @@ impl VerifiedBackup {
         let details = self.details.entry(keyspace.name.clone()).or_default();
         details.cluster_version = details.cluster_version.max(section.kind().cluster_version());
         details.bytes += bytes.len() as u64;
+        details.ends.add(section, keyspace);
         match section.kind() {
             // The other shards have only copies of contracts.
             Kind::Streams if keyspace.shards.last().is_some_and(|last| last.shard == 0) => {

@@ -11,6 +11,7 @@ mod deletion;
 mod file;
 mod input;
 mod interruption;
+mod offsets;
 mod output;
 mod parts;
 mod paxos_floors;

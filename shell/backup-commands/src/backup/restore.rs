@@ -342,6 +342,13 @@ impl Transfer<'_> {
             for section in sections {
                 self.target.section(name, shard, section.encode().into()).await?;
             }
+        } else if kind == Kind::Offsets {
+            let KeyspaceRestore { content, details, .. } = self.chosen[place];
+            let (sections, moves) = details.ends.clamp(section, content);
+            self.notes.extend(moves.iter().map(|moved| format!("keyspace {name}: {moved}")));
+            for section in sections {
+                self.target.section(name, shard, section.encode().into()).await?;
+            }
         } else if kind != Kind::Users {
             let skipped = self.target.section(name, shard, bytes).await?;
             self.notes.extend(skipped.iter().map(|data| format!("keyspace {name}: not restored: {data}")));

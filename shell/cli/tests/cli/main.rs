@@ -15,5 +15,6 @@ mod process;
 mod rewind;
 mod server_files;
 mod spellings;
+mod spread_backups;
 mod streams;
 mod surroundings;
