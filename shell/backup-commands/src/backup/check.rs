@@ -50,6 +50,8 @@ pub struct KeyspaceDetails {
     pub draws: PendingDraws,
     /// The ends of spread partitions, which bound the groups' offsets.
     pub ends: PartitionEnds,
+    /// The extent of a balanced keyspace that lacks shards, as in "12 of 24 shards of keyspace orders".
+    pub partial: Option<String>,
 }
 
 impl VerifiedBackup {
@@ -80,6 +82,9 @@ impl VerifiedBackup {
             Kind::ShardEnd => {
                 let revision = section.record::<ShardEnd>().map_or(0, |end| end.revision);
                 details.newest_key_revision = details.newest_key_revision.max(revision);
+                let (saved, all) = (keyspace.shards.len(), keyspace.contract.shards as usize);
+                details.partial = (keyspace.contract.is_placed() && saved < all)
+                    .then(|| format!("{saved} of {all} shards of keyspace {}", keyspace.name));
             }
             Kind::Pending => details.draws.add(section),
             Kind::ProvisionalEnd => details.draws.add_disks(section),
@@ -158,18 +163,19 @@ pub fn print(input: &Input, verified: &VerifiedBackup, json: bool) {
     let size = HumanBytes(contents.bytes() + stream_total(contents, |streams| streams.bytes));
     let keys = counted(contents.keys(), "key");
     let streams = counted(stream_total(contents, |streams| streams.streams), "stream");
-    say!(
-        "\n{} is a complete backup, written by release {}: {keys}, {streams}, {size}",
-        input.name,
-        start.release
-    );
+    let partial = Vec::from_iter(verified.details.values().filter_map(|details| details.partial.as_deref()));
+    let extent = match partial.is_empty() {
+        true => "a complete backup".to_owned(),
+        false => format!("a backup with only {}", partial.join(" and ")),
+    };
+    say!("\n{} is {extent}, written by release {}: {keys}, {streams}, {size}", input.name, start.release);
     let states = || contents.keyspaces.iter().flat_map(|keyspace| &keyspace.shards).map(|shard| shard.state);
     let others: [(u64, &str); 9] = [
         (states().map(|state| state.reservations).sum(), "reservation"),
         (states().map(|state| state.pending_writes).sum(), "pending write"),
         (states().map(|state| state.differences).sum(), "difference"),
         (states().map(|state| state.superseded_writes).sum(), "superseded write"),
-        (cluster.lost_writes, "lost write"),
+        (cluster.lost_writes, "lost-writes item"),
         (cluster.users, "user"),
         (cluster.roles, "role"),
         (cluster.protections, "protection"),

@@ -78,6 +78,9 @@ pub async fn prepare(
     let (known, nodes) = keyspaces(client, false).await?;
     check_version(client, wanted, cluster_state_version).await?;
     check_shards(&known, wanted)?;
+    if target.replaces() {
+        check_partial(&known, wanted)?;
+    }
     let is_any_placed = wanted.iter().any(|wanted| wanted.content.contract.is_placed());
     let hosts = if is_any_placed { placement::hosts(client).await? } else { nodes };
     let mut plans = Vec::new();
@@ -281,6 +284,22 @@ impl Restrictions {
         }
         Ok(())
     }
+}
+
+/// Fails if a backup that lacks shards of a balanced keyspace would replace an existing keyspace.
+fn check_partial(known: &[ExistingKeyspace], wanted: &[KeyspaceRestore<'_>]) -> Result<(), Failure> {
+    let mut existing = wanted.iter().filter(|new| known.iter().any(|old| old.name == new.name));
+    let Some((name, partial)) = existing.find_map(|new| Some((new.name, new.details.partial.as_ref()?)))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "nothing was changed: the backup has only {partial}, but --replace would delete all keys of {name}"
+    );
+    Err(coded(Exit::Error, ErrorCode::InvalidArgument, message).next(format!(
+        "restore it under a new name with --keyspace and --as; to give up all its present data, first run \
+         `quorate keyspace delete {name}`"
+    )))
 }
 
 /// Fails if the keyspaces that the caller sees would have too many shards after the restore.
