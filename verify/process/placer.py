@@ -77,6 +77,7 @@ def steer(operator: Operator) -> None:
     shard = next(number for number, nodes in enumerate(operator.holders()) if 1 in nodes)
     operator.expect(f"shard move {shard} --from 1 --to 9 {ORDERS}", "node 9", code=1)
     operator.expect(f"shard move {shard} --from 1 --to 4 --wait {ORDERS}", "has moved")
+    operator.expect(f"shard move {shard} --from 1 --to 4 --wait {ORDERS}", "nothing to move")
     led = operator.json(f"shard lead {shard} --node 4 {ORDERS}")["shards"][shard]
     assert led["is_pinned"] and led["is_leader_pinned"] and led["preferred_leader"] == 4, led
     assert not operator.json(f"shard unpin {shard} {ORDERS}")["shards"][shard]["is_pinned"]
@@ -102,6 +103,29 @@ def lose_nodes(operator: Operator) -> None:
     operator.expect(f"status {ORDERS}", "no leader is known for 2 of 4 shards", code=5)
 
 
+def salvage(operator: Operator, scratch: Path) -> None:
+    """Uses the disk of node 3, which is stopped and has two of the four shards."""
+    cli, disk = operator.cluster.cli, f"{operator.cluster.data_dir}/node-3"
+    backup, inspection, plan = scratch / "part.qbk", scratch / "3.json", scratch / "plan.json"
+    cli("backup", backup, "--data-dir", disk)
+    checked = cli("backup", backup, "--check").stdout
+    assert "only 2 of 4 shards of keyspace orders" in checked and "complete" not in checked, checked
+    operator.run("keyspace create kept")
+    operator.run("put k kept --keyspace kept")
+    for options in ("", ORDERS, f"{ORDERS} --as kept", f"{ORDERS} --as kept --shards 2"):
+        operator.expect(f"restore {backup} --replace {options}", "the backup has only 2 of 4 shards", code=1)
+    assert operator.run("get k --keyspace kept").strip() == "kept"
+
+    inspection.write_text(cli("recover", "inspect", "--data-dir", disk).stdout)
+    planned = cli("recover", "plan", inspection, "--lost", "0,1,2")
+    assert "orders:\n  no survivor has data of 2 of 4 shards" in planned.stderr, planned.stderr
+    plan.write_text(planned.stdout)
+    refused = cli("recover", "apply", plan, "--data-dir", disk, "--accept-data-loss", check=False)
+    assert refused.returncode == 2 and "2 of 4 shards of orders" in refused.stderr, refused
+    operator.cluster.kill(1)
+    operator.expect("node remove 1 --lost", "quorate recover", code=5)
+
+
 def test(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     zones = ("--zones", "a,b,c")
     with Cluster(options.binary, f"{scratch}/data", base=free_base(5), restart=False, more=zones) as cluster:
@@ -110,6 +134,7 @@ def test(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         convert(operator, Path(scratch))
         steer(operator)
         lose_nodes(operator)
+        salvage(operator, Path(scratch))
     return "the commands showed and steered each move, and the plan named the shards that stopped"
 
 
