@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use storage::{DiskError, File, Files};
+use storage::{DiskError, File, Files, STATE_FILE};
 
 use super::{
     direct::Direct,
@@ -19,6 +19,7 @@ use super::{
     patience::{is_full, patiently},
     private::FILE_MODE,
     shortage::with_descriptor,
+    writeback::WrittenBytes,
 };
 use crate::liveness;
 
@@ -89,7 +90,13 @@ pub(super) fn list(path: &Path) -> Result<Vec<String>, DiskError> {
 
 /// An open file, as the core uses it.
 pub(super) fn open_file(file: fs::File, path: PathBuf) -> Arc<dyn File> {
-    Arc::new(RealFile { file, path, appender: Mutex::default() })
+    let is_state = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(STATE_FILE));
+    Arc::new(RealFile {
+        file,
+        path,
+        appender: Mutex::default(),
+        written: is_state.then(WrittenBytes::default),
+    })
 }
 
 impl Files for RealFiles {
@@ -159,6 +166,8 @@ struct RealFile {
     path: PathBuf,
     /// Writer that remembers the last page of the last append. Every other change of the file discards it.
     appender: Mutex<Option<Direct>>,
+    /// Present for the state file and its copy. Other files have writers that must not wait for a sync.
+    written: Option<WrittenBytes>,
 }
 
 impl RealFile {
@@ -188,7 +197,12 @@ impl File for RealFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         *self.appender() = None;
-        self.done(patiently(|| self.file.write_all_at(bytes, offset)))
+        self.done(patiently(|| self.file.write_all_at(bytes, offset)))?;
+        if self.written.as_ref().is_some_and(|written| written.add(bytes.len() as u64)) {
+            // The database accepts nothing after a failed write, so this failure is as final as that of any sync.
+            self.done(self.file.sync_data())?;
+        }
+        Ok(())
     }
 
     fn write_bulk_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
@@ -210,6 +224,9 @@ impl File for RealFile {
     }
 
     fn sync(&self) -> Result<(), DiskError> {
+        if let Some(written) = &self.written {
+            written.reset();
+        }
         self.done(self.file.sync_data())
     }
 }
