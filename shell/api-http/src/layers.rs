@@ -47,7 +47,7 @@ impl Service<Request> for GuardedRoute {
             if let Err(problem) = admit(&api, &mut head).await {
                 return Ok(problem.into_response());
             }
-            let accepted = head.headers.remove(ACCEPT_ENCODING).filter(|_| head.method != Method::HEAD);
+            let accepted = head.headers.get(ACCEPT_ENCODING).filter(|_| head.method != Method::HEAD).cloned();
             let response = route.oneshot(Request::from_parts(head, body)).await?;
             if !compression::is_large(&response) {
                 return Ok(response);
