@@ -53,6 +53,7 @@ impl World {
             Fault::AddLearner => {
                 self.addition(true).map(|(node, add)| vec![add, TopologyChange::Promote(node)])
             }
+            Fault::RemoveLostNode if !self.can_spare_machine() => None,
             Fault::RemoveNode => self.removal().map(|remove| vec![remove]),
             Fault::RemoveLostNode => self.destroy(false).map(|node| vec![TopologyChange::Remove(node, LOST)]),
             Fault::ReplaceNode => self.replacement(),
@@ -162,8 +163,16 @@ impl World {
         TopologyChange::ReplaceDisk { node, new_disk: None, accepts_data_loss: false }
     }
 
+    /// Whether enough machines remain for a placed shard without one more. Otherwise the operator could not add the node
+    /// that a refused removal asks for.
+    fn can_spare_machine(&self) -> bool {
+        self.plan
+            .replicas()
+            .is_none_or(|replicas| self.lasting_nodes() + self.spares().len() > replicas as usize)
+    }
+
     fn removal(&mut self) -> Option<TopologyChange> {
-        let node = self.any_of(self.unclaimed_members(false))?;
+        let node = self.any_of(self.unclaimed_members(false)).filter(|_| self.can_spare_machine())?;
         // The cluster can protect its quorum only against a loss that it has noticed.
         let mut losses_us = self.oracle.membership.destroyed_us.values();
         let are_losses_known = losses_us.all(|at_us| at_us + SILENCE_KNOWN_US <= self.now_us);
