@@ -100,7 +100,8 @@ impl Response<'_> {
             .filter(|((counter, ..), remaining)| counter == key && **remaining > 0)
             .map(|(&(_, node, disk), &remaining)| Reservation { holder: Holder { node, disk }, remaining })
             .collect();
-        let own = due.iter().filter(|reservation| reservation.holder.node == self.host.id);
+        // The amount is that of the node that was asked, even if another has answered.
+        let own = due.iter().filter(|reservation| reservation.holder.node == self.sent.node);
         let is_left = |pending: Vec<&Write>| {
             let draws = pending.iter().filter(|write| write.key() == key).filter_map(|write| write.draw);
             let drawn =
