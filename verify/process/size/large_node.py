@@ -3,7 +3,7 @@
 
 The jobs are a join, a backup, the console, the deletion of half the keys, a defragmentation and a restore. No job may
 cause an election, exceed the limit of memory, or make a write fail. Ten million keys need 25 GiB of disk space.
-The join and the backup begin with a cold page cache. A leader whose disk is busy may hand over (G-SLOW-LOG).
+The join and the backup begin with a cold page cache.
 """
 
 import argparse
@@ -78,12 +78,6 @@ class GrowingCluster(ChangingCluster):
     def group(self) -> Any:
         return next(group for group in self.call("GET", "/v1/status")["groups"] if group["keyspace"] == "default")
 
-    def changes_of_leader(self) -> tuple[int, int]:
-        """Returns the sum of all groups' terms, and how many terms began with a hand-over for a slow log."""
-        statuses = [self.call("GET", "/v1/status", node=node) for node in self.running()]
-        terms = sum(group["term"] for group in statuses[0]["groups"])
-        return terms, sum(status["log"]["hand_overs"] for status in statuses)
-
 
 def key(number: int) -> str:
     return "u/" + hashlib.blake2s(number.to_bytes(8), digest_size=16).hexdigest()
@@ -121,7 +115,7 @@ def fill(cluster: GrowingCluster, numbers: range, write: Callable[[GrowingCluste
 
 @contextlib.contextmanager
 def job(cluster: GrowingCluster, name: str) -> Iterator[None]:
-    """Writes to another keyspace during the block, and checks the terms and the memory afterwards."""
+    """Writes to another keyspace during the block, and checks the term and the memory afterwards."""
     has_ended = threading.Event()
 
     def probe() -> float:
@@ -136,7 +130,7 @@ def job(cluster: GrowingCluster, name: str) -> Iterator[None]:
     for node in cluster.running():
         # This resets the node's peak to its present memory.
         Path(f"/proc/{cluster.processes[node].pid}/clear_refs").write_text("5")
-    before, began = cluster.changes_of_leader(), time.monotonic()
+    term, began = cluster.group()["term"], time.monotonic()
     with ThreadPoolExecutor(1) as pool:
         slowest = pool.submit(probe)
         try:
@@ -145,10 +139,7 @@ def job(cluster: GrowingCluster, name: str) -> Iterator[None]:
             has_ended.set()
     peak = max(memory_mib(cluster.processes[node].pid, "VmHWM") for node in cluster.running())
     print(f"  {name}: {time.monotonic() - began:.0f} s, {peak} MiB, slowest write {slowest.result():.2f} s", flush=True)
-    terms, hand_overs = (now - then for then, now in zip(before, cluster.changes_of_leader(), strict=True))
-    if hand_overs:
-        print(f"    {hand_overs} hand-overs for a slow log", flush=True)
-    assert terms <= hand_overs, f"{name} caused an election"
+    assert cluster.group()["term"] == term, f"{name} caused an election"
     assert peak <= NODE_MIB_MAX, f"{name} needs too much memory"
 
 
