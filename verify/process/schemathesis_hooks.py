@@ -2,6 +2,7 @@
 
 import re
 
+import hypothesis
 import schemathesis
 from schemathesis.openapi.checks import RejectedPositiveData
 
@@ -59,3 +60,7 @@ def filter_failure(context, failure, case, response):
     if case.operation.definition.raw.get("operationId") == "readAudit":
         return not (response.status_code == 400 and "is outside the partition" in response.text)
     return not (response.status_code == 403 and case.path_parameters.get("keyspace") == SYSTEM_KEYSPACE)
+
+
+# The search for high scores in Hypothesis 6.179 can raise an IndexError, and schemathesis has no setting to skip it.
+hypothesis.target = lambda observation, **_: observation
