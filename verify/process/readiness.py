@@ -34,6 +34,8 @@ def one_direction(options: argparse.Namespace, folder: str, _dice: Random) -> st
                 servers.start(2)
 
             def hears_in_vain() -> bool:
+                # A sleeping shard sends no heartbeats from which a restarted node could learn its leader.
+                servers.ask(0, "PUT", key_path("awake"), b"")
                 found = reasons(servers, 2)
                 return "no quorum" in found and "no leader" not in found
 
