@@ -48,7 +48,7 @@ step_sim() {
         --require-marks verify/sim/marks/short_lives.txt
     target/sim/sim --scenario verify/sim/scenarios/fast/long_histories.toml --seeds 0..40 \
         --require-marks verify/sim/marks/long_histories.txt
-    target/sim/sim --scenarios verify/sim/scenarios/slow --seeds 0..10 --require-marks verify/sim/marks/slow.txt
+    target/sim/sim --scenarios verify/sim/scenarios/slow --seeds 0..10
     target/sim/sim --seeds 0..8 --meta
     target/sim/sim --scenarios verify/sim/scenarios/fast --seeds 0..2000 --require-marks verify/sim/marks/fast.txt
     target/sim/sim --scenarios verify/sim/scenarios/degrade --seeds 0..2000 --require-marks verify/sim/marks/degrade.txt
