@@ -35,6 +35,7 @@ pub const RELEASES: &[Release] = &[
     Release { name: "0.1.0", commit: "b7708da", version: 1 },
     Release { name: "0.2.0", commit: "66cad2e", version: 6 },
     Release { name: "0.3.0", commit: "2b346ad", version: 8 },
+    Release { name: "0.4.0", commit: "99f4c56", version: 9 },
 ];
 
 macro_rules! features {
