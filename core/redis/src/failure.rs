@@ -21,6 +21,8 @@ use super::reply::Reply;
 pub struct Failure(pub Cow<'static, str>);
 
 impl Failure {
+    /// The text before Quorate's code in an outage.
+    pub const OUTAGE_PREFIX: &str = "LOADING ";
     /// The key has another type.
     pub const WRONG_TYPE: Failure =
         Failure::known("WRONGTYPE Operation against a key holding the wrong kind of value");
@@ -81,7 +83,7 @@ impl Failure {
         };
         let is_outage = matches!(problem.code, DeadlineExceeded | NoQuorum | NotLeader | Unavailable);
         let may_repeat = are_repeatable || problem.applied == Applied::NotApplied;
-        let prefix = if is_outage && may_repeat { "LOADING " } else { "" };
+        let prefix = if is_outage && may_repeat { Failure::OUTAGE_PREFIX } else { "" };
         Failure::new(format!("{prefix}{code} {applied}: {}; {}", problem.message, problem.next_step))
     }
 }
