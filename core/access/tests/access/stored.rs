@@ -43,7 +43,8 @@ fn released_versions_keep_their_actions() {
     let released =
         Action::ALL.into_iter().filter(|action| action.since() <= RELEASES.last().unwrap().version);
     let stored: Vec<String> = released.map(|action| format!("{} {action}", action as u8)).collect();
-    let known = "0 read, 1 write, 2 manage, 3 admin, 4 monitor, 5 audit, 6 operate, 7 backup";
+    let known = "0 read, 1 write, 2 manage, 3 admin, 4 monitor, 5 audit, 6 operate, 7 backup, 8 describe, \
+                 9 create, 10 delete, 11 alter, 12 describe-configs, 13 alter-configs, 14 all";
     assert_eq!(stored.join(", "), known, "a new action comes last, and needs a new cluster version");
 }
 

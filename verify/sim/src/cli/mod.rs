@@ -83,10 +83,6 @@ struct Arguments {
     /// file: every mark.
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     require_marks: Option<Option<PathBuf>>,
-    /// Seeds below N have passed before and must pass again. Failures of seeds from N on are reported, but do not
-    /// fail the run.
-    #[arg(long, value_name = "N", conflicts_with = "meta")]
-    known: Option<u64>,
     /// Run experiments instead of random worlds: compare the planner's predictions with the cluster's behaviour,
     /// one experiment for each seed.
     #[arg(long, conflicts_with_all = ["replay", "meta", "json"])]
@@ -305,10 +301,7 @@ fn many(arguments: &Arguments, options: &Options, required_marks: &[&str]) -> Ex
     for mark in &missed {
         eprintln!("sim: no seed passed the mark {mark}");
     }
-    let must_pass = |seed: u64| arguments.known.is_none_or(|known| seed < known);
-    let failed =
-        summary.failed.iter().map(|(seed, _)| *seed).chain(summary.unknown.iter().map(|(seed, _)| *seed));
-    if !failed.into_iter().any(must_pass) && missed.is_empty() {
+    if summary.failed.is_empty() && summary.unknown.is_empty() && missed.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

@@ -47,9 +47,14 @@ const RELEASED_ENTRIES: &[(u32, u8, &[u32])] = &[
     (8, 61, &[]),
     (8, 62, &[1, 2, 3, 4, 5]),
     (8, 63, &[1]),
+    (9, 32, &[25]),
+    (9, 45, &[1, 2]),
+    (9, 51, &[4]),
+    (9, 62, &[6]),
 ];
 /// The formats of the state file, each with the version of the release that added it.
-const RELEASED_STATE: [(u32, Format); 2] = [(1, Format::First), (6, Format::PackedHistory)];
+const RELEASED_STATE: [(u32, Format); 3] =
+    [(1, Format::First), (6, Format::PackedHistory), (9, Format::Levels)];
 /// Kind of a command with options. The command is the first field of the body.
 const ENTRY: u8 = 32;
 
