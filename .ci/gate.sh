@@ -1,4 +1,4 @@
-# The steps of the gate. They compile each crate twice: for clippy, and for all tests and programs.
+# The steps of the gate. They share one build.
 
 # `process SCRIPT ARGUMENT...` runs an end-to-end test on the binary under test.
 process() {
@@ -15,7 +15,12 @@ python_tests() {
     (cd clients/python && PATH="$venv:$PATH" QUORATE_BINARY=$quorate pytest -q "$@")
 }
 
-step format "rustfmt, and ruff's formatter and linter" ruff
+# `chaos SCENARIO MINUTES ARGUMENT...` injects faults into the binary under test.
+chaos() {
+    "$quorate" chaos run "$1" --minutes "$2" --seed "$QUORATE_SEED" --report "target/chaos-$chosen-$1.html" "${@:3}"
+}
+
+step format works 10 "rustfmt, and ruff's formatter and linter" ruff
 step_format() {
     cargo fmt --all --check
     cargo fmt --manifest-path fuzz/Cargo.toml --check
@@ -23,25 +28,30 @@ step_format() {
     "$venv/ruff" check .
 }
 
-step workflows "the workflows of GitHub Actions" actionlint
+step workflows waits 5 "the workflows of GitHub Actions" actionlint
 step_workflows() {
     actionlint .github/workflows/*.yml
 }
 
-step deny "licences, sources and advisories of dependencies" cargo-deny
+step deny waits 10 "licences and sources of dependencies" cargo-deny
 step_deny() {
     cargo deny --all-features --locked check bans licenses sources
-    # Advisories need their database from the network; without it the check cannot run, and says so.
+}
+
+step advisories waits 10 "security advisories of dependencies" cargo-deny
+step_advisories() {
     if cargo deny fetch db >/dev/null 2>&1; then
         cargo deny --all-features --locked check advisories
     else
-        echo "advisories NOT checked: their database cannot be reached from here"
+        echo "not run: advisories: their database cannot be reached"
     fi
 }
 
-step types "mypy on the Python client, the examples and the typed tests" mypy pytest python-client kafka-libraries
+step types works 15 "mypy on the Python client, the examples and the typed tests" \
+    mypy pytest python-client kafka-libraries
 step_types() {
     "$venv/mypy" --config-file verify/process/kafka_clients/mypy.ini
+    "$venv/mypy" --strict --exclude test_ .ci/runner
     cd clients/python
     "$venv/mypy"
     for example in ../../examples/*/README.md; do
@@ -49,38 +59,45 @@ step_types() {
     done
 }
 
-step javascript "tsc and the linter on the console" npm console-packages
+step javascript works 10 "tsc and the linter on the console" npm console-packages
 step_javascript() {
     cd shell/console
     npm run --silent types
     npm run --silent lint
 }
 
-step tidy "layout, rules of the architecture, links"
+step tidy works 10 "layout, rules of the architecture, links" xtask markdown
 step_tidy() {
-    build --bin xtask
-    target/debug/xtask tidy
+    target/ci/xtask tidy
 }
 
-step clippy "clippy on all crates and their tests"
+step runner waits 10 "the runner of these steps" pytest
+step_runner() {
+    "$venv/pytest" -q -p no:cacheprovider .ci/runner
+}
+
+# `without_warnings COMMAND...` repeats a build, and fails if it has warnings. Clippy is the compiler of these builds,
+# and Cargo repeats the warnings of crates that are already built.
+without_warnings() {
+    "$@" --message-format json | jq --raw-output '.message.rendered // empty' >"$scratch/warnings"
+    cat "$scratch/warnings"
+    [ ! -s "$scratch/warnings" ]
+}
+
+step clippy computes 30 "clippy on all crates and their tests" workspace jq markdown
 step_clippy() {
-    ci_cargo clippy --workspace --all-targets -- -D warnings
+    without_warnings workspace build --all-targets
 }
 
-step build "build of all tests"
-step_build() {
-    ci_cargo test --workspace --no-run
-}
-
-step pages "every command of the README's session and of the manual's sessions" \
-    quorate curl jq etcdctl redis-cli kcat ip mount
+step pages works 20 "every command of the README's session and of the manual's sessions" \
+    markdown quorate curl jq etcdctl redis-cli kcat ip mount
 step_pages() {
     process docs_commands
     process operator_pages --only grow
 }
 
-step clients "one real client for each API: the Python client, etcdctl, redis-py and kcat" \
-    quorate python-client pytest ruff etcd etcdctl redis-server redis-cli kcat kafka-libraries
+step clients works 20 "one real client for each API: the Python client, etcdctl, redis-py and kcat" \
+    markdown quorate python-client pytest ruff etcd etcdctl redis-server redis-cli kcat kafka-libraries
 step_clients() {
     python_tests
     process etcd_clients/etcdctl
@@ -89,24 +106,24 @@ step_clients() {
 }
 
 # The needs of the tests that drive a browser.
-browser=(quorate chromium playwright npm console-packages)
+browser=(chromium playwright npm console-packages)
 
-step browser "one short pass through the console, in Chromium" "${browser[@]}"
+step browser works 10 "one short pass through the console, in Chromium" quorate "${browser[@]}"
 step_browser() {
     process_in_venv console/console --only smoke
 }
 
-step permissions "the permissions of every call of every API, and their page" quorate curl
+step permissions works 20 "the permissions of every call of every API, and their page" markdown quorate curl
 step_permissions() {
     process access/matrix
 }
 
-step chaos "fault injection on three nodes" quorate faketime mount
+step chaos works 10 "fault injection on three nodes" quorate faketime mount
 step_chaos() {
-    "$quorate" chaos run all --nodes 3 --minutes 0.4 --report target/chaos-3.html
+    chaos all 0.4 --nodes 3
 }
 
-step seeds "over 200 simulated seeds, on the build of the tests" sim
+step seeds computes 60 "over 200 simulated seeds, on the build of the tests" workspace
 step_seeds() {
     # So few seeds reach the rare marks only by chance. The step `sim` requires the marks.
     target/ci/sim --scenarios verify/sim/scenarios/fast --seeds 0..120
@@ -119,12 +136,12 @@ step_seeds() {
     target/ci/sim --scenarios verify/sim/scenarios/placement --seeds 0..27
 }
 
-step test "tests of all crates" faketime
+step test works 45 "tests of all crates" workspace markdown faketime
 step_test() {
-    ci_cargo test --workspace --no-fail-fast 2>&1 | tee "$logs/tests" && return
+    workspace test --no-fail-fast 2>&1 | tee "$scratch/tests" && return
     # The output of a failed test can be thousands of lines above the end.
     printf '\n=== failures\n'
-    grep -B 25 '^error: test failed' "$logs/tests" || true
-    grep -A 4 'panicked at' "$logs/tests" || true
+    grep -B 25 '^error: test failed' "$scratch/tests" || true
+    grep -A 4 'panicked at' "$scratch/tests" || true
     return 1
 }

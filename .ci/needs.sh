@@ -1,4 +1,4 @@
-# Provides the needs of the chosen steps, which are in the array `needed`: tools, and programs of the workspace.
+# The tools that steps need, and their installation.
 
 # Debian's packages for each need. The need is met if its command or its folder exists.
 declare -A debian=(
@@ -9,7 +9,6 @@ declare -A debian=(
     [etcd]="etcd-server"
     [etcdctl]="etcd-client"
     [faketime]="faketime"
-    [git]="git"
     [go]="golang-go"
     [ip]="iproute2"
     [java]="default-jre-headless"
@@ -46,28 +45,6 @@ declare -A pypi=(
 # conda-forge's package for each need whose name differs.
 declare -A conda=([kube-apiserver]=kubernetes-server [kubectl]=kubernetes-client)
 
-# The path below target/debug of each program of the workspace. Steps run the copies in target/ci.
-declare -A programs=(
-    [check]=check
-    [etcd-diff]=etcd-diff
-    [quorate]=quorate
-    [recipes]=examples/recipes
-    [sim]=sim
-    [steady_load]=examples/steady_load
-)
-quorate=$PWD/target/ci/quorate
-
-# `ci_cargo COMMAND ARGUMENT...` runs Cargo with the settings of CI.
-ci_cargo() {
-    cargo "$1" --config .ci/cargo.toml --locked "${@:2}"
-}
-
-# `build TARGET...` builds a part of the step `test`. With one test among the targets, dependencies have the features
-# of that step, and are built only once.
-build() {
-    ci_cargo build --workspace --test check "$@"
-}
-
 is_installed() {
     [[ $1 = /* && -d $1 ]] || command -v "$1" >/dev/null
 }
@@ -79,25 +56,31 @@ from_conda() {
     is_installed micromamba && micromamba "$verb" -y -q -p "$PWD/target/tools" -c conda-forge "$1"
 }
 
-step_tools() {
-    local need packages=() requirements=() others=() words sudo=()
-    for need in $(printf '%s\n' cc git openssl "${needed[@]}" | sort -u); do
+# `from_debian PACKAGE...` installs any number of packages.
+from_debian() {
+    local sudo=()
+    [ "$#" -gt 0 ] || return 0
+    # A step has no terminal, so it cannot ask for a password.
+    [ "$EUID" -eq 0 ] || sudo=(sudo --non-interactive)
+    "${sudo[@]}" apt-get update -q || { echo "install these packages, or run 'sudo -v' first: $*" >&2 && return 1; }
+    "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -q "$@"
+}
+
+# `provide NEED...` installs the missing tools. The runner provides the other needs.
+provide() {
+    local need packages=() requirements=() others=() words
+    for need; do
         if [ -n "${debian[$need]:-}" ]; then
             read -ra words <<<"${debian[$need]}"
             is_installed "$need" || packages+=("${words[@]}")
         elif [ -n "${pypi[$need]:-}" ]; then
             read -ra words <<<"${pypi[$need]}"
             requirements+=("${words[@]}")
-        elif [ -z "${programs[$need]:-}" ]; then
+        else
             others+=("$need")
         fi
     done
-    python3 -c 'import ensurepip, venv' 2>/dev/null || packages+=(python3 python3-venv)
-    if [ "${#packages[@]}" -gt 0 ]; then
-        [ "$EUID" -eq 0 ] || sudo=(sudo)
-        "${sudo[@]}" apt-get update -q
-        "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -q "${packages[@]}"
-    fi
+    from_debian "${packages[@]}"
     if [ "${#requirements[@]}" -gt 0 ]; then
         [ -x "$venv/pip" ] || python3 -m venv "${venv%/bin}"
         "$venv/pip" install --quiet "${requirements[@]}"
@@ -110,25 +93,8 @@ step_tools() {
             ;;
         cargo-deny) is_installed cargo-deny || from_conda cargo-deny || cargo install --locked --debug cargo-deny ;;
         console-packages) (cd shell/console && npm install --no-package-lock --no-audit --no-fund --loglevel error) ;;
-        *) [ -d "target/$need" ] || .ci/download "$need" "target/$need" ;;
+        markdown | new-seed) ;;
+        *) declare -F "step_$need" >/dev/null || [ -d "target/$need" ] || .ci/download "$need" "target/$need" ;;
         esac
     done
-}
-
-step_binaries() {
-    local need path targets=() files=()
-    mkdir -p target/ci
-    for need in $(printf '%s\n' "${needed[@]}" | sort -u); do
-        path=${programs[$need]:-}
-        if [ "$need" = quorate ] && [ -n "${QUORATE_BINARY:-}" ]; then
-            [ "$QUORATE_BINARY" -ef "$quorate" ] || cp --remove-destination "$QUORATE_BINARY" "$quorate"
-        elif [ -n "$path" ]; then
-            if [ "$path" = "$need" ]; then targets+=(--bin "$need"); else targets+=(--example "$need"); fi
-            files+=("target/debug/$path")
-        fi
-    done
-    if [ "${#targets[@]}" -gt 0 ]; then
-        build "${targets[@]}"
-        cp --remove-destination "${files[@]}" target/ci
-    fi
 }

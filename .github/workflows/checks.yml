@@ -1,4 +1,4 @@
-# The gate for each change, and the full tier each night. CONTRIBUTING.md describes both.
+# The gate for each change, and the full tier and the soak each night. CONTRIBUTING.md describes them.
 name: checks
 
 on:
@@ -7,7 +7,7 @@ on:
   pull_request:
   schedule:
     - cron: "17 2 * * *"
-  # A run by hand is a run of the full tier.
+  # A run by hand is a nightly run.
   workflow_dispatch:
 
 permissions:
@@ -32,10 +32,14 @@ jobs:
       - run: git config --global --add safe.directory "$PWD" && rustup component add clippy rustfmt
       - run: .ci/run
 
-  full:
+  nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        checks: [full, soak --minutes 270]
     container:
       image: rust:1.95-bookworm
       # Tests create network namespaces, mount small file systems, and keep some stores in /dev/shm.
@@ -47,11 +51,12 @@ jobs:
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$PWD" && rustup component add clippy rustfmt
-      - run: .ci/run full
+      - run: .ci/run ${{ matrix.checks }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: findings
+          name: findings-${{ strategy.job-index }}
           path: |
             fuzz/artifacts
             target/chaos-*.html
+            target/ci/logs
