@@ -38,6 +38,8 @@ pub struct RedisOptions {
     pub allows_scripts: bool,
     /// Whether commands give keys a lease instead of a deadline.
     pub expires_by_leases: bool,
+    /// Whether errors in an outage begin with `LOADING`.
+    pub has_outage_prefix: bool,
 }
 
 /// A keyspace, with the session of the client that uses it.
@@ -73,6 +75,7 @@ pub(crate) struct SharedState {
     may_degrade: bool,
     allows_scripts: bool,
     expires_by_leases: bool,
+    has_outage_prefix: bool,
     scripts: Mutex<ScriptCache>,
     compilations: Semaphore,
     clients: Arc<Clients>,
@@ -94,8 +97,14 @@ impl SharedState {
         options: RedisOptions,
         channels: Arc<Channels>,
     ) -> SharedState {
-        let RedisOptions { databases, creates_databases, may_degrade, allows_scripts, expires_by_leases } =
-            options;
+        let RedisOptions {
+            databases,
+            creates_databases,
+            may_degrade,
+            allows_scripts,
+            expires_by_leases,
+            has_outage_prefix,
+        } = options;
         let cursors = Cursors::new(gateway.node_id());
         SharedState {
             gateway,
@@ -108,6 +117,7 @@ impl SharedState {
             may_degrade,
             allows_scripts,
             expires_by_leases,
+            has_outage_prefix,
             scripts: Mutex::default(),
             compilations: Semaphore::new(COMPILATIONS_MAX),
             clients: Arc::default(),
@@ -134,6 +144,10 @@ impl RedisApi {
 
     pub(super) fn caller(&self) -> &Caller {
         &self.caller
+    }
+
+    pub(super) fn has_outage_prefix(&self) -> bool {
+        self.shared.has_outage_prefix
     }
 
     pub(super) fn gateway(&self) -> &Gateway {

@@ -158,6 +158,7 @@ async fn serve(
             may_degrade: redis.provisional,
             allows_scripts: redis.scripts,
             expires_by_leases: redis.expiry_leases,
+            has_outage_prefix: redis.loading_prefix,
         };
         let (service, server) = RedisService::serve(port, gateway.clone(), options, channels.clone());
         redis_service = Some((service, redis));

@@ -57,12 +57,12 @@ pub(super) async fn serve(
 ) -> io::Result<()> {
     let mut stream = ReadAhead::new(stream, api.read_ahead().clone());
     let mut connection = Connection {
+        replies: Replies::new(api.has_outage_prefix()),
         session: Session::new(api, client),
         requests: Requests::default(),
         together: Batch::default(),
         waiter: None,
         may_use_all_keys: None,
-        replies: Replies::default(),
         room: None,
         begun: None,
     };

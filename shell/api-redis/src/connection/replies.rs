@@ -5,21 +5,30 @@
 
 use std::{collections::VecDeque, mem};
 
-use redis::{Protocol, Reply};
+use redis::{Failure, Protocol, Reply};
 
 /// Size at which a piece is full. Its last reply may exceed it.
 pub(super) const PIECE_BYTES: usize = 256 * 1024;
 
 /// Replies in the order of their requests.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Replies {
     piece: Vec<u8>,
     /// Replies that follow the piece.
     later: VecDeque<(Reply, Protocol)>,
+    /// Whether errors keep [`Failure::OUTAGE_PREFIX`].
+    has_outage_prefix: bool,
 }
 
 impl Replies {
-    pub(super) fn push(&mut self, reply: Reply, protocol: Protocol) {
+    pub(super) fn new(has_outage_prefix: bool) -> Replies {
+        Replies { piece: Vec::new(), later: VecDeque::new(), has_outage_prefix }
+    }
+
+    pub(super) fn push(&mut self, mut reply: Reply, protocol: Protocol) {
+        if !self.has_outage_prefix {
+            remove_outage_prefix(&mut reply);
+        }
         if self.is_due() {
             self.later.push_back((reply, protocol));
         } else {
@@ -43,13 +52,26 @@ impl Replies {
     }
 }
 
+/// A script's own errors are encoded already, and stay as they are.
+fn remove_outage_prefix(reply: &mut Reply) {
+    match reply {
+        Reply::Error(text) => {
+            if let Some(rest) = text.strip_prefix(Failure::OUTAGE_PREFIX) {
+                *text = rest.to_owned().into();
+            }
+        }
+        Reply::Array(items) | Reply::Several(items) => items.iter_mut().for_each(remove_outage_prefix),
+        _ => {}
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn long_replies_are_encoded_one_by_one_in_their_own_protocol() {
-        let (mut replies, long) = (Replies::default(), Reply::text("x".repeat(PIECE_BYTES)));
+        let (mut replies, long) = (Replies::new(true), Reply::text("x".repeat(PIECE_BYTES)));
         for protocol in [Protocol::Two, Protocol::Three] {
             replies.push(long.clone(), protocol);
             replies.push(Reply::Null, protocol);

@@ -45,12 +45,16 @@ pub struct RedisDoor {
     pub provisional: bool,
     /// Whether this node accepts Lua scripts from its clients. A leader also runs the scripts that other nodes accept,
     /// so set it to `false` on all nodes to turn scripts off.
-    #[serde(default = "scripts_default", skip_serializing_if = "Clone::clone")]
+    #[serde(default = "enabled", skip_serializing_if = "Clone::clone")]
     pub scripts: bool,
     /// Whether each expiry is a granted lease, as in release 0.2.0, which lists of leases include. Without it, the
     /// other APIs still see a lease for each expiry. Granted leases are slower, and their number is limited.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expiry_leases: bool,
+    /// Whether errors in an outage begin with Redis' code `LOADING`, at which workers wait and reconnect. With
+    /// `false`, they begin with Quorate's code, such as `NO_QUORUM`, as in release 0.3.0.
+    #[serde(default = "enabled", skip_serializing_if = "Clone::clone")]
+    pub loading_prefix: bool,
     /// TLS of the Redis API. Without it, connections are not encrypted.
     pub tls: Option<DoorCertificates>,
 }
@@ -62,7 +66,7 @@ fn host_and_port(address: &str) -> Option<(String, u16)> {
     Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
 }
 
-fn scripts_default() -> bool {
+fn enabled() -> bool {
     true
 }
 
@@ -78,8 +82,9 @@ impl RedisDoor {
             password_file: None,
             login_required: false,
             provisional: false,
-            scripts: scripts_default(),
+            scripts: enabled(),
             expiry_leases: false,
+            loading_prefix: enabled(),
             tls: None,
         }
     }

@@ -133,6 +133,7 @@ fn defaults(name: &str) -> BTreeMap<String, Value> {
             table.insert("provisional".to_owned(), false.into());
             table.insert("scripts".to_owned(), true.into());
             table.insert("expiry_leases".to_owned(), false.into());
+            table.insert("loading_prefix".to_owned(), true.into());
             table
         }
         "DoorCertificates" => {

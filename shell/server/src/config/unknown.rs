@@ -51,6 +51,7 @@ const REDIS: &[&str] = &[
     "provisional",
     "scripts",
     "expiry_leases",
+    "loading_prefix",
     "tls",
 ];
 const KAFKA: &[&str] = &[

@@ -266,3 +266,22 @@ async fn a_replica_whose_state_was_changed_by_hand_is_rebuilt() {
     second.stop().await;
     third.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_setting_removes_loading_from_the_redis_errors_of_an_outage() {
+    for (setting, prefix) in [("", "-LOADING "), ("loading_prefix = false", "-")] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut configs = configs(directory.path());
+        configs[0].redis = Some(toml::from_str(&format!("listen = '127.0.0.1:0'\n{setting}")).unwrap());
+        let [first, second, third] = start_all(&configs).await;
+        second.stop().await;
+        third.stop().await;
+        let mut client = BufReader::new(TcpStream::connect(first.ready.redis.unwrap()).await.unwrap());
+        client.write_all(b"SET a 1\r\n").await.unwrap();
+        let error = lines(&mut client, 1).await.remove(0);
+        // The code depends on whether the node has noticed the outage before the write.
+        let codes = ["NO_QUORUM", "DEADLINE_EXCEEDED", "NOT_LEADER", "UNAVAILABLE"];
+        assert!(codes.iter().any(|code| error.starts_with(&format!("{prefix}{code} "))), "{error}");
+        first.stop().await;
+    }
+}

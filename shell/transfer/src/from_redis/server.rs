@@ -163,7 +163,9 @@ impl Server {
     }
 
     fn refusal(&self, text: &str) -> Failure {
-        let is_outage = text.starts_with("LOADING") || text.contains("OUTCOME UNKNOWN");
+        // A node with `loading_prefix = false` begins with its own code.
+        let codes = ["LOADING", "NO_QUORUM", "NOT_LEADER", "UNAVAILABLE", "DEADLINE_EXCEEDED"];
+        let is_outage = codes.iter().any(|code| text.starts_with(code)) || text.contains("OUTCOME UNKNOWN");
         Failure::new(
             if is_outage { Exit::Unavailable } else { Exit::Error },
             format!("{}: {text}", self.name),
