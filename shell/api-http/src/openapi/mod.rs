@@ -137,6 +137,28 @@ mod tests {
     }
 
     #[test]
+    fn every_released_name_still_exists() {
+        let (document, routes) = (document(), crate::routes(Router::new()));
+        let operations: BTreeSet<&str> = routes.into_iter().map(|route| route.operation_id).collect();
+        let mut releases = BTreeSet::new();
+        for line in include_str!("../../testdata/released_names.txt").lines().skip(1) {
+            let words: Vec<&str> = line.split(' ').collect();
+            let [release, kind, names @ ..] = &words[..] else { panic!("{line}") };
+            releases.insert(*release);
+            for name in names {
+                let exists = match *kind {
+                    "operations" => operations.contains(name),
+                    _ => document["components"][kind][name].is_object(),
+                };
+                assert!(exists, "release {release} has {name} among its {kind}");
+            }
+        }
+        for release in types::versions::RELEASES {
+            assert!(releases.contains(release.name), "add {} to testdata/released_names.txt", release.name);
+        }
+    }
+
+    #[test]
     fn only_the_health_checks_need_no_token() {
         let document = document();
         assert_eq!(document["components"]["securitySchemes"]["token"]["scheme"], "bearer");

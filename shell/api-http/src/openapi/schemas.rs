@@ -14,6 +14,9 @@ use crate::route::parameters::words;
 
 const COMPONENTS: &str = "#/components/schemas/";
 
+/// Released names of schemas, each with today's name. Programs with a generated client use these names.
+const FORMER_NAMES: [(&str, &str); 2] = [("Prediction", "PredictionInDetail"), ("Replaced", "NodeChange")];
+
 // The crate of the bodies is published alone, so it has its own copies of the limits.
 const _: () = {
     assert!(stated::RANGE_ITEMS_MAX == limits::RANGE_ITEMS_MAX);
@@ -85,6 +88,10 @@ impl Schemas {
             let field = &mut components[name]["properties"][field];
             let null = (field["type"][1] == "null").then_some(Value::Null);
             field["enum"] = words["enum"].as_array().into_iter().flatten().cloned().chain(null).collect();
+        }
+        // Copies, since a generator may make no type for a mere reference.
+        for (former, name) in FORMER_NAMES {
+            components[former] = components[name].clone();
         }
         components
     }
