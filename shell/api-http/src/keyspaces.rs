@@ -84,9 +84,9 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let scope = read_scope(String::new(), &uri, &headers)?;
     let (answer, receipt) = state.node()?.catalog(scope, CatalogOp::List).await?;
     let CatalogAnswer::Listed(mut found) = answer else { return Err(unexpected().into()) };
-    if older_clients::is_older(&headers) {
+    if let Some(release) = older_clients::strict_release(&headers) {
         for keyspace in &mut found {
-            keyspace.contract = older_clients::listed(keyspace.contract, receipt.acks.of);
+            keyspace.contract = older_clients::listed(keyspace.contract, release, receipt.acks.of);
         }
     }
     let keyspaces = found.into_iter().map(described).collect();
@@ -99,8 +99,8 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let scope = read_scope(path::keyspace_alone(&uri)?, &uri, &headers)?;
     let (mut found, receipt) = state.node()?.keyspace(scope).await?;
     let explanation = explained(planner::explain(&found.contract, receipt.acks.of));
-    if older_clients::is_older(&headers) {
-        found.contract = backups::without_later_fields(found.contract);
+    if let Some(release) = older_clients::strict_release(&headers) {
+        found.contract = found.contract.seen_by(release);
     }
     let body =
         KeyspaceDetails { keyspace: described(found), explanation, receipt: receipt::in_body(&receipt) };
@@ -130,16 +130,17 @@ async fn create(
     let name = path::keyspace_alone(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let bytes = body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes;
-    let contract = if bytes.is_empty() { Contract::default() } else { parse(&bytes)? };
+    let mut contract = if bytes.is_empty() { Contract::default() } else { parse(&bytes)? };
     let time_left = || deadline.saturating_duration_since(Instant::now());
     let op = match conditions::of_contract(&headers)? {
         None => CatalogOp::Create(contract),
-        Some(version) if older_clients::is_older(&headers) => {
-            let (found, _) = state.node()?.keyspace(Scope::new(name.clone(), time_left())).await?;
-            let to = ContractChange::Whole(older_clients::completed(contract, &bytes, &found.contract));
-            CatalogOp::Alter { to, version }
+        Some(version) => {
+            if let Some(release) = older_clients::release_with_hidden_fields(&headers) {
+                let (found, _) = state.node()?.keyspace(Scope::new(name.clone(), time_left())).await?;
+                contract = older_clients::completed(contract, &bytes, &found.contract, release);
+            }
+            CatalogOp::Alter { to: ContractChange::Whole(contract), version }
         }
-        Some(version) => CatalogOp::Alter { to: ContractChange::Whole(contract), version },
     };
     let (answer, receipt) = ask(&state, name, op, time_left()).await?;
     let (keyspace, created) = match answer {

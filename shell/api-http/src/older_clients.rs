@@ -1,81 +1,107 @@
-//! Contracts for the command lines up to release 0.3.0, which reject the fields of later releases.
+//! Contracts for the command lines up to release 0.4, which reject the fields of later releases.
 //!
-//! Such a client does not see these fields. Its changes and its backups keep them nevertheless.
+//! Such a client does not see these fields, but its changes keep them. Every value that it sees is true.
 
 use axum::http::{HeaderMap, header};
-use backup::{Kind, Section, Shard};
-use gateway::{NodeHandle, Scope};
-use node::{CatalogOp, ContractChange};
 use serde_json::Value;
-use tokio::time::Instant;
-use types::{Contract, ErrorCode, Problem};
+use types::{
+    Contract,
+    contract::{FIELDS, ReleaseNumber},
+};
 
 use crate::params;
 
-/// Whether a request is from the Rust client or the command line up to release 0.3.0. These do not name their release,
-/// but they always send a time limit, and none of the headers that HTTP libraries add.
-pub(crate) fn is_older(headers: &HeaderMap) -> bool {
-    let usual = [header::USER_AGENT, header::ACCEPT, header::ACCEPT_ENCODING];
-    headers.contains_key(params::TIMEOUT) && !usual.iter().any(|name| headers.contains_key(name))
+/// The last release whose requests do not name it. The requests of earlier releases look the same.
+const LAST_UNNAMED: ReleaseNumber = [0, 3, 0];
+/// The first release whose command line accepts unknown fields.
+const FIRST_TOLERANT: ReleaseNumber = [0, 5, 0];
+
+/// The release of a command line that rejects unknown fields, or of its Rust client; `None` for any other client.
+pub(crate) fn strict_release(headers: &HeaderMap) -> Option<ReleaseNumber> {
+    let Some(agent) = headers.get(header::USER_AGENT) else {
+        return is_unnamed_release(headers).then_some(LAST_UNNAMED);
+    };
+    let mut numbers = agent.to_str().ok()?.strip_prefix("quorate/")?.splitn(3, '.');
+    let mut number = || numbers.next()?.parse().ok();
+    Some([number()?, number()?, number()?]).filter(|release| *release < FIRST_TOLERANT)
 }
 
-/// A contract in the list of keyspaces. An older `quorate plan` assumes that the voters are the replicas, and skips a
-/// keyspace only if it has fewer. No voter is certain to keep a balanced shard, so 0 replaces a misleading number.
-pub(crate) fn listed(contract: Contract, voters: u32) -> Contract {
-    let misleads = contract.is_placed() && contract.replicas >= Some(voters);
-    Contract {
-        replicas: if misleads { Some(0) } else { contract.replicas },
-        ..backups::without_later_fields(contract)
+/// Whether a request without `User-Agent` has the form of releases up to 0.3.0, which send a time limit before `Host`.
+/// HTTP libraries begin with `Host`, or add `Connection`, `Accept` or `Accept-Encoding`.
+fn is_unnamed_release(headers: &HeaderMap) -> bool {
+    let has_any = |names: &[&str]| names.iter().any(|name| headers.contains_key(*name));
+    if !headers.contains_key(params::TIMEOUT) || has_any(&["accept", "accept-encoding"]) {
+        return false;
     }
+    // A proxy writes its own `Host` and `Connection`, which say nothing about the client.
+    if has_any(&["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"]) {
+        return true;
+    }
+    let mut from_time_limit = headers.keys().skip_while(|name| **name != params::TIMEOUT);
+    from_time_limit.any(|name| *name == header::HOST) && !headers.contains_key(header::CONNECTION)
 }
 
-/// Adds the hidden fields of the existing contract to its replacement, unless the request's body names them. The
-/// catalog itself keeps a balanced keyspace's placement and replicas.
-pub(crate) fn completed(mut wanted: Contract, body: &[u8], existing: &Contract) -> Contract {
+/// The client's release, if any field is hidden from it.
+pub(crate) fn release_with_hidden_fields(headers: &HeaderMap) -> Option<ReleaseNumber> {
+    strict_release(headers).filter(|release| FIELDS.iter().any(|field| field.since > Some(*release)))
+}
+
+/// A contract in the list of keyspaces. A `quorate plan` that does not know balanced keyspaces fails for the whole
+/// cluster at more replicas than voters, so such a number is omitted.
+pub(crate) fn listed(contract: Contract, release: ReleaseNumber, voters: u32) -> Contract {
+    let mut seen = contract.seen_by(release);
+    if seen.placement != contract.placement {
+        seen.replicas.take_if(|replicas| *replicas > voters);
+    }
+    seen
+}
+
+/// Adds the hidden fields of the existing contract to its replacement, unless the request's body names them.
+pub(crate) fn completed(
+    wanted: Contract,
+    body: &[u8],
+    existing: &Contract,
+    release: ReleaseNumber,
+) -> Contract {
     let named: Value = serde_json::from_slice(body).unwrap_or_default();
-    if named.get("hash").is_none() {
-        wanted.hash = existing.hash;
+    Contract {
+        // The catalog keeps a balanced keyspace's placement and replicas together, if the placement is missing.
+        placement: wanted.placement,
+        // The client may have its contract from a node of 0.4.0, which lists a balanced keyspace with 0 replicas.
+        replicas: wanted.replicas.filter(|replicas| *replicas != 0 || !existing.is_placed()),
+        ..wanted.with_hidden_of(existing, release, |name| named.get(name).is_some())
     }
-    if named.get("redis_database").is_none() {
-        wanted.redis_database = existing.redis_database;
-    }
-    if existing.is_placed() && wanted.replicas == Some(0) {
-        wanted.replicas = None;
-    }
-    wanted
 }
 
-/// An older `quorate restore` creates a keyspace without the hidden fields. At the head of a shard, this sets the field
-/// that can still change, and refuses a keyspace that lacks the others.
-pub(crate) async fn restore_hidden_fields(
-    node: &NodeHandle,
-    keyspace: &str,
-    section: &Section,
-    deadline: Instant,
-) -> Result<(), Problem> {
-    let Some(saved) = whole_contract(section) else { return Ok(()) };
-    let scope = || Scope::new(keyspace.to_owned(), deadline.saturating_duration_since(Instant::now()));
-    let (found, _) = node.keyspace(scope()).await?;
-    if (saved.placement, saved.hash) != (found.contract.placement, found.contract.hash) {
-        let message = format!(
-            "keyspace {keyspace} needs placement = {} and hash = {}, which this client does not know",
-            saved.placement.name(),
-            saved.hash.name()
-        );
-        let step = "restore the same backup with --replace and the command line of the cluster's release";
-        return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, step));
-    }
-    if saved.redis_database && !found.contract.redis_database {
-        let to = ContractChange::Whole(Contract { redis_database: true, ..found.contract });
-        node.catalog(scope(), CatalogOp::Alter { to, version: Some(found.version) }).await?;
-    }
-    Ok(())
-}
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderValue;
+    use types::contract::Placement;
 
-fn whole_contract(section: &Section) -> Option<Contract> {
-    if section.kind() != Kind::Shard {
-        return None;
+    use super::*;
+
+    #[test]
+    fn only_releases_before_the_first_tolerant_one_are_strict() {
+        for (agent, release) in [
+            ("quorate/0.4.0", Some([0, 4, 0])),
+            (concat!("quorate/", env!("CARGO_PKG_VERSION")), None),
+            ("quorate/0.10.0", None),
+            ("quorate/0.4", None),
+            ("other/0.4.0", None),
+        ] {
+            let headers = HeaderMap::from_iter([(header::USER_AGENT, HeaderValue::from_static(agent))]);
+            assert_eq!(strict_release(&headers), release, "{agent}");
+        }
     }
-    let head: Shard = section.record().ok()?;
-    serde_json::from_str(&head.whole_contract?).ok()
+
+    #[test]
+    fn replicas_are_true_or_omitted_and_survive_a_change() {
+        let wide = Contract { placement: Placement::Balanced, replicas: Some(5), ..Contract::default() };
+        assert_eq!(listed(wide, [0, 4, 0], 3), wide);
+        for (voters, replicas) in [(3, None), (5, Some(5)), (7, Some(5))] {
+            let seen = listed(wide, LAST_UNNAMED, voters);
+            assert_eq!(seen, Contract { replicas, ..Contract::default() });
+            assert_eq!(completed(seen, b"{}", &wide, LAST_UNNAMED).with_placement_of(&wide, voters), wide);
+        }
+    }
 }

@@ -110,8 +110,7 @@ pub struct Keyspace {
     pub version: u64,
     /// The keyspace's contract: its replication, consistency and durability settings.
     ///
-    /// A read omits `hash`, `placement` and `redis_database` for clients up to release 0.3.0. Their requests have
-    /// `Quorate-Timeout-Ms`, and none of `User-Agent`, `Accept` and `Accept-Encoding`.
+    /// For Quorate's own command line and Rust client up to release 0.4, a read omits the fields of later releases.
     pub contract: Contract,
 }
 

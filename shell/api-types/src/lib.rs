@@ -4,6 +4,8 @@
 //! - **Requests are strict.** They reject unknown fields, and use the parsers in [`strict`].
 //! - **Responses are lenient.** They ignore unknown fields, and accept unknown words: an enum has a variant with
 //!   `#[serde(other)]` and `#[schemars(skip)]`. A field that an earlier release lacks has `#[serde(default)]`.
+//! - **Released types keep their fields and variants.** A new public struct or enum is `non_exhaustive`, so that it can
+//!   grow.
 //!
 //! The OpenAPI document follows these rules:
 //!
@@ -27,6 +29,7 @@ pub mod keys;
 pub mod keyspaces;
 pub mod leases;
 pub mod ledger;
+mod lenient;
 pub mod limits;
 pub mod locks;
 pub mod lost_writes;

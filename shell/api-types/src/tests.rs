@@ -4,6 +4,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use crate::{
+    access::{NewUser, User},
     binary::Text,
     keyspaces::{Contract, KeyspaceCreated},
     problem::{Applied, Problem},
@@ -120,4 +121,22 @@ fn literals_of_release_0_3_0_compile() {
         shrink_lacks_bytes: None,
     };
     assert_eq!(disk, DiskStatus::default());
+}
+
+#[test]
+fn parts_of_a_user_are_strict_only_in_requests() {
+    let limits = json!({"connections": 2, "watches": 9});
+    let certificates = json!([{"api": "http", "name": "a", "issuer": "b"}]);
+    let user: User = parsed(&json!({
+        "name": "u", "disabled": false, "roles": [], "password": false, "scram": false, "tokens": [],
+        "limits": limits, "certificates": certificates,
+    }));
+    assert_eq!((user.limits.connections, user.certificates[0].name.as_str()), (Some(2), "a"));
+    for request in
+        [json!({"name": "u", "limits": limits}), json!({"name": "u", "certificates": certificates})]
+    {
+        assert!(
+            serde_json::from_value::<NewUser>(request).unwrap_err().to_string().contains("unknown field")
+        );
+    }
 }

@@ -7,6 +7,7 @@
 
 pub mod args;
 pub mod client;
+pub mod contract;
 pub mod failure;
 pub mod input;
 pub mod output;

@@ -6,14 +6,14 @@ use std::{
     path::Path,
 };
 
-use cli_support::{provisional::words, status};
+use cli_support::{contract::ReportedContract, provisional::words, status};
 use comfy_table::{Table, presets};
 use quorate::{
     Applied, Client, Condition, Read, ReadCall, Receipt, Response, WriteCall,
     api::keyspaces::{KeyspaceCreated, Keyspaces},
     wire::AttemptError,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use types::{
     Contract,
@@ -28,6 +28,9 @@ use crate::{
     output::{say, say_result, with_fields},
     placer,
 };
+
+/// The next step after a setting that this release does not know.
+pub const USE_LATER_RELEASE: &str = "use the command line of the cluster's release";
 
 /// The content of a contracts file, in TOML.
 #[derive(Debug, Deserialize)]
@@ -63,7 +66,7 @@ pub async fn run(command: KeyspaceCommand, json: bool) -> Result<(), Failure> {
 
 async fn create(args: &Create, json: bool) -> Result<(), Failure> {
     // The client checks the contract too, so that typing errors are found without a cluster.
-    contract_of(&args.fields.json())?;
+    parse_flags::<Contract>(args.fields.json())?;
     let client = args.connection.client()?;
     let answer = put(client.keyspace(&args.name).create_keyspace(&args.fields.json())).await?;
     if json {
@@ -89,7 +92,7 @@ async fn show(args: &NamedKeyspace, json: bool) -> Result<(), Failure> {
         say!("{document}");
         return Ok(());
     }
-    let contract = contract_of(&found.keyspace.contract)?;
+    let contract = ReportedContract::from(&found.keyspace.contract);
     say!(
         "keyspace {}, contract version {}, group {}\n",
         args.name,
@@ -137,14 +140,14 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
     table.load_preset(presets::NOTHING);
     table.set_header(["NAME", "REPLICATION", "ON PARTITION", "REPLICAS", "ACK", "READ", "VERSION", "GROUP"]);
     for keyspace in &found.keyspaces {
-        let contract = contract_of(&keyspace.contract)?;
+        let contract = keyspace.contract.clone();
         table.add_row([
             keyspace.name.clone(),
-            contract.replication.to_string(),
-            contract.on_partition.to_string(),
-            contract.replicas.map_or_else(String::new, |replicas| replicas.to_string()),
-            contract.ack.to_string(),
-            contract.read.to_string(),
+            contract.replication.unwrap_or_default(),
+            contract.on_partition.unwrap_or_default(),
+            contract.replicas.flatten().map_or_else(String::new, |replicas| replicas.to_string()),
+            contract.ack.unwrap_or_default(),
+            contract.read.unwrap_or_default(),
             keyspace.version.to_string(),
             keyspace.group.to_string(),
         ]);
@@ -156,9 +159,7 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
 async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
     let given = args.json();
     // The client checks the changes too, so that typing errors are found without a cluster.
-    let changes = serde_json::from_value::<Changes>(given.clone()).map_err(|error| {
-        Failure::usage(error.to_string()).next("docs/concepts/contracts.md describes the fields")
-    })?;
+    let changes = parse_flags::<Changes>(given.clone())?;
     if changes.is_empty() {
         return Err(
             Failure::usage("no change is given").next("`quorate keyspace alter --help` shows examples")
@@ -243,7 +244,7 @@ struct Difference {
     create: Vec<(String, Contract)>,
     /// For each keyspace to alter: its name, the version of its present contract, the wanted contract, and the
     /// changes in words.
-    alter: Vec<(String, u64, Contract, Vec<String>)>,
+    alter: Vec<(String, u64, ReportedContract, Vec<String>)>,
     /// For each keyspace that cannot be altered: its name, and the differing fields, which never change after
     /// creation.
     refused: Vec<(String, Vec<String>)>,
@@ -255,11 +256,14 @@ impl Difference {
         let nodes = found.receipt.acks.of;
         let mut existing = BTreeMap::new();
         for keyspace in &found.keyspaces {
-            existing.insert(keyspace.name.as_str(), (keyspace.version, contract_of(&keyspace.contract)?));
+            existing.insert(
+                keyspace.name.as_str(),
+                (keyspace.version, ReportedContract::from(&keyspace.contract)),
+            );
         }
         let mut difference = Difference::default();
         for (name, contract) in &file.keyspaces {
-            let present = existing.get(name.as_str()).map(|(_, present)| present);
+            let present = existing.get(name.as_str()).map(|(_, present)| &present.known);
             let mut wanted = present
                 .map_or(*contract, |present| contract.with_placement_of(present, nodes))
                 .resolved(nodes);
@@ -269,11 +273,23 @@ impl Difference {
             }
             match existing.get(name.as_str()) {
                 None => difference.create.push((name.clone(), wanted)),
-                Some((_, existing)) if *existing == wanted => difference.unchanged += 1,
+                Some((_, existing)) if existing.has_unknown_value() => {
+                    // The file cannot name that value, so it would always replace it.
+                    let later = existing.later_settings().unwrap_or_default();
+                    let message =
+                        format!("keyspace {name}: this release does not know {later}; nothing was applied");
+                    return Err(Failure::error(message).next(USE_LATER_RELEASE));
+                }
+                Some((_, existing)) if existing.known == wanted => difference.unchanged += 1,
                 Some((version, existing)) => {
-                    let changes = existing.differences(&wanted);
-                    match existing.refuses_change(&wanted) {
-                        None => difference.alter.push((name.clone(), *version, wanted, changes)),
+                    let changes = existing.known.differences(&wanted);
+                    match existing.known.refuses_change(&wanted) {
+                        None => difference.alter.push((
+                            name.clone(),
+                            *version,
+                            existing.with_known(wanted),
+                            changes,
+                        )),
                         Some((field, reason)) => {
                             let fixed = format!("{field} cannot be changed: {reason}");
                             difference.refused.push((name.clone(), [changes, vec![fixed]].concat()));
@@ -283,7 +299,7 @@ impl Difference {
             }
         }
         if difference.refused.is_empty() {
-            let altered = difference.alter.iter().map(|(name, _, contract, _)| (name, contract));
+            let altered = difference.alter.iter().map(|(name, _, contract, _)| (name, &contract.known));
             let mut changed =
                 difference.create.iter().map(|(name, contract)| (name, contract)).chain(altered);
             changed.try_for_each(|(name, contract)| {
@@ -295,7 +311,7 @@ impl Difference {
 
     fn json(&self, dry_run: bool) -> Value {
         let create = |(name, contract): &(String, Contract)| json!({ "name": name, "contract": contract });
-        let alter = |(name, version, contract, changes): &(String, u64, Contract, Vec<String>)| json!({ "name": name, "version": version, "contract": contract, "changes": changes });
+        let alter = |(name, version, contract, changes): &(String, u64, ReportedContract, Vec<String>)| json!({ "name": name, "version": version, "contract": contract, "changes": changes });
         let refused = |(name, changes): &(String, Vec<String>)| json!({ "name": name, "changes": changes });
         json!({
             "create": self.create.iter().map(create).collect::<Vec<_>>(),
@@ -366,13 +382,9 @@ pub fn read_contracts(path: &Path) -> Result<ContractsFile, Failure> {
 ///
 /// # Errors
 /// If no node answers with them.
-pub async fn contracts(client: &Client, json: bool) -> Result<BTreeMap<String, Contract>, Failure> {
+pub async fn contracts(client: &Client, json: bool) -> Result<BTreeMap<String, ReportedContract>, Failure> {
     let found = listed(client, json).await?;
-    found
-        .keyspaces
-        .iter()
-        .map(|keyspace| Ok((keyspace.name.clone(), contract_of(&keyspace.contract)?)))
-        .collect()
+    Ok(found.keyspaces.iter().map(|keyspace| (keyspace.name.clone(), (&keyspace.contract).into())).collect())
 }
 
 /// Runs `quorate apply`.
@@ -434,9 +446,9 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Converts a contract from flags or from a response.
-pub(crate) fn contract_of(fields: &impl Serialize) -> Result<Contract, Failure> {
-    serde_json::from_value(json!(fields)).map_err(|error| {
+/// Parses the flags of a contract. Unlike a response, they must have only known values.
+fn parse_flags<T: DeserializeOwned>(fields: Value) -> Result<T, Failure> {
+    serde_json::from_value(fields).map_err(|error| {
         Failure::usage(error.to_string()).next("docs/concepts/contracts.md describes the fields")
     })
 }

@@ -7,7 +7,6 @@ use crate::{
     args::{Grant, LeaseCommand, Leases, NamedLease},
     client::Call,
     failure::Failure,
-    keyspaces::contract_of,
     output::{say, say_result, verbatim_items},
 };
 
@@ -74,9 +73,7 @@ async fn list(args: &Leases, json: bool) -> Result<(), Failure> {
     let (mut leases, mut documents) = (Vec::new(), Vec::new());
     let shards = match args.shard {
         Some(shard) => shard..=shard,
-        None => {
-            0..=contract_of(&keyspace.describe().send().await?.keyspace.contract)?.shards.saturating_sub(1)
-        }
+        None => 0..=keyspace.describe().send().await?.keyspace.contract.shards.unwrap_or(1).saturating_sub(1),
     };
     for shard in shards {
         let mut after = None;

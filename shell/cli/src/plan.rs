@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cli_support::status;
+use cli_support::{contract::ReportedContract, status};
 use comfy_table::{Table, presets};
 use planner::{Answer, FaultError, Faults, NodePlan, Outcome, Plan, Resize, ResizePlan};
 use quorate::api::status::Status;
@@ -13,11 +13,14 @@ use types::{ClusterVersion, Contract, ErrorCode, Feature, NodeId, topology::Shar
 use crate::{
     args,
     client::Call,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, note},
     keyspaces,
     output::say,
     provisional::words,
 };
+
+/// The contracts of a running cluster, by keyspace.
+type ReportedContracts = BTreeMap<String, ReportedContract>;
 
 /// Runs `quorate plan`.
 ///
@@ -25,7 +28,7 @@ use crate::{
 /// If the faults are invalid, or no cluster answers and none is described.
 pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     let mut faults = faults(&args).map_err(wrong)?;
-    let mut cluster = cluster(&args, json).await?;
+    let (mut cluster, mut reported) = cluster(&args, json).await?;
     args.lose_zone.iter().try_for_each(|zone| cluster.lose_zone(zone, &mut faults)).map_err(wrong)?;
     cluster.add_silent(&mut faults);
     if cluster.shards.is_empty() {
@@ -52,6 +55,8 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         }
         cluster.leaders = cluster.contracts.keys().map(|name| (name.clone(), leader)).collect();
     }
+    reported.retain(|name, contract| !contract.later.is_empty() && cluster.contracts.contains_key(name));
+    let unpredictable = remove_unpredictable(&mut cluster, &reported)?;
     let Plans { planned: plans, not_planned } = cluster.plans(&faults).map_err(wrong)?;
     let shard_risks = cluster.shard_risks(&all_faults);
     if let [name] = &not_planned[..]
@@ -66,6 +71,7 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     if json {
         let shown = plans.iter().map(|(name, plan)| json!({ "keyspace": name, "plan": plan }));
         let shown = shown.collect::<Vec<_>>();
+        let not_planned = BTreeSet::from_iter(not_planned.iter().chain(&unpredictable));
         let mut all = json!({ "nodes": cluster.nodes, "faults": faults, "keyspaces": shown, "not_planned": not_planned });
         if !cluster.data_nodes.is_empty() {
             all["data_nodes"] = json!(cluster.data_nodes);
@@ -75,6 +81,9 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         }
         if !shard_risks.is_empty() {
             all["shard_risks"] = json!(shard_risks);
+        }
+        for (name, contract) in &reported {
+            all["unknown_settings"][name] = json!(contract.later);
         }
         say!("{all}");
         return Ok(());
@@ -113,6 +122,25 @@ pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+/// Notes the settings of later releases. Removes the keyspaces with an unknown value, and returns their names.
+fn remove_unpredictable(cluster: &mut Cluster, reported: &ReportedContracts) -> Result<Vec<String>, Failure> {
+    let mut removed = Vec::new();
+    for (name, contract) in reported {
+        let Some(later) = contract.later_settings() else { continue };
+        let message = if contract.has_unknown_value() {
+            removed.extend(cluster.contracts.remove_entry(name).map(|(name, _)| name));
+            format!("cannot predict keyspace {name}: this release does not know {later}")
+        } else {
+            format!("the plan of keyspace {name} may be wrong: this release does not know {later}")
+        };
+        if cluster.contracts.is_empty() {
+            return Err(Failure::error(message).next(keyspaces::USE_LATER_RELEASE));
+        }
+        note(&message, Some(keyspaces::USE_LATER_RELEASE));
+    }
+    Ok(removed)
 }
 
 /// The shards of described keyspaces, or of a cluster whose release does not list its shards.
@@ -177,26 +205,36 @@ fn faults(args: &args::Plan) -> Result<Faults, FaultError> {
     Ok(faults)
 }
 
-async fn cluster(args: &args::Plan, json: bool) -> Result<Cluster, Failure> {
-    let mut cluster = match args.nodes {
-        Some(nodes) => Cluster {
-            nodes: (0..nodes).map(NodeId).collect(),
-            learners: (nodes..nodes + args.data_nodes).map(NodeId).collect(),
-            data_nodes: (nodes..nodes + args.data_nodes).map(NodeId).collect(),
-            zones: (0..nodes + args.data_nodes).map(NodeId).zip(args.zones.iter().cloned().cycle()).collect(),
-            contracts: [("default".to_owned(), Contract::default())].into(),
-            ..Cluster::default()
-        },
+async fn cluster(args: &args::Plan, json: bool) -> Result<(Cluster, ReportedContracts), Failure> {
+    let (mut cluster, reported) = match args.nodes {
+        Some(nodes) => {
+            let described = Cluster {
+                nodes: (0..nodes).map(NodeId).collect(),
+                learners: (nodes..nodes + args.data_nodes).map(NodeId).collect(),
+                data_nodes: (nodes..nodes + args.data_nodes).map(NodeId).collect(),
+                zones: (0..nodes + args.data_nodes)
+                    .map(NodeId)
+                    .zip(args.zones.iter().cloned().cycle())
+                    .collect(),
+                contracts: [("default".to_owned(), Contract::default())].into(),
+                ..Cluster::default()
+            };
+            (described, BTreeMap::new())
+        }
         None => running(&args.connection, args.contracts.is_none(), json).await?,
     };
     if let Some(path) = &args.contracts {
         cluster.contracts = keyspaces::read_contracts(path)?.keyspaces;
     }
-    Ok(cluster)
+    Ok((cluster, reported))
 }
 
 /// Describes the running cluster by the status of its nodes.
-async fn running(connection: &args::Connection, contracts: bool, json: bool) -> Result<Cluster, Failure> {
+async fn running(
+    connection: &args::Connection,
+    contracts: bool,
+    json: bool,
+) -> Result<(Cluster, ReportedContracts), Failure> {
     let or_describe = "start it, name it with --endpoints, or describe one with --nodes";
     let (_, answers) = status::ask_all(connection).await?;
     status::denial(&answers).map_or(Ok(()), Err)?;
@@ -211,12 +249,13 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
         })?,
         false => BTreeMap::new(),
     };
-    let mut cluster = Cluster::running(&statuses, contracts);
+    let known = contracts.iter().map(|(name, contract)| (name.clone(), contract.known)).collect();
+    let mut cluster = Cluster::running(&statuses, known);
     cluster.set_data_nodes(&status::data_nodes(&answers));
     if !cluster.contracts.is_empty() {
         cluster.set_shards(&connection.client()?.nodes_in_detail(true).send().await?.into_result());
     }
-    Ok(cluster)
+    Ok((cluster, contracts))
 }
 
 fn wrong(error: FaultError) -> Failure {

@@ -1,20 +1,17 @@
 //! Receipts and errors in plain English.
 
+use quorate::api::receipt::{Guarantee, Receipt};
 use serde_json::Value;
-use types::{ErrorCode, Guarantee, Receipt};
+use types::ErrorCode;
 
 /// Explains a receipt in plain words.
 ///
 /// # Errors
 /// If the value is not a receipt.
 pub fn receipt(receipt: &Value) -> Result<String, String> {
-    // Naming every field lets the compiler find a new one.
     let Receipt {
         keyspace,
-        requested: _,
         delivered,
-        session: _,
-        hlc: _,
         degraded,
         revision,
         staleness_ms,
@@ -22,14 +19,13 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
         served_by,
         role,
         term,
-        attempts: _,
         deduplicated,
         shards,
         siblings,
         read_lease,
         pending,
         hint,
-        phases_us: _,
+        ..
     } = serde_json::from_value(receipt.clone()).map_err(|error| format!("this is not a receipt: {error}"))?;
     let mut said = vec![match delivered {
         Guarantee::Linearizable => {
@@ -41,6 +37,7 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
         Guarantee::Bounded => "It is no older than the requested bound.".to_owned(),
         Guarantee::Provisional => "It is provisional: no majority has decided about it yet.".to_owned(),
         Guarantee::Eventual => "It may be old: it shows the local data of a replica.".to_owned(),
+        _ => format!("Its guarantee is {}, which this release cannot explain.", receipt["delivered"]),
     }];
     match staleness_ms {
         Some(0) => {}
@@ -78,7 +75,7 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
             "It depends on the leader's lease, and so on clocks that differ in speed by at most {drift}%."
         ));
     }
-    said.push(format!("Node {served_by} decided it, as {} in term {term}.", role.name()));
+    said.push(format!("Node {served_by} decided it, as {role} in term {term}."));
     said.extend(hint.map(|hint| format!("Advice: {hint}")));
     Ok(said.join(" "))
 }
@@ -103,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_receipt_is_described_in_words() {
-        let read = json!({
+        let mut read = json!({
             "keyspace": "default", "requested": "linearizable", "delivered": "eventual", "revision": 7,
             "staleness_ms": null, "acks": {"required": 0, "got": 0, "of": 3, "durable": 0}, "served_by": 1,
             "role": "follower", "term": 2, "attempts": 1,
@@ -112,6 +109,12 @@ mod tests {
             receipt(&read).unwrap(),
             "It may be old: it shows the local data of a replica. Its age is unknown. It is of revision 7 of \
              keyspace \"default\". Node 1 decided it, as follower in term 2."
+        );
+        (read["delivered"], read["role"]) = (json!("snapshot"), json!("witness"));
+        let later = receipt(&read).unwrap();
+        assert!(
+            later.contains("\"snapshot\", which this release cannot") && later.contains("as witness"),
+            "{later}"
         );
         assert!(receipt(&json!({"keyspace": "default"})).is_err());
         assert!(error("NO_QUORUM").unwrap().contains("majority"));

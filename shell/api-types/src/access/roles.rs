@@ -11,7 +11,8 @@ use crate::{
 /// The `keyspace` of a grant that applies to every keyspace.
 pub const EVERY_KEYSPACE: &str = "*";
 
-// Responses parse a grant strictly too, since a grant without one of its fields would seem wider than it is.
+// Responses parse a grant strictly too, since a grant without one of its fields would seem wider than it is. A new
+// restriction therefore needs a new word in `action` or `kind`, and not a field.
 /// The permission for an action on a resource. Without `keyspace` and `kind`, the resource is the cluster. With only
 /// `keyspace`, it is the whole keyspace. A grant has at most one of `name`, `prefix` and a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

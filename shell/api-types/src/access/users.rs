@@ -33,10 +33,12 @@ pub struct User {
     /// Whether the user can log in with Kafka's SCRAM mechanisms.
     pub scram: bool,
     /// The certificates that log the user in.
+    #[serde(deserialize_with = "crate::lenient::objects")]
     pub certificates: Vec<CertificateName>,
     /// The user's tokens.
     pub tokens: Vec<Token>,
     /// The user's limits on each node.
+    #[serde(deserialize_with = "crate::lenient::object")]
     pub limits: UserLimits,
 }
 

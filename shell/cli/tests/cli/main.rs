@@ -6,6 +6,7 @@ mod cluster;
 mod degrade;
 mod dev;
 mod keyspaces;
+mod later_release;
 mod limits;
 mod nodes;
 mod options;

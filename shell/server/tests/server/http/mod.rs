@@ -5,6 +5,8 @@ mod backups;
 mod folders;
 mod keyspaces;
 mod locks;
+mod restores;
+mod older_clients;
 
 use reqwest::{Client, Method, Response, StatusCode};
 use serde_json::Value;
