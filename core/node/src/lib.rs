@@ -40,6 +40,7 @@
 //! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
 //! | `spread` | streams in several shards: the split of requests, and the copies of the list of streams |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version and its nodes |
+//! | `tasks` | the runner of requests with several steps, which are `async` functions |
 //! | [`steering`] | the automatic steps of a change of the nodes, for the topology and for each Raft group |
 //! | [`placer`] | the nodes and preferred leaders of the shards of balanced keyspaces |
 //! | `engines` | all engines of a node, and the choice among them |
@@ -84,6 +85,7 @@ mod router;
 mod spread;
 pub mod status;
 pub mod steering;
+mod tasks;
 pub mod watch;
 
 pub use api::{

@@ -20,6 +20,7 @@ impl Node {
     pub fn handle(&mut self, now: Now, input: Input) -> Result<(), Fatal> {
         let now = self.corrected(now);
         self.clock.set_wall(now);
+        self.tasks.set_time(now);
         self.router.advance_to_us(now.mono_ms.saturating_mul(1_000));
         if !matches!(
             input,

@@ -6,6 +6,7 @@
 //! | `read` | reads between those calls, on any thread |
 //! | `arrivals` | clients' requests and watches, until their keyspace is known |
 //! | `requests` | the node's part of a request's path: submit, route, expire |
+//! | `tasks` | start and resumption of requests with several steps |
 //! | `routes`, `remote` | shards that no replica serves here: their leaders, requests and watches |
 //! | `sessions` | checks of the positions in session tokens and frontiers |
 //! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
@@ -30,6 +31,7 @@ mod replicas;
 mod requests;
 mod routes;
 mod sessions;
+mod tasks;
 mod topology;
 
 use std::sync::Arc;
@@ -55,7 +57,8 @@ use crate::{
     request::Submission,
     request_path::RequestPath,
     router::{Router, positions::PositionChecks, unknown_keyspaces::UnknownKeyspaces},
-    spread::{self, copier::Copiers},
+    spread::{StreamRouting, copier::Copiers},
+    tasks::Tasks,
     watch::{ChangeReads, Watches},
 };
 
@@ -74,7 +77,8 @@ pub struct Node {
     /// Inputs that wait for the next poll, by lane. A node with one lane queues nothing.
     queues: Vec<Queue>,
     router: Router,
-    stream_tasks: spread::Tasks,
+    tasks: Tasks,
+    streams: StreamRouting,
     copiers: Copiers,
     engines: Engines,
     disk: Disk,
@@ -111,7 +115,8 @@ impl Node {
             checks: PositionChecks::default(),
             queues: (0..config.lanes).map(|_| Queue::new()).collect(),
             router: Router::new(boot),
-            stream_tasks: spread::Tasks::default(),
+            tasks: Tasks::default(),
+            streams: StreamRouting::default(),
             copiers: Copiers::default(),
             engines: Engines::new(now, config.node, boot, &store)?,
             disk: Disk::new(store, log.groups, &config.limits),

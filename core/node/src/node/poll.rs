@@ -8,10 +8,11 @@ use crate::{
     api::{Fatal, NodeEvent, Output},
     catalog::cluster_version::with_release,
     lanes::Lanes,
+    tasks::Turn,
 };
 
-/// Most further rounds of one poll for streams in several shards. A local replica answers a step within its round.
-const SPREAD_ROUNDS_MAX: usize = 4;
+/// Most further rounds of one poll for tasks and copiers. A local replica answers a step within its round.
+const TASK_ROUNDS_MAX: usize = 4;
 
 impl Node {
     /// Does all work that has become possible, and appends what the driver must carry out.
@@ -35,6 +36,7 @@ impl Node {
     ) -> Result<(), Fatal> {
         let (own, now) = (now, self.corrected(now));
         self.clock.set_wall(now);
+        self.tasks.set_time(now);
         self.router.advance_to_us(now.mono_ms.saturating_mul(1_000));
         self.follow_space(now);
         self.follow_and_route(now)?;
@@ -49,8 +51,8 @@ impl Node {
             self.route(now)?;
             self.poll_raft(now)?;
         }
-        for _ in 0..SPREAD_ROUNDS_MAX {
-            if !self.poll_spread(now)? {
+        for _ in 0..TASK_ROUNDS_MAX {
+            if !self.poll_tasks(now)? {
                 break;
             }
             self.route(now)?;
@@ -66,7 +68,7 @@ impl Node {
         self.catalog.create_configured_keyspaces(&self.config, &self.directory, store, raft, &mut self.clock);
         self.admit_known(now);
         self.expire(now);
-        self.poll_spread(now)?;
+        self.poll_tasks(now)?;
         let (config, store, raft) = (&self.config, self.disk.store(), &self.engines.raft);
         self.catalog.poll(now, config, &self.directory, store, raft, &mut self.outbox);
         self.serve_watches(now)?;
@@ -103,16 +105,16 @@ impl Node {
         self.follow_routes(now);
         self.admit_known(now);
         self.submit_waiting(now);
-        self.poll_spread(now)?;
+        self.poll_tasks(now)?;
         self.route(now)
     }
 
-    /// Continues the work on streams in several shards. Returns whether it submitted requests.
-    fn poll_spread(&mut self, now: Now) -> Result<bool, Fatal> {
-        let mut submissions = self.stream_tasks.poll(now, &self.config, &self.directory, &mut self.outbox);
-        submissions.extend(self.copiers.poll(now, &self.directory, &self.engines.raft, self.disk.store())?);
-        let has_submitted = !submissions.is_empty();
-        self.submit_all(submissions);
+    /// Continues the tasks that wait for a round, and the copiers. Returns whether they submitted requests.
+    fn poll_tasks(&mut self, now: Now) -> Result<bool, Fatal> {
+        let has_steps = self.resume_due_tasks(Turn::Round);
+        let copies = self.copiers.poll(now, &self.directory, &self.engines.raft, self.disk.store())?;
+        let has_submitted = has_steps || !copies.is_empty();
+        self.submit_all(copies);
         Ok(has_submitted)
     }
 

@@ -23,8 +23,7 @@ use crate::{
     raft::{RaftGroups, lost_writes, reads::Replicas},
     request::{Origin, Place, Submission},
     request_path::{RequestPath, StepContext},
-    router::{Router, routing::refuse_by_contract},
-    spread,
+    router::Router,
 };
 
 impl Node {
@@ -62,12 +61,8 @@ impl Node {
         if let Some(id) = self.router.wait_ended_by(&submission.request) {
             self.answer(id, Err(problems::waiter_left()));
         }
-        if let Some(keyspace) = spread::needs_task(&self.directory, &submission.request) {
-            let (request, version) = (submission.request, self.cluster_version());
-            let begun = (self.router.check(&self.config, &self.directory, version, &request))
-                .and_then(|()| refuse_by_contract(&self.directory, &request, version).map_or(Ok(()), Err))
-                .and_then(|()| self.stream_tasks.begin(&self.config, keyspace, token, request, deadline_ms));
-            return begun.unwrap_or_else(|problem| self.outbox.reply(token, Err(problem)));
+        if self.needs_task(&submission.request) {
+            return self.submit_task(token, submission.request, deadline_ms);
         }
         let first_step = match &submission.request.op {
             Op::Lost(op) => lost_writes::submission(token, op, submission.request.options.read, deadline_ms),
@@ -329,7 +324,10 @@ impl RequestPath for Node {
                 );
                 self.submit_all(next);
             }
-            Origin::Spread { task, part } => self.stream_tasks.on_result(task, part, result, phases, out),
+            Origin::Task { id, step } => {
+                self.tasks.on_result(id, step, result, phases);
+                self.wake_task(id);
+            }
             Origin::Copy { first, term, shard } => self.copiers.on_result(first, term, shard, result),
             Origin::Watch(read) => self.watches.on_page(read, result),
             Origin::Search { id } => {

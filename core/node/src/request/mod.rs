@@ -86,6 +86,37 @@ pub(crate) struct WatchRead {
     pub asks: u32,
 }
 
+/// The subject of a [task](crate::tasks).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TaskKind {
+    /// Keyspaces, facts, nodes or placements.
+    Catalog,
+    /// A lock.
+    Lock,
+    /// A list in the meta group: the scripts, or the lost writes.
+    MetaList,
+    /// A range in all shards. Its steps are the parts of one admitted read, and end with that read.
+    Range,
+    /// Streams in several shards.
+    Stream,
+}
+
+impl TaskKind {
+    /// Whether the limit of waiting requests applies to the number of these tasks. The other kinds have one round of
+    /// steps, which the router's limit covers.
+    pub fn has_own_limit(self) -> bool {
+        matches!(self, TaskKind::Catalog | TaskKind::Lock | TaskKind::Stream)
+    }
+}
+
+/// Identity of a task. Older tasks sort first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TaskId {
+    /// Unique in this boot, from 1.
+    pub number: u64,
+    pub kind: TaskKind,
+}
+
 /// Receiver of the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -110,12 +141,12 @@ pub(crate) enum Origin {
         /// The shard that this part of the request is for.
         shard: u32,
     },
-    /// This node, for a client's request about streams in several shards.
-    Spread {
-        /// Number of the client's request.
-        task: u64,
+    /// This node, for a client's request of several steps.
+    Task {
+        /// The task of the client's request.
+        id: TaskId,
         /// Number of this request within the task.
-        part: u64,
+        step: u64,
     },
     /// This node, which leads shard 0 and copies its list of streams.
     Copy {

@@ -1,11 +1,6 @@
 //! A task's access to the shards of its keyspace, in its client's session and with its client's deadline.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    future::poll_fn,
-    sync::{Arc, Mutex, PoisonError},
-    task::Poll,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Outcome, QueryAnswer};
 use stream::{Answer, ChangeResult, NameState, Partition, Query, Refusal, Route};
@@ -18,6 +13,7 @@ use crate::{
     api::{Op, Options, Reply, ReplyBody, Request},
     directory::Keyspace,
     problems,
+    tasks::{Shared, Task},
 };
 
 /// Most cached routes of a node. A full cache is emptied.
@@ -31,33 +27,6 @@ const PAUSES_MS: (u64, u64) = (5, 320);
 /// The next step after a change that has not reached all shards.
 pub(super) const ONCE_ALL_LEAD: &str =
     "send the request again once quorate status shows a leader for each shard";
-
-/// State that a task shares with the node. Both run on one thread, so nobody waits for the lock.
-#[derive(Debug, Default)]
-pub(super) struct Shared<T>(Arc<Mutex<T>>);
-
-impl<T> Clone for Shared<T> {
-    fn clone(&self) -> Shared<T> {
-        Shared(self.0.clone())
-    }
-}
-
-impl<T> Shared<T> {
-    pub fn with<R>(&self, access: impl FnOnce(&mut T) -> R) -> R {
-        access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-/// The inputs and outputs of one task. Requests and results have the number of their part.
-#[derive(Debug, Default)]
-pub(super) struct Mailbox {
-    pub now_ms: u64,
-    /// Time until the task must answer.
-    pub left_ms: u64,
-    pub results: VecDeque<(u64, Result<Reply, Problem>)>,
-    pub requests: Vec<(u64, Request)>,
-    pub wake_ms: Option<u64>,
-}
 
 /// The routes by the group of shard 0 and the stream's name, each with the time of its arrival. A route may be
 /// outdated, since the shards refuse a misdirected request.
@@ -82,10 +51,9 @@ pub(super) struct Link {
     group: GroupId,
     contract: Contract,
     options: Options,
-    mailbox: Shared<Mailbox>,
+    task: Task,
     routes: Shared<Routes>,
-    last_part: u64,
-    /// The shard of each part whose result is awaited.
+    /// The shard of each step whose result is awaited.
     awaited: BTreeMap<u64, u32>,
     /// Whether routes come from a strong read instead of the cache.
     is_fresh: bool,
@@ -99,17 +67,17 @@ impl Link {
         name: String,
         keyspace: &Keyspace,
         options: Options,
-        mailbox: Shared<Mailbox>,
+        mut task: Task,
         routes: Shared<Routes>,
     ) -> Link {
+        task.bind(keyspace.group);
         Link {
             keyspace: name,
             group: keyspace.group,
             contract: keyspace.contract,
             options,
-            mailbox,
+            task,
             routes,
-            last_part: 0,
             awaited: BTreeMap::new(),
             is_fresh: false,
             pause_ms: PAUSES_MS.0,
@@ -126,11 +94,11 @@ impl Link {
     }
 
     pub fn now_ms(&self) -> u64 {
-        self.mailbox.with(|mailbox| mailbox.now_ms)
+        self.task.now_ms()
     }
 
     pub fn left_ms(&self) -> u64 {
-        self.mailbox.with(|mailbox| mailbox.left_ms)
+        self.task.left_ms()
     }
 
     /// Sends a request to a shard. `read` replaces the client's level.
@@ -138,20 +106,15 @@ impl Link {
         let mut options =
             Options { shard: Some(shard), read: read.or(self.options.read), ..self.options.clone() };
         options.fence.take_if(|_| matches!(op, Op::Query(_)));
-        self.last_part += 1;
-        self.awaited.insert(self.last_part, shard);
-        let request = Request { keyspace: self.keyspace.clone(), op, options };
-        self.mailbox.with(|mailbox| mailbox.requests.push((self.last_part, request)));
+        let step = self.task.send(Request { keyspace: self.keyspace.clone(), op, options });
+        self.awaited.insert(step, shard);
     }
 
     /// Waits for the next result of a sent request, and returns it with its shard.
     pub async fn receive(&mut self) -> (u32, Result<Reply, Stop>) {
         loop {
-            let arrival = poll_fn(|_| {
-                self.mailbox.with(|mailbox| mailbox.results.pop_front().map_or(Poll::Pending, Poll::Ready))
-            });
-            let (part, result) = arrival.await;
-            if let Some(shard) = self.awaited.remove(&part) {
+            let (step, result) = self.task.receive().await;
+            if let Some(shard) = self.awaited.remove(&step) {
                 return (shard, self.accept(result));
             }
         }
@@ -178,10 +141,8 @@ impl Link {
 
     /// Waits before a repetition. Fails if the deadline has come.
     pub async fn pause(&mut self) -> Result<(), Problem> {
-        let until_ms = self.now_ms() + self.pause_ms.min(self.left_ms());
+        self.task.pause(self.pause_ms).await;
         self.pause_ms = PAUSES_MS.1.min(2 * self.pause_ms);
-        self.mailbox.with(|mailbox| mailbox.wake_ms = Some(until_ms));
-        poll_fn(|_| if self.now_ms() < until_ms { Poll::Pending } else { Poll::Ready(()) }).await;
         if self.left_ms() == 0 { Err(Refusal::OtherShard.into()) } else { Ok(()) }
     }
 

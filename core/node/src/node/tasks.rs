@@ -1,0 +1,86 @@
+//! The node's side of [tasks](crate::tasks): it begins them, resumes them, and submits their steps.
+
+use types::Problem;
+
+use super::Node;
+use crate::{
+    api::Request,
+    request::{TaskId, TaskKind},
+    router::routing::refuse_by_contract,
+    spread,
+    tasks::{LocalState, Turn},
+};
+
+impl Node {
+    /// Whether a client's request takes several steps.
+    pub(super) fn needs_task(&self, request: &Request) -> bool {
+        match request.op {
+            _ => spread::needs_task(&self.directory, request).is_some(),
+        }
+    }
+
+    /// Starts the task of a client's request, or refuses the request.
+    pub(super) fn submit_task(&mut self, token: u64, request: Request, deadline_ms: u64) {
+        match self.begin_task((token, deadline_ms), request) {
+            Ok(id) => self.wake_task(id),
+            Err(problem) => self.outbox.reply(token, Err(problem)),
+        }
+    }
+
+    /// Checks a request that [needs a task](Node::needs_task), and creates the task. `client` has the request's token
+    /// and deadline.
+    fn begin_task(&mut self, client: (u64, u64), request: Request) -> Result<TaskId, Problem> {
+        let (config, directory, version) = (&self.config, &self.directory, self.cluster_version());
+        match request.op {
+            _ => {
+                let keyspace =
+                    spread::needs_task(directory, &request).expect("no other request needs a task");
+                self.router.check(config, directory, version, &request)?;
+                refuse_by_contract(directory, &request, version).map_or(Ok(()), Err)?;
+                self.tasks.begin(config, TaskKind::Stream, client, |task| {
+                    self.streams.work(task, keyspace, request)
+                })
+            }
+        }
+    }
+
+    /// Continues a task that is new, or has a new result.
+    pub(super) fn wake_task(&mut self, id: TaskId) {
+        if id.kind == TaskKind::Stream {
+            // A poll adds rounds for such steps, so a chain of local reads ends within that poll.
+            self.tasks.defer(id);
+        } else {
+            self.resume_task(id, None);
+        }
+    }
+
+    /// Resumes the tasks that wait for this turn. Returns whether they submitted requests.
+    pub(super) fn resume_due_tasks(&mut self, turn: Turn) -> bool {
+        let mut has_submitted = false;
+        for id in self.tasks.due(turn) {
+            has_submitted |= self.resume_task(id, Some(turn));
+        }
+        has_submitted
+    }
+
+    /// Returns whether the task submitted requests.
+    fn resume_task(&mut self, id: TaskId, turn: Option<Turn>) -> bool {
+        let local = LocalState {
+            config: &self.config,
+            directory: &self.directory,
+            cluster_version: self.cluster_version(),
+            store: self.disk.store(),
+            raft: &self.engines.raft,
+        };
+        let effects = self.tasks.resume(id, turn, &local);
+        if let Some(reply) = effects.reply {
+            self.outbox.push(reply);
+        }
+        let has_submitted = !effects.submissions.is_empty();
+        // A refused step resumes its task from within this loop. That is safe, since the task is suspended by now.
+        for submission in effects.submissions {
+            self.submit(submission);
+        }
+        has_submitted
+    }
+}

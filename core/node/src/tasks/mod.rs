@@ -1,0 +1,222 @@
+//! The runner of clients' requests that take several steps. `docs/internals/node.md` has the method.
+//!
+//! Such a request becomes a *task*: an `async` function whose result is the client's response. Its *steps* are ordinary
+//! requests with the client's deadline. The router answers each step by then, so the runner never interrupts a task.
+//!
+//! A task awaits only the methods of its [`Task`]. There is no waker: the node resumes a task when a step has ended, or
+//! in a [`Turn`] that the task waits for. The order of all work therefore depends only on the node's inputs.
+
+mod task;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt, mem,
+    pin::Pin,
+    task::{Context, Poll, Waker},
+};
+
+use storage::Store;
+use types::{Applied, Now, Phases, Problem};
+
+use self::task::{Mailbox, Step};
+pub(crate) use self::task::{Shared, Task};
+use crate::{
+    api::{NodeConfig, Output, Reply},
+    directory::Directory,
+    problems,
+    raft::RaftGroups,
+    request::{Origin, Submission, TaskId, TaskKind},
+};
+
+/// A point in the node's work at which tasks continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Turn {
+    /// A round of routing, of which each poll has several.
+    Round,
+    /// A tick of the timer.
+    Tick,
+    /// The end of a poll, where the directory matches this node's replica of the meta group.
+    PollEnd,
+}
+
+/// The state of this node that a task may [read](Task::read).
+pub(crate) struct LocalState<'a> {
+    pub config: &'a NodeConfig,
+    pub directory: &'a Directory,
+    pub cluster_version: u32,
+    pub store: &'a Store,
+    pub raft: &'a RaftGroups,
+}
+
+/// The effects of a resumed task, in the order in which the node must carry them out.
+#[derive(Debug, Default)]
+#[must_use]
+pub(crate) struct TaskEffects {
+    /// Whether the task has ended before some of its steps.
+    pub has_abandoned_steps: bool,
+    /// The client's response, if the task has ended.
+    pub reply: Option<Output>,
+    pub submissions: Vec<Submission>,
+}
+
+/// The running tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Tasks {
+    now: Now,
+    last_number: u64,
+    running: BTreeMap<TaskId, RunningTask>,
+    /// Number of running tasks of each kind.
+    counts: BTreeMap<TaskKind, usize>,
+    /// Invariant: this holds exactly the `wake` of each running task.
+    wakes: BTreeSet<((Turn, u64), TaskId)>,
+}
+
+struct RunningTask {
+    token: u64,
+    /// Number of submitted steps without a result.
+    open_steps: usize,
+    /// The turn in which the task continues, and the earliest time.
+    wake: Option<(Turn, u64)>,
+    /// The sum of the steps' phases.
+    phases: Phases,
+    mailbox: Shared<Mailbox>,
+    work: Pin<Box<dyn Future<Output = Result<Reply, Problem>> + Send + Sync>>,
+}
+
+impl fmt::Debug for RunningTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RunningTask").field("token", &self.token).finish_non_exhaustive()
+    }
+}
+
+impl Tasks {
+    pub fn set_time(&mut self, now: Now) {
+        self.now = now;
+    }
+
+    /// Accepts a client's request as a task, which the caller must resume or defer. A refusal does not call `work`.
+    pub fn begin<F>(
+        &mut self,
+        config: &NodeConfig,
+        kind: TaskKind,
+        (token, deadline_ms): (u64, u64),
+        work: impl FnOnce(Task) -> F,
+    ) -> Result<TaskId, Problem>
+    where
+        F: Future<Output = Result<Reply, Problem>> + Send + Sync + 'static,
+    {
+        let (count, limit) = (self.counts.entry(kind).or_default(), config.limits.pending_requests_max);
+        if kind.has_own_limit() && *count >= limit {
+            return Err(problems::overloaded("requests waiting on this node", limit));
+        }
+        *count += 1;
+        self.last_number += 1;
+        let (id, mailbox) = (TaskId { number: self.last_number, kind }, Shared::<Mailbox>::default());
+        let work = Box::pin(work(Task::new(mailbox.clone(), deadline_ms)));
+        let phases = Phases::default();
+        self.running.insert(id, RunningTask { token, open_steps: 0, wake: None, phases, mailbox, work });
+        Ok(id)
+    }
+
+    /// Takes the result of a step. The caller must resume or defer the task. Numbers are never used again, so a result
+    /// for a task that has ended reaches no other task.
+    pub fn on_result(&mut self, id: TaskId, step: u64, result: Result<Reply, Problem>, phases: Phases) {
+        let Some(task) = self.running.get_mut(&id) else { return };
+        task.open_steps = task.open_steps.checked_sub(1).expect("each step has one result");
+        // Of concurrent steps, the last determines the time. The first failure is the last step of a range.
+        if task.open_steps == 0 || id.kind == TaskKind::Range && result.is_err() {
+            phases.times_us().for_each(|(phase, time_us)| task.phases.add_us(phase, time_us));
+        }
+        task.mailbox.with(|mailbox| mailbox.results.push_back((step, result)));
+    }
+
+    /// Makes a task due in the next round. No timer is lost, since a task states its wait anew whenever it is resumed.
+    pub fn defer(&mut self, id: TaskId) {
+        self.set_wake(id, Some((Turn::Round, 0)));
+    }
+
+    /// The tasks to resume in this turn, by their times and then by their ages.
+    pub fn due(&self, turn: Turn) -> Vec<TaskId> {
+        let first = ((turn, 0), TaskId { number: 0, kind: TaskKind::Stream });
+        let due = self.wakes.range(first..).take_while(|(wake, _)| *wake <= (turn, self.now.mono_ms));
+        due.map(|(_, id)| *id).collect()
+    }
+
+    /// Runs a task until it waits or ends. `turn` is the turn in which the task is due, if any.
+    pub fn resume(&mut self, id: TaskId, turn: Option<Turn>, local: &LocalState<'_>) -> TaskEffects {
+        let mut effects = TaskEffects::default();
+        let Some(task) = self.running.get_mut(&id) else { return effects };
+        task.mailbox.with(|mailbox| {
+            (mailbox.now_ms, mailbox.late_ms) = (self.now.mono_ms, local.config.late_ms(self.now));
+            mailbox.turn = turn;
+        });
+        let Poll::Ready(mut result) = task.run(id, local, &mut effects.submissions) else {
+            let wake = task.mailbox.with(|mailbox| mailbox.wake);
+            assert!(task.open_steps > 0 || wake.is_some(), "a task waits for a step or a turn");
+            self.set_wake(id, wake);
+            return effects;
+        };
+        // The task may have joined the tokens of several steps.
+        if let Ok(reply) = &mut result {
+            local.directory.shorten(&mut reply.receipt.session);
+        }
+        effects.has_abandoned_steps = task.open_steps > 0;
+        effects.reply = Some(Output::Reply { token: task.token, result, phases: task.phases });
+        self.set_wake(id, None);
+        self.running.remove(&id);
+        *self.counts.get_mut(&id.kind).expect("a running task is counted") -= 1;
+        debug_assert_eq!(self.counts.values().sum::<usize>(), self.running.len());
+        debug_assert!(self.wakes.len() <= self.running.len(), "no timer outlives its task");
+        effects
+    }
+
+    fn set_wake(&mut self, id: TaskId, wake: Option<(Turn, u64)>) {
+        let Some(task) = self.running.get_mut(&id) else { return };
+        if let Some(before) = mem::replace(&mut task.wake, wake) {
+            self.wakes.remove(&(before, id));
+        }
+        self.wakes.extend(wake.map(|wake| (wake, id)));
+    }
+}
+
+impl RunningTask {
+    /// Polls the function for as long as this node can answer it at once, and collects its requests.
+    fn run(
+        &mut self,
+        id: TaskId,
+        local: &LocalState<'_>,
+        submissions: &mut Vec<Submission>,
+    ) -> Poll<Result<Reply, Problem>> {
+        loop {
+            let state = self.work.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            let (steps, read, keyspace) = self.mailbox.with(|mailbox| {
+                submissions.append(&mut mailbox.detached);
+                (mem::take(&mut mailbox.steps), mailbox.read.take(), mailbox.keyspace)
+            });
+            if state.is_ready() {
+                // Steps that the task has never waited for are dropped, and so have no effect.
+                return state;
+            }
+            let mut is_answered = false;
+            for Step { number, request, group, deadline_ms } in steps {
+                let current = || local.directory.get(&request.keyspace).map(|keyspace| keyspace.group);
+                if keyspace.is_some() && keyspace != current() {
+                    let problem = problems::keyspace_deleted(&request.keyspace, Applied::NotApplied);
+                    self.mailbox.with(|mailbox| mailbox.results.push_back((number, Err(problem))));
+                    is_answered = true;
+                } else {
+                    self.open_steps += 1;
+                    let origin = Origin::Task { id, step: number };
+                    submissions.push(Submission { group, ..Submission::new(origin, request, deadline_ms) });
+                }
+            }
+            match read {
+                Some(read) => read(local),
+                None if is_answered => {}
+                None => return Poll::Pending,
+            }
+        }
+    }
+}
