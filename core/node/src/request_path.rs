@@ -70,9 +70,6 @@ pub(crate) trait RequestPath {
         if let Err(problem) = router.check(config, directory, cluster_version, request) {
             return self.reply(origin, Err(problem), Phases::default());
         }
-        if router.gather(directory, &submission) {
-            return;
-        }
         let Replicas { directory, raft, .. } = self.replicas();
         let is_degraded = |group| self.is_degraded(group);
         if let Some(facts) = ack_none::early_facts(directory, raft, is_degraded, &submission) {
@@ -141,7 +138,7 @@ pub(crate) trait RequestPath {
     /// Gives a result to the client, the peer or the part of this node that made the request.
     fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>, phases: Phases) {
         let StepContext { directory, outbox, .. } = self.borrowed();
-        // Forwarding and gathering join tokens after their receipts were built.
+        // Forwarding joins tokens after their receipts were built.
         if let Ok(reply) = &mut result {
             directory.shorten(&mut reply.receipt.session);
         }

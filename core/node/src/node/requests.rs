@@ -303,12 +303,6 @@ impl RequestPath for Node {
         }
         let (raft, out) = (&mut self.engines.raft, &mut self.outbox);
         match origin {
-            Origin::Gather { id, shard } => {
-                if let Some((origin, whole)) = self.router.on_gather_answer(raft, id, shard, result) {
-                    // The last shard has determined the time.
-                    self.reply(origin, whole, phases);
-                }
-            }
             Origin::Acquire { id } => {
                 let next = self.router.on_acquire_answer(id, result, out);
                 self.submit_all(next);

@@ -1,12 +1,13 @@
 //! The node's side of [tasks](crate::tasks): it begins them, resumes them, and submits their steps.
 
+use keyspace::Query;
 use types::Problem;
 
 use super::Node;
 use crate::{
-    api::Request,
+    api::{Op, Request},
     request::{TaskId, TaskKind},
-    router::routing::refuse_by_contract,
+    router::{gather, routing::refuse_by_contract},
     spread,
     tasks::{LocalState, Turn},
 };
@@ -15,6 +16,7 @@ impl Node {
     /// Whether a client's request takes several steps.
     pub(super) fn needs_task(&self, request: &Request) -> bool {
         match request.op {
+            Op::Query(Query::Range { .. }) => gather::needs_task(&self.directory, request).is_some(),
             _ => spread::needs_task(&self.directory, request).is_some(),
         }
     }
@@ -32,6 +34,14 @@ impl Node {
     fn begin_task(&mut self, client: (u64, u64), request: Request) -> Result<TaskId, Problem> {
         let (config, directory, version) = (&self.config, &self.directory, self.cluster_version());
         match request.op {
+            Op::Query(Query::Range { .. }) => {
+                let keyspace = gather::needs_task(directory, &request).expect("the range needs a task");
+                self.clock.observe(request.options.session.hlc());
+                self.router.check(config, directory, version, &request)?;
+                self.tasks.begin(config, TaskKind::Range, client, |task| {
+                    gather::run(task, keyspace.clone(), request)
+                })
+            }
             _ => {
                 let keyspace =
                     spread::needs_task(directory, &request).expect("no other request needs a task");
@@ -73,13 +83,21 @@ impl Node {
             raft: &self.engines.raft,
         };
         let effects = self.tasks.resume(id, turn, &local);
+        if effects.has_abandoned_steps && id.kind == TaskKind::Range {
+            self.router.cancel_reads(&mut self.engines.raft, id);
+        }
         if let Some(reply) = effects.reply {
             self.outbox.push(reply);
         }
         let has_submitted = !effects.submissions.is_empty();
         // A refused step resumes its task from within this loop. That is safe, since the task is suspended by now.
         for submission in effects.submissions {
-            self.submit(submission);
+            if id.kind == TaskKind::Range {
+                // The range was admitted as a whole, so the limit of waiting requests refuses none of its parts.
+                self.router.insert(submission);
+            } else {
+                self.submit(submission);
+            }
         }
         has_submitted
     }

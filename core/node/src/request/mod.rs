@@ -134,13 +134,6 @@ pub(crate) enum Origin {
         /// Number of the program's request.
         id: u64,
     },
-    /// This node, asking every shard of a keyspace.
-    Gather {
-        /// Number of the request that needs all shards.
-        id: u64,
-        /// The shard that this part of the request is for.
-        shard: u32,
-    },
     /// This node, for a client's request of several steps.
     Task {
         /// The task of the client's request.

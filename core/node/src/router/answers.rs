@@ -9,7 +9,7 @@ use crate::{
     outbox::Outbox,
     problems,
     raft::RaftGroups,
-    request::{Origin, Place},
+    request::{Origin, Place, TaskId},
 };
 
 impl Router {
@@ -37,6 +37,17 @@ impl Router {
             out.push(Output::Span(Box::new(ForwardedSpan { parent: **parent, keyspace, phases, error })));
         }
         Some((waiting.place, waiting.origin, result, phases))
+    }
+
+    /// Removes the waiting steps of a task without an answer. The steps must be reads, which have no outcome to report.
+    pub fn cancel_reads(&mut self, raft: &mut RaftGroups, task: TaskId) {
+        for step in self.which(|waiting| matches!(waiting.origin, Origin::Task { id, .. } if id == task)) {
+            let waiting = self.remove(step).expect("the step was just listed");
+            assert!(waiting.is_query(), "only reads are cancelled");
+            if let Place::Raft(_) = waiting.place {
+                raft.forget(step);
+            }
+        }
     }
 
     /// Requests that name a keyspace or one of its groups.

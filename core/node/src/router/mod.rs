@@ -13,7 +13,7 @@ mod answers;
 mod codec;
 mod deadlines;
 pub mod forwarding;
-mod gather;
+pub mod gather;
 pub mod positions;
 mod programs;
 mod receipts;
@@ -46,8 +46,6 @@ pub(crate) struct Router {
     forwarded: BTreeSet<(u64, u64)>,
     /// Leaders of the shards that may have no replica here.
     pub routes: routes::Routes,
-    /// Reads of several shards.
-    gathers: gather::Gathers,
     /// Requests for locks.
     acquires: acquire::Acquires,
     /// A request for a lock or a program began a further step, which need not wait for the next poll.

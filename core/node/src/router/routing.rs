@@ -13,7 +13,7 @@ use crate::{
     problems,
     raft::RoutedRequest,
     request::{
-        Origin, value_kinds,
+        Origin, TaskKind, value_kinds,
         versions::{refuse_restore, refuse_spread, refuse_tagged_past},
     },
     spread,
@@ -41,7 +41,10 @@ impl PendingRequest {
 
     /// Whether the fallback of a Raft shard sees the request before the Raft engine does.
     pub fn is_for_fallback(&self, engines: &Engines, group: GroupId) -> bool {
-        let is_clients = matches!(self.origin, Origin::Client { .. } | Origin::Gather { .. });
+        let is_clients = match self.origin {
+            Origin::Task { id, .. } => id.kind == TaskKind::Range,
+            origin => matches!(origin, Origin::Client { .. }),
+        };
         let is_clients = is_clients || matches!(self.request.op, Op::Provisional(_));
         is_clients && is_for_fallback(engines, &self.request, group)
     }

@@ -188,11 +188,6 @@ impl Router {
         self.waiting.due(by_ms)
     }
 
-    /// The parts of a read of all shards.
-    pub(super) fn of_gather(&self, id: u64) -> Vec<u64> {
-        self.which(|waiting| matches!(waiting.origin, Origin::Gather { id: of, .. } if of == id))
-    }
-
     /// Routes the repeatable requests again that were forwarded to a node other than the group's `leader`. They need
     /// not wait for an old leader that may be gone.
     pub(crate) fn leave_others(&mut self, group: GroupId, leader: NodeId) {
