@@ -10,6 +10,7 @@ use crate::{
     problems,
     request_path::RequestPath,
     router::forwarding,
+    tasks::Turn,
 };
 
 impl Node {
@@ -125,8 +126,7 @@ impl Node {
         self.engines.paxos.tick();
         let trusts_clock = self.wall_clocks.are_compared(now, self.directory.topology());
         self.with_engines(now, |engines, context| engines.leaderless.tick(context, trusts_clock))?;
-        let keep_alives = self.router.due_keep_alives(now);
-        self.submit_all(keep_alives);
+        self.resume_due_tasks(Turn::Tick);
         let takes_part = self.standing == Participation::Member;
         self.with_engines(now, |engines, context| engines.raft.tick(context, takes_part, log_sync_us))?;
         if let Some(list) =

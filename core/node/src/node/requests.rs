@@ -73,7 +73,6 @@ impl Node {
                 submission.request.options.read,
             )
             .map(|request| Submission::new(Origin::ScriptTask { token }, request, deadline_ms)),
-            Op::Acquire(_) => self.router.take_acquire(&self.config, token, submission.request, deadline_ms),
             _ => return self.admit(submission),
         };
         match first_step {
@@ -293,7 +292,6 @@ impl RequestPath for Node {
 
     fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>, phases: Phases) {
         let client = match origin {
-            Origin::Acquire { id } => self.router.token_of_acquire(id),
             Origin::Catalog { id } => self.catalog.token_of(id),
             Origin::LostTask { token } | Origin::ScriptTask { token } => Some(token),
             _ => None,
@@ -303,10 +301,6 @@ impl RequestPath for Node {
         }
         let (raft, out) = (&mut self.engines.raft, &mut self.outbox);
         match origin {
-            Origin::Acquire { id } => {
-                let next = self.router.on_acquire_answer(id, result, out);
-                self.submit_all(next);
-            }
             Origin::Catalog { id } => {
                 let next = self.catalog.on_answer(
                     &self.config,

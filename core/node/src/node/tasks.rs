@@ -7,7 +7,7 @@ use super::Node;
 use crate::{
     api::{Op, Request},
     request::{TaskId, TaskKind},
-    router::{gather, routing::refuse_by_contract},
+    router::{acquire, gather, routing::refuse_by_contract},
     spread,
     tasks::{LocalState, Turn},
 };
@@ -17,6 +17,7 @@ impl Node {
     pub(super) fn needs_task(&self, request: &Request) -> bool {
         match request.op {
             Op::Query(Query::Range { .. }) => gather::needs_task(&self.directory, request).is_some(),
+            Op::Acquire(_) => true,
             _ => spread::needs_task(&self.directory, request).is_some(),
         }
     }
@@ -41,6 +42,11 @@ impl Node {
                 self.tasks.begin(config, TaskKind::Range, client, |task| {
                     gather::run(task, keyspace.clone(), request)
                 })
+            }
+            Op::Acquire(_) => {
+                let leaves_gap = !types::has_bug!(config.planted == Some(types::Planted::TokenWithoutGap));
+                self.tasks
+                    .begin(config, TaskKind::Lock, client, |task| acquire::run(task, request, leaves_gap))
             }
             _ => {
                 let keyspace =
@@ -90,6 +96,9 @@ impl Node {
             self.outbox.push(reply);
         }
         let has_submitted = !effects.submissions.is_empty();
+        if has_submitted && id.kind == TaskKind::Lock {
+            self.router.note_more_to_do();
+        }
         // A refused step resumes its task from within this loop. That is safe, since the task is suspended by now.
         for submission in effects.submissions {
             if id.kind == TaskKind::Range {

@@ -191,11 +191,6 @@ pub(crate) enum Origin {
         /// The group.
         group: GroupId,
     },
-    /// This node, working on a request for a lock.
-    Acquire {
-        /// Number of the request for the lock.
-        id: u64,
-    },
     /// This node, to know whether its list of keyspaces is current.
     KeyspaceList {
         /// Time at which the request was sent.

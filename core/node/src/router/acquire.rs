@@ -7,23 +7,18 @@
 //! place stays until its lease ends, so a client that gave up holds the lock no longer than that. A lease that was
 //! granted here is kept alive while its client waits.
 
-use std::collections::BTreeMap;
-
 use keyspace::{
     Command, Compare, Keys, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LockWait, Outcome, PutLease,
     PutValue, Query, QueryAnswer, Relation, Target, Txn, TxnOp, lease::lock_key,
 };
-use types::{Applied, ErrorCode, LeaseId, Now, Problem};
+use types::{Applied, ErrorCode, LeaseId, Problem};
 
-use super::Router;
 use crate::{
     api::{
-        NodeConfig, Op, Options, Reply, ReplyBody, Request,
+        Op, Options, Reply, ReplyBody, Request,
         locks::{Acquire, HeldLock, LockLease},
     },
-    outbox::Outbox,
-    problems,
-    request::{Origin, Submission},
+    tasks::Task,
 };
 
 /// Timeout of giving up a place in the queue, in milliseconds; its lease ends anyway.
@@ -31,185 +26,130 @@ const GIVE_UP_TIMEOUT_MS: u64 = 5_000;
 /// Number of keep-alives per time to live, for a lease whose client waits.
 const KEEP_ALIVES_PER_TTL: u64 = 3;
 
-/// The requests of this node's clients that are under way.
-#[derive(Debug, Default)]
-pub(super) struct Acquires {
-    last_id: u64,
-    tasks: BTreeMap<u64, Task>,
-}
-
-#[derive(Debug)]
-struct Task {
-    token: u64,
+/// A client's request for a lock, and what its steps have obtained so far.
+struct Contender {
+    task: Task,
     keyspace: String,
     acquire: Acquire,
     options: Options,
-    deadline_ms: u64,
     lease: Option<LeaseId>,
     /// The place in the queue, once it is taken.
     place: Option<u64>,
     /// Time of the next keep-alive of a lease that was granted here.
     keep_alive_ms: u64,
-    /// See [`LeaseCommand::Enter`]. It is given up if the cluster's version does not allow it.
-    leaves_gap: bool,
 }
 
-impl Task {
-    /// The lease that this node granted for the request; `None` if the client brought its own.
-    fn granted(&self) -> Option<LeaseId> {
-        self.lease.filter(|_| matches!(self.acquire.under, LockLease::Ttl(_)))
-    }
-}
-
-impl Router {
-    /// The token of the client that requests a lock.
-    pub fn token_of_acquire(&self, id: u64) -> Option<u64> {
-        self.acquires.tasks.get(&id).map(|task| task.token)
-    }
-
-    /// Accepts a client's [`Op::Acquire`]. Returns its first step.
-    pub fn take_acquire(
-        &mut self,
-        config: &NodeConfig,
-        token: u64,
-        request: Request,
-        deadline_ms: u64,
-    ) -> Result<Submission, Problem> {
-        let Request { keyspace, op: Op::Acquire(acquire), options } = request else {
-            unreachable!("the caller matched the operation")
-        };
-        let limit = config.limits.pending_requests_max;
-        if self.acquires.tasks.len() >= limit {
-            return Err(problems::overloaded("requests waiting on this node", limit));
-        }
-        let leaves_gap = !types::has_bug!(config.planted == Some(types::Planted::TokenWithoutGap));
-        let (lease, op) = match acquire.under {
-            LockLease::Lease(lease) => (Some(lease), enter(&acquire, lease, leaves_gap)),
-            LockLease::Ttl(ttl_ms) => {
-                let grant = LeaseCommand::Grant { id: None, ttl_ms, beside: acquire.name.clone() };
-                (None, Op::Command(Command::Lease(grant)))
-            }
-        };
-        let (place, keep_alive_ms) = (None, 0);
-        let task =
-            Task { token, keyspace, acquire, options, deadline_ms, lease, place, keep_alive_ms, leaves_gap };
-        Ok(self.acquire_step(task, op))
-    }
-
-    fn acquire_step(&mut self, task: Task, op: Op) -> Submission {
-        self.acquires.last_id += 1;
-        let id = self.acquires.last_id;
-        let request = Request { keyspace: task.keyspace.clone(), op, options: task.options.clone() };
-        let deadline_ms = task.deadline_ms;
-        self.acquires.tasks.insert(id, task);
-        self.more_to_do = true;
-        Submission::new(Origin::Acquire { id }, request, deadline_ms)
-    }
-
-    /// Takes the result of a step. Returns the next step, or the request that undoes the earlier steps.
-    pub fn on_acquire_answer(
-        &mut self,
-        id: u64,
-        result: Result<Reply, Problem>,
-        out: &mut Outbox,
-    ) -> Option<Submission> {
-        let mut task = self.acquires.tasks.remove(&id)?;
-        let reply = match (result, task.lease) {
-            (Ok(reply), _) => reply,
-            // Both this node and the leader check the version, and they learn of a new version at different times.
-            (Err(problem), Some(lease))
-                if task.leaves_gap && problem.code == ErrorCode::UnsupportedVersion =>
-            {
-                task.leaves_gap = false;
-                let op = enter(&task.acquire, lease, false);
-                return Some(self.acquire_step(task, op));
-            }
-            (Err(problem), _) => return self.fail_acquire(task, problem, out),
-        };
-        match (&reply.body, task.lease) {
-            (ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })), None) => {
-                task.lease = Some(*id);
-                let op = enter(&task.acquire, *id, task.leaves_gap);
-                task.options.session = reply.receipt.session;
-                Some(self.acquire_step(task, op))
-            }
-            (ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Entered { token, held, .. })), Some(lease)) => {
-                let token = *token;
-                if *held {
-                    out.reply(task.token, Ok(acquired(lease, token, reply)));
-                    return None;
-                }
-                task.place = Some(token);
-                task.options.session = reply.receipt.session;
-                let (name, wait) = (task.acquire.name.clone(), LockWait::Turn { token });
-                Some(self.acquire_step(task, Op::Query(Query::Lease(LeaseQuery::Lock { name, wait }))))
-            }
-            (ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock { holder, .. })), Some(lease)) => {
-                match (holder, task.place) {
-                    (Some(holder), Some(token)) if holder.token == token => {
-                        out.reply(task.token, Ok(acquired(lease, token, reply)));
-                        None
-                    }
-                    _ => self.fail_acquire(task, place_lost(lease), out),
-                }
-            }
+/// Carries out a client's [`Op::Acquire`]. [`LeaseCommand::Enter`] explains `leaves_gap`.
+pub(crate) async fn run(task: Task, request: Request, leaves_gap: bool) -> Result<Reply, Problem> {
+    let Request { keyspace, op: Op::Acquire(acquire), options } = request else {
+        unreachable!("the caller matched the operation")
+    };
+    let mut contender =
+        Contender { task, keyspace, acquire, options, lease: None, place: None, keep_alive_ms: 0 };
+    let problem = match contender.lock(leaves_gap).await {
+        Ok(reply) => match reply.body {
+            ReplyBody::Acquired(_) => return Ok(reply),
             // The client gets the outcome of a refused step unchanged, with its receipt.
-            (ReplyBody::Outcome(_), _) => {
-                out.reply(task.token, Ok(reply));
-                self.undo_acquire(&task)
+            ReplyBody::Outcome(_) => {
+                contender.undo();
+                return Ok(reply);
             }
-            _ => self.fail_acquire(task, not_understood(), out),
+            _ => not_understood(),
+        },
+        Err(problem) => problem,
+    };
+    let is_undone = contender.undo();
+    Err(match problem.applied {
+        Applied::NotApplied => problem,
+        _ if is_undone => Problem { applied: Applied::NotApplied, ..problem },
+        _ => Problem { next_step: "acquire it again with the same lease, or release it".into(), ..problem },
+    })
+}
+
+impl Contender {
+    /// Returns the held lock, or the response to the step that did not succeed.
+    async fn lock(&mut self, leaves_gap: bool) -> Result<Reply, Problem> {
+        let lease = match self.acquire.under {
+            LockLease::Lease(lease) => lease,
+            LockLease::Ttl(ttl_ms) => {
+                // A grant with an unknown outcome needs no cleanup: its lease holds nothing, and expires.
+                let grant = LeaseCommand::Grant { id: None, ttl_ms, beside: self.acquire.name.clone() };
+                let reply = self.call(Op::Command(Command::Lease(grant))).await?;
+                let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) = reply.body else {
+                    return Ok(reply);
+                };
+                self.options.session = reply.receipt.session;
+                id
+            }
+        };
+        self.lease = Some(lease);
+        match self.queue(lease, leaves_gap).await {
+            // Both this node and the leader check the version, and they learn of a new version at different times.
+            // A lease has only one place in a queue, so the repetition cannot take a second place.
+            Err(problem) if leaves_gap && problem.code == ErrorCode::UnsupportedVersion => {
+                self.queue(lease, false).await
+            }
+            result => result,
         }
     }
 
-    /// Refuses the client. Returns the request that undoes the earlier steps.
-    fn fail_acquire(&mut self, task: Task, problem: Problem, out: &mut Outbox) -> Option<Submission> {
-        let undo = self.undo_acquire(&task);
-        let problem = match problem.applied {
-            Applied::NotApplied => problem,
-            _ if undo.is_some() => Problem { applied: Applied::NotApplied, ..problem },
-            _ => {
-                Problem { next_step: "acquire it again with the same lease, or release it".into(), ..problem }
-            }
+    /// Joins the lock's queue, and waits for the turn.
+    async fn queue(&mut self, lease: LeaseId, leaves_gap: bool) -> Result<Reply, Problem> {
+        let reply = self.call(enter(&self.acquire, lease, leaves_gap)).await?;
+        let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Entered { token, held, .. })) = reply.body else {
+            return Ok(reply);
         };
-        out.reply(task.token, Err(problem));
-        undo
+        if held {
+            return Ok(acquired(lease, token, reply));
+        }
+        self.place = Some(token);
+        self.options.session = reply.receipt.session;
+        let (name, wait) = (self.acquire.name.clone(), LockWait::Turn { token });
+        let reply = self.call(Op::Query(Query::Lease(LeaseQuery::Lock { name, wait }))).await?;
+        let ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock { holder, .. })) = &reply.body else {
+            return Ok(reply);
+        };
+        // The wait also ends when the place is removed, so only the token proves that the lock is held.
+        match holder {
+            Some(holder) if holder.token == token => Ok(acquired(lease, token, reply)),
+            _ => Err(place_lost(lease)),
+        }
     }
 
-    /// The request that gives up a task's place, or the lease granted for it; `None` if there is nothing to undo.
-    fn undo_acquire(&mut self, task: &Task) -> Option<Submission> {
-        let command = match (task.granted(), task.lease, task.place) {
-            (Some(id), ..) => Command::Lease(LeaseCommand::Revoke { id }),
-            (None, Some(lease), Some(token)) if !task.acquire.keep_place => {
+    /// Carries out a step. In the queue, a lease that was granted here is kept alive, since its client does not know it.
+    async fn call(&mut self, op: Op) -> Result<Reply, Problem> {
+        let request = Request { keyspace: self.keyspace.clone(), op, options: self.options.clone() };
+        let (LockLease::Ttl(ttl_ms), Some(id), Some(_)) = (self.acquire.under, self.lease, self.place) else {
+            return self.task.call(request).await;
+        };
+        let step = self.task.send(request);
+        loop {
+            if let Some((ended, result)) = self.task.receive_until_tick(self.keep_alive_ms).await {
+                assert_eq!(ended, step, "a request for a lock has one step at a time");
+                return result;
+            }
+            let now_ms = self.task.now_ms();
+            self.keep_alive_ms = now_ms + ttl_ms / KEEP_ALIVES_PER_TTL;
+            let keep_alive = Op::Query(Query::Lease(LeaseQuery::KeepAlive { id }));
+            self.task.detach(Request::new(self.keyspace.clone(), keep_alive), now_ms + ttl_ms);
+        }
+    }
+
+    /// Gives up the place, or the lease that was granted for it. Returns false if there is nothing to undo.
+    fn undo(&mut self) -> bool {
+        let command = match (self.acquire.under, self.lease, self.place) {
+            (LockLease::Ttl(_), Some(id), _) => LeaseCommand::Revoke { id },
+            (LockLease::Lease(lease), _, Some(token)) if !self.acquire.keep_place => {
                 // Only stop waiting: the client may retry under the same lease before this runs, and learn that it
                 // holds the lock.
-                let name = task.acquire.name.clone();
-                Command::Lease(LeaseCommand::StopWaiting { name, lease, token: Some(token) })
+                LeaseCommand::StopWaiting { name: self.acquire.name.clone(), lease, token: Some(token) }
             }
-            _ => return None,
+            _ => return false,
         };
         types::mark!("acquire_undone");
-        let request = Request::new(task.keyspace.clone(), Op::Command(command));
-        let deadline_ms = task.deadline_ms + GIVE_UP_TIMEOUT_MS;
-        self.more_to_do = true;
-        Some(Submission::new(Origin::Nobody, request, deadline_ms))
-    }
-
-    /// The keep-alives that are due, for leases whose clients still wait for a lock and do not know their lease yet.
-    pub fn due_keep_alives(&mut self, now: Now) -> Vec<Submission> {
-        let mut kept = Vec::new();
-        for task in self.acquires.tasks.values_mut() {
-            let (Some(id), LockLease::Ttl(ttl_ms)) = (task.lease, task.acquire.under) else { continue };
-            if task.place.is_some() && now.mono_ms >= task.keep_alive_ms {
-                task.keep_alive_ms = now.mono_ms + ttl_ms / KEEP_ALIVES_PER_TTL;
-                let request = Request::new(
-                    task.keyspace.clone(),
-                    Op::Query(Query::Lease(LeaseQuery::KeepAlive { id })),
-                );
-                kept.push(Submission::new(Origin::Nobody, request, now.mono_ms + ttl_ms));
-            }
-        }
-        kept
+        let request = Request::new(self.keyspace.clone(), Op::Command(Command::Lease(command)));
+        self.task.detach(request, self.task.deadline_ms() + GIVE_UP_TIMEOUT_MS);
+        true
     }
 }
 

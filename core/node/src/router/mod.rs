@@ -46,8 +46,6 @@ pub(crate) struct Router {
     forwarded: BTreeSet<(u64, u64)>,
     /// Leaders of the shards that may have no replica here.
     pub routes: routes::Routes,
-    /// Requests for locks.
-    acquires: acquire::Acquires,
     /// A request for a lock or a program began a further step, which need not wait for the next poll.
     more_to_do: bool,
 }
@@ -77,6 +75,11 @@ impl Router {
         self.waiting.take_back(lane, lent.waiting);
         self.unrouted.extend(lent.unrouted);
         self.forwarded.extend(lent.forwarded);
+    }
+
+    /// Notes that a request for a lock began a further step.
+    pub fn note_more_to_do(&mut self) {
+        self.more_to_do = true;
     }
 
     /// Whether a request for a lock or a program began a further step since the last call.
