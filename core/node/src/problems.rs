@@ -401,6 +401,11 @@ pub(crate) fn not_understood(reason: String) -> Problem {
     )
 }
 
+/// The error for a response of the meta group that does not fit its request.
+pub(crate) fn meta_mismatch() -> Problem {
+    not_understood("the meta group's answer is to another question".into())
+}
+
 /// The refusal of a request whose keyspace was deleted before the request ended.
 pub(crate) fn keyspace_deleted(name: &str, applied: Applied) -> Problem {
     let message = format!("keyspace {name:?} was deleted while the request waited");

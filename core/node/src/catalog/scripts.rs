@@ -20,6 +20,7 @@ use crate::{
     },
     directory::META_NAME,
     problems,
+    tasks::Task,
 };
 
 const ALL: &[u8] = b"scripts/";
@@ -37,8 +38,23 @@ struct StoredScript {
     revision: u64,
 }
 
+/// Carries out a client's operation on the scripts.
+pub(crate) async fn run(mut task: Task, op: ScriptOp, read: Option<Read>) -> Result<Reply, Problem> {
+    // A lagging replica only affects which old scripts a store removes.
+    let request = task.read(move |local| request(local.store, local.cluster_version, &op, read)).await?;
+    let Reply { body, receipt } = task.call(request).await?;
+    let text = match body {
+        ReplyBody::Answer(QueryAnswer::Get { row, .. }) => row.map(|row| row.value.into()),
+        ReplyBody::Outcome(outcome @ Outcome::Txn { .. }) => {
+            redis::refused(&outcome).map_or(Ok(None), Err)?
+        }
+        _ => return Err(problems::meta_mismatch()),
+    };
+    Ok(Reply { body: ReplyBody::Script(text), receipt })
+}
+
 /// The request to the meta group that carries out an operation.
-pub(crate) fn request(
+fn request(
     rows: &dyn ReadRows,
     cluster_version: u32,
     op: &ScriptOp,
@@ -55,18 +71,6 @@ pub(crate) fn request(
         }
     };
     Ok(Request { options: Options { read, ..Options::default() }, ..Request::new(META_NAME, op) })
-}
-
-/// Translates the meta group's answer to a [`request`].
-pub(crate) fn client_reply(reply: Reply) -> Result<Reply, Problem> {
-    let text = match reply.body {
-        ReplyBody::Answer(QueryAnswer::Get { row, .. }) => row.map(|row| row.value.into()),
-        ReplyBody::Outcome(outcome @ Outcome::Txn { .. }) => {
-            redis::refused(&outcome).map_or(Ok(None), Err)?
-        }
-        _ => return Err(problems::not_understood("the meta group's answer is to another question".into())),
-    };
-    Ok(Reply { body: ReplyBody::Script(text), receipt: reply.receipt })
 }
 
 /// Whether a change to the meta group stores or removes scripts.

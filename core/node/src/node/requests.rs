@@ -14,13 +14,12 @@ use crate::{
         Fatal, Op, Reply, ReplyBody, Request, catalog::CatalogOp, participation::Participation,
         placer::PlacerOp,
     },
-    catalog::scripts,
     degrade::Step,
     disk::pacing::{COMMAND_BYTES_MIN, PACED_WRITES_MAX},
     engine::{EngineContext, ReceiptFacts},
     placer::PlacerFacts,
     problems,
-    raft::{RaftGroups, lost_writes, reads::Replicas},
+    raft::{RaftGroups, reads::Replicas},
     request::{Origin, Place, Submission},
     request_path::{RequestPath, StepContext},
     router::Router,
@@ -64,21 +63,7 @@ impl Node {
         if self.needs_task(&submission.request) {
             return self.submit_task(token, submission.request, deadline_ms);
         }
-        let first_step = match &submission.request.op {
-            Op::Lost(op) => lost_writes::submission(token, op, submission.request.options.read, deadline_ms),
-            Op::Script(op) => scripts::request(
-                self.disk.store(),
-                self.cluster_version(),
-                op,
-                submission.request.options.read,
-            )
-            .map(|request| Submission::new(Origin::ScriptTask { token }, request, deadline_ms)),
-            _ => return self.admit(submission),
-        };
-        match first_step {
-            Ok(step) => self.admit(step),
-            Err(problem) => self.outbox.reply(token, Err(problem)),
-        }
+        self.admit(submission);
     }
 
     pub(super) fn submit_all(&mut self, submissions: impl IntoIterator<Item = Submission>) {
@@ -293,7 +278,6 @@ impl RequestPath for Node {
     fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>, phases: Phases) {
         let client = match origin {
             Origin::Catalog { id } => self.catalog.token_of(id),
-            Origin::LostTask { token } | Origin::ScriptTask { token } => Some(token),
             _ => None,
         };
         if let Some(token) = client {
@@ -327,8 +311,6 @@ impl RequestPath for Node {
             Origin::KeyspaceList { asked_ms } => self.unknown.on_keyspace_list(asked_ms, &result),
             Origin::ReadIndex { group, number } => raft.on_read_index_answer(group, number, result),
             Origin::Reconcile { group } => self.engines.on_reconcile_ended(group),
-            Origin::LostTask { token } => out.reply(token, result.and_then(lost_writes::client_reply)),
-            Origin::ScriptTask { token } => out.reply(token, result.and_then(scripts::client_reply)),
             Origin::LostReport { group } => raft.on_lost_report(group, result.is_ok()),
             Origin::LostBound { group } => raft.on_lost_bound(group, result.is_ok()),
             // The Raft engine learned a probe's result when the leader's answer arrived.

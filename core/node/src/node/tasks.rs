@@ -6,6 +6,8 @@ use types::Problem;
 use super::Node;
 use crate::{
     api::{Op, Request},
+    catalog::scripts,
+    raft::lost_writes,
     request::{TaskId, TaskKind},
     router::{acquire, gather, routing::refuse_by_contract},
     spread,
@@ -17,7 +19,7 @@ impl Node {
     pub(super) fn needs_task(&self, request: &Request) -> bool {
         match request.op {
             Op::Query(Query::Range { .. }) => gather::needs_task(&self.directory, request).is_some(),
-            Op::Acquire(_) => true,
+            Op::Acquire(_) | Op::Script(_) | Op::Lost(_) => true,
             _ => spread::needs_task(&self.directory, request).is_some(),
         }
     }
@@ -47,6 +49,16 @@ impl Node {
                 let leaves_gap = !types::has_bug!(config.planted == Some(types::Planted::TokenWithoutGap));
                 self.tasks
                     .begin(config, TaskKind::Lock, client, |task| acquire::run(task, request, leaves_gap))
+            }
+            Op::Script(op) => {
+                let read = request.options.read;
+                self.tasks.begin(config, TaskKind::MetaList, client, |task| scripts::run(task, op, read))
+            }
+            Op::Lost(op) => {
+                let step = lost_writes::client_request(&op, request.options.read)?;
+                self.tasks.begin(config, TaskKind::MetaList, client, |mut task| async move {
+                    lost_writes::client_reply(task.call(step).await?)
+                })
             }
             _ => {
                 let keyspace =

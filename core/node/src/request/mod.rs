@@ -171,16 +171,6 @@ pub(crate) enum Origin {
     },
     /// No receiver: the client was answered before, or the node needs no answer.
     Nobody,
-    /// A client of this node, about the list of lost writes.
-    LostTask {
-        /// The driver's token for the request.
-        token: u64,
-    },
-    /// A client of this node, about the stored scripts.
-    ScriptTask {
-        /// The driver's token for the request.
-        token: u64,
-    },
     /// This node, to list the writes that a group's log loses as lost writes; `None`: to decide the listed writes.
     LostReport {
         /// The group.

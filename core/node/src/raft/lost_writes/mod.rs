@@ -31,9 +31,9 @@ use crate::{
     api::{Op, Reply, ReplyBody, Request},
     directory::META_NAME,
     engine::{Effect, EngineContext},
-    problems::not_understood,
+    problems::meta_mismatch,
     raft::RaftGroups,
-    request::{Origin, Submission},
+    request::Origin,
 };
 
 pub use crate::api::lost_writes::{
@@ -95,18 +95,13 @@ pub(crate) fn is_about_lost(command: &Command) -> bool {
 }
 
 /// The request to the meta group that carries out a client's operation on the list.
-pub(crate) fn submission(
-    token: u64,
-    op: &LostOp,
-    read: Option<Read>,
-    deadline_ms: u64,
-) -> Result<Submission, Problem> {
+pub(crate) fn client_request(op: &LostOp, read: Option<Read>) -> Result<Request, Problem> {
     let mut request = Request::new(META_NAME, lost_request(op)?);
     request.options.read = read.filter(|read| *read == Read::Eventual);
-    Ok(Submission::new(Origin::LostTask { token }, request, deadline_ms))
+    Ok(request)
 }
 
-/// Translates the meta group's answer to a [`submission`].
+/// Translates the meta group's answer to a [`client_request`].
 pub(crate) fn client_reply(Reply { body, receipt }: Reply) -> Result<Reply, Problem> {
     let answer = match body {
         ReplyBody::Answer(QueryAnswer::Range { items, next, .. }) => LostAnswer::Listed {
@@ -120,7 +115,7 @@ pub(crate) fn client_reply(Reply { body, receipt }: Reply) -> Result<Reply, Prob
             };
             LostAnswer::Acknowledged(results.iter().map(removed).sum())
         }
-        _ => return Err(not_understood("the meta group's answer is to another question".into())),
+        _ => return Err(meta_mismatch()),
     };
     Ok(Reply { body: ReplyBody::Lost(answer), receipt })
 }
