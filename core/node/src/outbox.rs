@@ -1,7 +1,5 @@
 //! Outputs that wait for the end of the next poll.
 
-use std::collections::BTreeMap;
-
 use types::{GroupId, NodeId, Phases, Problem, Replica};
 use wire::PeerBody;
 
@@ -14,8 +12,6 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     outputs: Vec<Output>,
-    /// The phases of the finished steps of operations with several steps, by their tokens.
-    steps: BTreeMap<u64, Phases>,
 }
 
 impl Outbox {
@@ -23,16 +19,9 @@ impl Outbox {
         self.outputs.push(output);
     }
 
-    /// Keeps the phases of an operation's step for [`Outbox::reply`].
-    pub fn add_step(&mut self, token: u64, phases: Phases) {
-        let sum = self.steps.entry(token).or_default();
-        phases.times_us().for_each(|(phase, time_us)| sum.add_us(phase, time_us));
-    }
-
-    /// Answers an operation that has not waited in the router itself.
+    /// Answers an operation that has not waited in the router.
     pub fn reply(&mut self, token: u64, result: Result<Reply, Problem>) {
-        let phases = self.steps.remove(&token).unwrap_or_default();
-        self.push(Output::Reply { token, result, phases });
+        self.push(Output::Reply { token, result, phases: Phases::default() });
     }
 
     pub fn notify(&mut self, token: u64, event: WatchEvent) {

@@ -1,8 +1,8 @@
 //! Facts that a door keeps in the meta group beside the list of keyspaces, such as its users. Facts are small, seldom
 //! change, and are the same on every node. Each is replaced whole, by a compare-and-set on its revision.
 //!
-//! A request about a fact is a [`CatalogOp::Fact`]. No client of the HTTP door can make such a request. Every node also
-//! has the facts in its replica of the meta group ([`crate::Node::facts`]), perhaps not the newest.
+//! A request about a fact is a [`crate::CatalogOp::Fact`]. No client of the HTTP door can make such a request. Every node
+//! also has the facts in its replica of the meta group ([`crate::Node::facts`]), perhaps not the newest.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,10 @@ use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer, prefix_ra
 use storage::{ReadRows, StoreError};
 use types::{ErrorCode, GroupId, Problem};
 
-use crate::api::{
-    Op, ReplyBody,
-    catalog::{CatalogAnswer, CatalogOp},
+use super::meta_link::MetaLink;
+use crate::{
+    api::{Op, ReplyBody},
+    problems::meta_mismatch,
 };
 
 pub use crate::api::catalog::{Fact, FactOp};
@@ -59,10 +60,9 @@ pub(crate) fn asked(name: &str, op: &FactOp) -> Op {
     }
 }
 
-/// Translates the meta group's answer to [`asked`]; `None` for an answer to another request.
-pub(crate) fn answered(op: &CatalogOp, body: &ReplyBody) -> Option<Result<CatalogAnswer, Problem>> {
-    let CatalogOp::Fact(op) = op else { return None };
-    let fact = match (op, body) {
+/// Carries out an operation on a fact.
+pub(super) async fn run(meta: &mut MetaLink, name: &str, op: &FactOp) -> Result<Fact, Problem> {
+    let fact = match (op, &meta.call(asked(name, op)).await?) {
         (FactOp::Get, ReplyBody::Answer(QueryAnswer::Get { row, .. })) => row
             .as_ref()
             .map_or_else(Fact::default, |row| Fact { revision: row.mod_revision, value: row.value.clone() }),
@@ -79,11 +79,11 @@ pub(crate) fn answered(op: &CatalogOp, body: &ReplyBody) -> Option<Result<Catalo
                 "another client changed the record at the same time",
                 "read the record again, then retry with its revision",
             );
-            return Some(Err(Problem { current_revision: Some(*current), ..problem }));
+            return Err(Problem { current_revision: Some(*current), ..problem });
         }
-        _ => return None,
+        _ => return Err(meta_mismatch()),
     };
-    Some(Ok(CatalogAnswer::Fact(fact)))
+    Ok(fact)
 }
 
 /// Whether a change to the meta group records a fact.

@@ -16,6 +16,7 @@ use super::{Catalog, facts, records};
 use crate::{
     api::{Fatal, Op, catalog::FactOp},
     clock::NodeClock,
+    tasks::LocalState,
 };
 
 /// The fact that a keyspace was deleted.
@@ -28,18 +29,18 @@ pub(crate) fn deleted_key() -> Vec<u8> {
 
 impl Catalog {
     /// The number above which revisions begin in a keyspace that is created now.
-    pub(super) fn revisions_from_now(&self, clock: &mut NodeClock) -> u64 {
+    pub(crate) fn revisions_from_now(&self, clock: &mut NodeClock) -> u64 {
         if self.cluster_version().has(Feature::FirstRevisions) { clock.rising_ms() * 1_000 } else { 0 }
     }
+}
 
-    /// The request that records this cluster's first deletion. `None` if it is already recorded, or the cluster's
-    /// version is too old.
-    pub(super) fn note_deletion(&self, store: &Store) -> Option<Op> {
-        // A read error is harmless here: the fact is recorded only once, however often that is requested.
-        let noted = store.meta(GroupId::META, &deleted_key()).is_ok_and(|noted| noted.is_some());
-        let put = FactOp::Put { value: Vec::new(), revision: 0 };
-        (self.cluster_version().has(Feature::FirstRevisions) && !noted).then(|| facts::asked(DELETED, &put))
-    }
+/// The request that records this cluster's first deletion. `None` if it is already recorded, or the cluster's version
+/// is too old.
+pub(super) fn note_deletion(local: &LocalState<'_>) -> Option<Op> {
+    // A read error is harmless here: the fact is recorded only once, however often that is requested.
+    let noted = local.store.meta(GroupId::META, &deleted_key()).is_ok_and(|noted| noted.is_some());
+    let put = FactOp::Put { value: Vec::new(), revision: 0 };
+    (local.cluster_version.has(Feature::FirstRevisions) && !noted).then(|| facts::asked(DELETED, &put))
 }
 
 /// The number above which a keyspace's revisions begin.

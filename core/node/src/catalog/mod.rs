@@ -10,11 +10,12 @@ mod configured;
 pub mod facts;
 pub mod first_revisions;
 mod fixed_replicas;
+mod meta_link;
 pub(crate) mod placements;
 mod placing;
 pub mod records;
 mod refusals;
-mod requests;
+pub(crate) mod requests;
 pub(crate) mod scripts;
 pub mod topology;
 mod view;
@@ -33,11 +34,9 @@ pub use crate::api::catalog::{
     CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, TopologyAnswer, TopologyOp,
 };
 
-/// The cluster's list of keyspaces, as this node follows it, and its clients' requests about the list.
+/// The cluster's list of keyspaces, as this node follows it.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
-    last_id: u64,
-    tasks: BTreeMap<u64, requests::Task>,
     upgrade: cluster_version::Upgrade,
     /// The meta group's list of keyspaces changed, and this node does not follow the change yet.
     changed: bool,

@@ -4,7 +4,7 @@
 //! it begins again. A request that sets a number of replicas also rewrites the topology, so that a concurrent removal of
 //! a node is checked again.
 
-use keyspace::{Outcome, QueryAnswer, TxnOp, TxnOutcome};
+use keyspace::{Outcome, TxnOp, TxnOutcome};
 use types::{
     Contract, ErrorCode, Feature, GroupId, NodeId, Problem, Replica,
     contract::{Placement, Replication},
@@ -12,42 +12,24 @@ use types::{
     versions,
 };
 
-use super::{placements, records, topology, view::MetaView};
+use super::{meta_link::MetaLink, placements, records, topology, view::MetaView};
 use crate::{
     api::{
-        NodeConfig, Op, ReplyBody,
         catalog::{CatalogAnswer, KeyspaceInfo},
         placer::{PlacerAnswer, PlacerOp},
     },
     directory::PlacerSettings,
     placer::{self, PlacerFacts},
-    problems::not_understood,
+    problems::meta_mismatch,
 };
 
-/// The subject of a [`PlacingTask`].
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Order {
-    Create(Contract, records::Creation),
-    Placer(PlacerOp),
-}
-
-/// A request between the meta group's answers.
+/// This node's knowledge at the arrival of a request that places shards.
 #[derive(Debug)]
-pub(super) struct PlacingTask {
-    order: Order,
-    version: u32,
-    nodes: ChangeFacts,
-    facts: PlacerFacts,
-    /// The state after the write that is under way.
-    writing: Option<MetaView>,
-}
-
-/// The next need of a [`PlacingTask`].
-pub(super) enum PlacingStep {
-    Ask(Op),
-    /// The name to create is taken.
-    Exists,
-    Answer(CatalogAnswer),
+pub(super) struct PlacingFacts {
+    /// The cluster's version.
+    pub version: u32,
+    pub nodes: ChangeFacts,
+    pub placer: PlacerFacts,
 }
 
 /// A transaction that is being built, and the state after it.
@@ -58,6 +40,32 @@ struct Draft {
 }
 
 impl Draft {
+    /// Begins with the meta group's current state.
+    async fn read(meta: &mut MetaLink) -> Result<Draft, Problem> {
+        let mut view = meta.view().await?;
+        let zones = meta.task.read(|local| local.config.zones.clone()).await;
+        view.topology = view.topology.with_zones(&zones);
+        Ok(Draft { view, unchanged: Vec::new(), writes: Vec::new() })
+    }
+
+    /// Applies the writes, if any, in a cluster of this version. Returns the state after them, or `None` after a
+    /// conflict. Nothing was written then, so the request may begin again until its deadline fails a step.
+    async fn commit(self, meta: &mut MetaLink, version: u32) -> Result<Option<MetaView>, Problem> {
+        let Draft { mut view, mut unchanged, writes } = self;
+        if writes.is_empty() {
+            return Ok(Some(view));
+        }
+        versions::require("the placer", Feature::Placement.since(), version)?;
+        // Each choice of nodes holds only for the topology that was read.
+        unchanged.push((topology::KEY.to_vec(), view.topology.revision));
+        let outcome = meta.apply(placements::transaction(unchanged, writes)).await?;
+        let Outcome::Txn(TxnOutcome::Done { succeeded, revision, .. }) = outcome else {
+            return Err(meta_mismatch());
+        };
+        view.revision = revision;
+        Ok(succeeded.then_some(view))
+    }
+
     fn put(&mut self, key: Vec<u8>, revision: u64, value: Vec<u8>) {
         self.unchanged.push((key.clone(), revision));
         self.writes.push(TxnOp::put(key, value));
@@ -153,68 +161,51 @@ fn invalid(message: String, next_step: &str) -> Problem {
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
-impl PlacingTask {
-    /// A task in a cluster of this version. Its first request is [`MetaView::query`].
-    pub fn new(order: Order, version: u32, nodes: ChangeFacts, facts: PlacerFacts) -> PlacingTask {
-        PlacingTask { order, version, nodes, facts, writing: None }
-    }
-
-    /// Takes the meta group's answer.
-    pub fn step(&mut self, config: &NodeConfig, name: &str, body: ReplyBody) -> Result<PlacingStep, Problem> {
-        match (body, self.writing.take()) {
-            (ReplyBody::Answer(QueryAnswer::Txn(outcome)), _) => {
-                let mut view = MetaView::decode(outcome, &config.founders).map_err(not_understood)?;
-                if matches!(self.order, Order::Create(..)) && view.keyspace(name).is_ok() {
-                    return Ok(PlacingStep::Exists);
-                }
-                view.topology = view.topology.with_zones(&config.zones);
-                let mut draft = Draft { view, unchanged: Vec::new(), writes: Vec::new() };
-                self.decide(name, &mut draft)?;
-                let Draft { view, mut unchanged, writes } = draft;
-                if writes.is_empty() {
-                    return Ok(self.answer(name, &view, false));
-                }
-                versions::require("the placer", Feature::Placement.since(), self.version)?;
-                unchanged.push((topology::KEY.to_vec(), view.topology.revision));
-                self.writing = Some(view);
-                Ok(PlacingStep::Ask(Op::Command(placements::transaction(unchanged, writes))))
+impl PlacingFacts {
+    /// Creates a balanced keyspace. Returns `None` if the name is taken.
+    pub async fn create(
+        &self,
+        meta: &mut MetaLink,
+        name: &str,
+        contract: Contract,
+        creation: records::Creation,
+    ) -> Result<Option<KeyspaceInfo>, Problem> {
+        loop {
+            let mut draft = Draft::read(meta).await?;
+            if draft.view.keyspace(name).is_ok() {
+                return Ok(None);
             }
-            (ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded: false, .. })), _) => {
-                Ok(PlacingStep::Ask(MetaView::query()))
+            self.admit(&contract, &draft.view)?;
+            let shards = placer::first_members(&draft.view.placer_input(&self.placer), &contract);
+            draft.put_record(name, 0, records::encode_record(&contract, false, creation, &shards));
+            if let Some(view) = draft.commit(meta, self.version).await? {
+                let (name, group) = (name.to_owned(), GroupId::of_keyspace(view.revision));
+                let fixed_replicas = contract.replicas;
+                return Ok(Some(KeyspaceInfo { name, group, version: 1, contract, fixed_replicas }));
             }
-            (ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { revision, .. })), Some(mut view)) => {
-                view.revision = revision;
-                Ok(self.answer(name, &view, true))
-            }
-            _ => Err(not_understood("the meta group's answer is to another question".into())),
         }
     }
 
-    fn answer(&self, name: &str, view: &MetaView, is_changed: bool) -> PlacingStep {
-        PlacingStep::Answer(match self.order {
-            Order::Create(contract, _) => {
-                let (name, group) = (name.to_owned(), GroupId::of_keyspace(view.revision));
-                let keyspace =
-                    KeyspaceInfo { name, group, version: 1, contract, fixed_replicas: contract.replicas };
-                CatalogAnswer::Created { keyspace, created: true }
+    /// Carries out an order to the placer.
+    pub async fn order(
+        &self,
+        meta: &mut MetaLink,
+        name: &str,
+        op: PlacerOp,
+    ) -> Result<CatalogAnswer, Problem> {
+        loop {
+            let mut draft = Draft::read(meta).await?;
+            self.decide(name, op, &mut draft)?;
+            let is_changed = !draft.writes.is_empty();
+            if let Some(view) = draft.commit(meta, self.version).await? {
+                let status = placer::status(&view.placer_input(&self.placer));
+                let answer = PlacerAnswer { revision: view.revision, is_changed, status };
+                return Ok(CatalogAnswer::Placer(Box::new(answer)));
             }
-            Order::Placer(_) => {
-                let status = placer::status(&view.placer_input(&self.facts));
-                CatalogAnswer::Placer(Box::new(PlacerAnswer { revision: view.revision, is_changed, status }))
-            }
-        })
+        }
     }
 
-    fn decide(&self, name: &str, draft: &mut Draft) -> Result<(), Problem> {
-        let op = match self.order {
-            Order::Placer(op) => op,
-            Order::Create(contract, creation) => {
-                self.admit(&contract, &draft.view)?;
-                let shards = placer::first_members(&draft.view.placer_input(&self.facts), &contract);
-                draft.put_record(name, 0, records::encode_record(&contract, false, creation, &shards));
-                return Ok(());
-            }
-        };
+    fn decide(&self, name: &str, op: PlacerOp, draft: &mut Draft) -> Result<(), Problem> {
         match op {
             PlacerOp::Show => {}
             PlacerOp::Hold(is_held) => {
@@ -223,7 +214,7 @@ impl PlacingTask {
             PlacerOp::Place { replicas } => self.place(name, replicas, draft)?,
             PlacerOp::Move { shard, from, to } => {
                 let group = draft.select(name, Some(shard))?[0];
-                let next = placer::moved(&draft.view.placer_input(&self.facts), group, from, to)?;
+                let next = placer::moved(&draft.view.placer_input(&self.placer), group, from, to)?;
                 draft.set_shard(group, next);
             }
             PlacerOp::Unpin { shard } => {

@@ -6,23 +6,24 @@
 //! The same read returns the keyspaces and their placements, since a lagging node would overlook new shards. The
 //! losses with a disk are listed before the row is written, so no crash leaves a loss unlisted.
 
-use keyspace::{Command, Expect, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome};
+use keyspace::{Command, Expect, Outcome, Txn, TxnOp, TxnOutcome};
 use storage::{ReadRows, Row, Store};
 use types::{
-    Contract, GroupId, NodeId, Problem, Topology,
+    Contract, Feature, GroupId, NodeId, Problem, Topology,
     limits::TXN_OPS_MAX,
     topology::{ChangeFacts, NodeState, ShardReplicas, TopologyChange},
+    versions,
 };
 
-use super::{facts, view::MetaView};
+use super::{facts, meta_link::MetaLink};
 use crate::{
     api::{
-        Fatal, Op, ReplyBody,
-        catalog::{KeyspaceInfo, TopologyAnswer, TopologyOp},
+        Fatal,
+        catalog::{CatalogAnswer, KeyspaceInfo, TopologyAnswer, TopologyOp},
         lost_writes::RecoveryRisks,
     },
     directory::{META_NAME, Placements},
-    problems::not_understood,
+    problems::{meta_mismatch, not_understood},
 };
 
 /// Key of the row.
@@ -94,110 +95,88 @@ pub(crate) fn shards(
     shards
 }
 
-/// The read of the row.
-pub(super) fn query() -> Op {
-    Op::Query(Query::Get { key: KEY.to_vec() })
+/// Carries out a client's operation on the topology.
+pub(super) async fn run(
+    meta: &mut MetaLink,
+    op: &TopologyOp,
+    mut facts: ChangeFacts,
+) -> Result<CatalogAnswer, Problem> {
+    let (topology, is_changed) = match op {
+        TopologyOp::Show => {
+            let row = meta.get(KEY.to_vec()).await?;
+            let found = meta.task.read(move |local| decode(row.as_ref(), &local.config.founders)).await;
+            (found.map_err(not_understood)?, false)
+        }
+        TopologyOp::Change { change, is_dry_run, addresses } => {
+            facts.addresses = addresses.clone();
+            apply(meta, change, *is_dry_run, &mut facts).await?
+        }
+    };
+    Ok(CatalogAnswer::Topology(Box::new(TopologyAnswer { topology, is_changed, facts })))
 }
 
-/// A client's request about the topology, between the meta group's answers.
-#[derive(Debug)]
-pub(super) struct TopologyTask {
-    /// `None` if the client only reads.
-    change: Option<TopologyChange>,
+/// Returns the topology after a change, and whether it differs from the topology before.
+async fn apply(
+    meta: &mut MetaLink,
+    change: &TopologyChange,
     is_dry_run: bool,
-    facts: ChangeFacts,
-    /// Items for the list of lost writes, which precede the write of the topology.
-    unlisted: Vec<TxnOp>,
-    /// The topology that is being written.
-    writing: Option<Topology>,
-}
-
-/// What a [`TopologyTask`] needs next.
-pub(super) enum TaskStep {
-    /// A further request to the meta group.
-    Ask(Op),
-    /// The answer, which is given once this node follows its revision.
-    Answer(Box<TopologyAnswer>),
-}
-
-impl TopologyTask {
-    pub fn new(op: TopologyOp, facts: ChangeFacts) -> TopologyTask {
-        let (change, is_dry_run, facts) = match op {
-            TopologyOp::Show => (None, false, facts),
-            TopologyOp::Change { change, is_dry_run, addresses } => {
-                (Some(change), is_dry_run, ChangeFacts { addresses, ..facts })
+    facts: &mut ChangeFacts,
+) -> Result<(Topology, bool), Problem> {
+    let (subject, feature) = match change {
+        TopologyChange::AddData { .. } => ("a data node", Feature::Placement),
+        _ => ("the change of nodes", Feature::NodeChanges),
+    };
+    versions::require(subject, feature.since(), meta.task.read(|local| local.cluster_version).await)?;
+    loop {
+        let view = meta.view().await?;
+        facts.shards = shards(&view.topology, &view.keyspaces, &view.placed, facts);
+        let changed = view.topology.changed(change, facts)?;
+        if changed == view.topology {
+            return Ok((view.topology, false));
+        }
+        if is_dry_run {
+            return Ok((changed, true));
+        }
+        // A repetition writes the items under the same keys, so it lists no loss twice.
+        for items in losses(facts, &view.topology, &changed).rchunks(TXN_OPS_MAX) {
+            let list = Command::Txn(Txn { then: items.to_vec(), ..Txn::default() });
+            let Outcome::Txn(TxnOutcome::Done { .. }) = meta.apply(list).await? else {
+                return Err(meta_mismatch());
+            };
+        }
+        match meta.apply(write(&changed)).await? {
+            Outcome::Put { revision, .. } => {
+                let written =
+                    changed.at_revision(revision).map_err(|reason| not_understood(reason.into()))?;
+                return Ok((written, true));
             }
-        };
-        TopologyTask { change, is_dry_run, facts, unlisted: Vec::new(), writing: None }
-    }
-
-    /// The topology after the change, which is checked against the shards of this view.
-    fn check(&mut self, view: &MetaView) -> Result<Option<Topology>, Problem> {
-        let Some(change) = &self.change else { return Ok(None) };
-        self.facts.shards = shards(&view.topology, &view.keyspaces, &view.placed, &self.facts);
-        view.topology.changed(change, &self.facts).map(Some)
-    }
-
-    /// Prepares an item for each keyspace that may lose writes with a disk that the change declares lost.
-    fn note_losses(&mut self, found: &Topology, changed: &Topology) {
-        types::planted!(if types::Planted::AcceptedLossNotListed.is_planted() {
-            return;
-        });
-        for disk in changed.in_state(NodeState::Lost).filter(|disk| !found.is_lost(*disk)) {
-            for loss in self.facts.losses_with(disk.node) {
-                let item = RecoveryRisks {
-                    group: loss.group,
-                    number: disk.id.0,
-                    nodes: changed.in_state(NodeState::Lost).map(|replica| replica.node).collect(),
-                    wall_ms: self.facts.wall_ms,
-                    risks: loss.risks(),
-                    keyspace: loss.keyspace,
-                };
-                self.unlisted.push(TxnOp::put(item.row_key(), item.row_value()));
+            // The row was not written, so the change can be checked anew. The steps' deadline ends the loop.
+            Outcome::Conflict { .. } => {
+                types::mark!("topology_change_repeated");
             }
+            _ => return Err(meta_mismatch()),
         }
     }
+}
 
-    /// Lists the next losses, or else writes the topology.
-    fn next_write(&mut self, changed: Topology) -> TaskStep {
-        let then = self.unlisted.split_off(self.unlisted.len().saturating_sub(TXN_OPS_MAX));
-        let command =
-            if then.is_empty() { write(&changed) } else { Command::Txn(Txn { then, ..Txn::default() }) };
-        self.writing = Some(changed);
-        TaskStep::Ask(Op::Command(command))
+/// An item for each keyspace that may lose writes with a disk that the change declares lost.
+fn losses(facts: &ChangeFacts, found: &Topology, changed: &Topology) -> Vec<TxnOp> {
+    let mut items = Vec::new();
+    types::planted!(if types::Planted::AcceptedLossNotListed.is_planted() {
+        return items;
+    });
+    for disk in changed.in_state(NodeState::Lost).filter(|disk| !found.is_lost(*disk)) {
+        for loss in facts.losses_with(disk.node) {
+            let item = RecoveryRisks {
+                group: loss.group,
+                number: disk.id.0,
+                nodes: changed.in_state(NodeState::Lost).map(|replica| replica.node).collect(),
+                wall_ms: facts.wall_ms,
+                risks: loss.risks(),
+                keyspace: loss.keyspace,
+            };
+            items.push(TxnOp::put(item.row_key(), item.row_value()));
+        }
     }
-
-    /// Takes the meta group's answer.
-    pub fn step(&mut self, founders: &[NodeId], body: ReplyBody) -> Result<TaskStep, Problem> {
-        let (topology, is_changed) = match (body, self.writing.take()) {
-            (ReplyBody::Answer(QueryAnswer::Get { row, .. }), _) => {
-                (decode(row.as_ref(), founders).map_err(not_understood)?, false)
-            }
-            (ReplyBody::Answer(QueryAnswer::Txn(outcome)), _) => {
-                let view = MetaView::decode(outcome, founders).map_err(not_understood)?;
-                let (changed, found) = (self.check(&view)?, view.topology);
-                match changed.filter(|changed| *changed != found) {
-                    None => (found, false),
-                    Some(changed) if self.is_dry_run => (changed, true),
-                    Some(changed) => {
-                        self.note_losses(&found, &changed);
-                        return Ok(self.next_write(changed));
-                    }
-                }
-            }
-            (ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { .. })), Some(changed)) => {
-                return Ok(self.next_write(changed));
-            }
-            (ReplyBody::Outcome(Outcome::Put { revision, .. }), Some(written)) => {
-                (written.at_revision(revision).map_err(|reason| not_understood(reason.into()))?, true)
-            }
-            (ReplyBody::Outcome(Outcome::Conflict { .. }), _) => {
-                types::mark!("topology_change_repeated");
-                return Ok(TaskStep::Ask(MetaView::query()));
-            }
-            _ => return Err(not_understood("the meta group's answer is to another question".into())),
-        };
-        let facts = std::mem::take(&mut self.facts);
-        Ok(TaskStep::Answer(Box::new(TopologyAnswer { topology, is_changed, facts })))
-    }
+    items
 }

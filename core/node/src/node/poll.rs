@@ -69,8 +69,7 @@ impl Node {
         self.admit_known(now);
         self.expire(now);
         self.poll_tasks(now)?;
-        let (config, store, raft) = (&self.config, self.disk.store(), &self.engines.raft);
-        self.catalog.poll(now, config, &self.directory, store, raft, &mut self.outbox);
+        self.resume_due_tasks(Turn::PollEnd);
         self.serve_watches(now)?;
         self.poll_disk(now)?;
         let (raft, leaderless, router) = (&self.engines.raft, &self.engines.leaderless, &self.router);

@@ -1,23 +1,19 @@
 //! The node's part of the [path of a request](crate::request_path), in the order of this file.
 //!
-//! 1. `submit` replaces an operation of several steps by its first step, and admits the request.
+//! 1. `submit_client` admits the request, or starts a [task](crate::tasks) for an operation of several steps.
 //! 2. `route` chooses the request's engine.
 //! 3. `expire` refuses the request at its deadline.
 //! 4. `reply_to_part` passes the result of an internal request to its origin, which may submit a further request.
 
 use keyspace::Command;
-use types::{Acks, GroupId, Guarantee, Hlc, Now, Phase, Phases, Problem, topology::ChangeFacts};
+use types::{Acks, GroupId, Guarantee, Hlc, Now, Phase, Phases, Problem};
 
 use super::Node;
 use crate::{
-    api::{
-        Fatal, Op, Reply, ReplyBody, Request, catalog::CatalogOp, participation::Participation,
-        placer::PlacerOp,
-    },
+    api::{Fatal, Op, Reply, ReplyBody, Request, participation::Participation},
     degrade::Step,
     disk::pacing::{COMMAND_BYTES_MIN, PACED_WRITES_MAX},
     engine::{EngineContext, ReceiptFacts},
-    placer::PlacerFacts,
     problems,
     raft::{RaftGroups, reads::Replicas},
     request::{Origin, Place, Submission},
@@ -28,40 +24,25 @@ use crate::{
 impl Node {
     /// Accepts a client's request whose positions are checked.
     pub(super) fn submit_client(&mut self, now: Now, token: u64, request: Request, deadline_ms: u64) {
-        let facts = match &request.op {
-            Op::Catalog(_) if self.standing == Participation::Refused => None,
-            Op::Catalog(CatalogOp::Topology(_)) => Some((self.change_facts(now), PlacerFacts::default())),
-            Op::Catalog(CatalogOp::Placer(PlacerOp::Place { .. })) => {
-                Some((self.change_facts(now), self.placer_facts(now)))
-            }
-            Op::Catalog(CatalogOp::Placer(_) | CatalogOp::Create(_)) => {
-                Some((ChangeFacts::default(), self.placer_facts(now)))
-            }
-            Op::Catalog(_) => Some(Default::default()),
-            _ => None,
-        };
-        let Some((facts, placer)) = facts else {
-            return self.submit(Submission::new(Origin::Client { token }, request, deadline_ms));
-        };
-        let cluster = (self.directory.topology().size(), facts, placer);
-        match self.catalog.take(&self.config, cluster, &mut self.clock, token, request, deadline_ms) {
-            Ok(step) => self.admit(step),
-            Err(problem) => self.outbox.reply(token, Err(problem)),
+        if self.standing == Participation::Refused {
+            return self.outbox.reply(token, Err(problems::disk_refused(self.config.node)));
+        }
+        if let Some(id) = self.router.wait_ended_by(&request) {
+            self.answer(id, Err(problems::waiter_left()));
+        }
+        if self.needs_task(&request) {
+            self.submit_task(now, token, request, deadline_ms);
+        } else {
+            self.admit(Submission::new(Origin::Client { token }, request, deadline_ms));
         }
     }
 
-    /// Accepts a request, or refuses it at once. An operation of several steps is replaced by its first step.
+    /// Accepts a request of a part of this node, or refuses it at once.
     pub(super) fn submit(&mut self, submission: Submission) {
-        let Submission { origin, deadline_ms, .. } = submission;
+        let origin = submission.origin;
+        debug_assert!(!matches!(origin, Origin::Client { .. }), "a client's request may need a task");
         if self.standing == Participation::Refused {
             return self.reply(origin, Err(problems::disk_refused(self.config.node)), Phases::default());
-        }
-        let Origin::Client { token } = origin else { return self.admit(submission) };
-        if let Some(id) = self.router.wait_ended_by(&submission.request) {
-            self.answer(id, Err(problems::waiter_left()));
-        }
-        if self.needs_task(&submission.request) {
-            return self.submit_task(token, submission.request, deadline_ms);
         }
         self.admit(submission);
     }
@@ -276,26 +257,8 @@ impl RequestPath for Node {
     }
 
     fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>, phases: Phases) {
-        let client = match origin {
-            Origin::Catalog { id } => self.catalog.token_of(id),
-            _ => None,
-        };
-        if let Some(token) = client {
-            self.outbox.add_step(token, phases);
-        }
-        let (raft, out) = (&mut self.engines.raft, &mut self.outbox);
+        let raft = &mut self.engines.raft;
         match origin {
-            Origin::Catalog { id } => {
-                let next = self.catalog.on_answer(
-                    &self.config,
-                    self.directory.topology(),
-                    self.disk.store(),
-                    id,
-                    result,
-                    out,
-                );
-                self.submit_all(next);
-            }
             Origin::Task { id, step } => {
                 self.tasks.on_result(id, step, result, phases);
                 self.wake_task(id);

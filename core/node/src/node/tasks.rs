@@ -1,12 +1,16 @@
 //! The node's side of [tasks](crate::tasks): it begins them, resumes them, and submits their steps.
 
 use keyspace::Query;
-use types::Problem;
+use types::{Now, Problem};
 
 use super::Node;
 use crate::{
-    api::{Op, Request},
-    catalog::scripts,
+    api::{Op, Request, catalog::CatalogOp, placer::PlacerOp},
+    catalog::{
+        records::Creation,
+        requests::{self, ArrivalFacts},
+        scripts,
+    },
     raft::lost_writes,
     request::{TaskId, TaskKind},
     router::{acquire, gather, routing::refuse_by_contract},
@@ -19,14 +23,14 @@ impl Node {
     pub(super) fn needs_task(&self, request: &Request) -> bool {
         match request.op {
             Op::Query(Query::Range { .. }) => gather::needs_task(&self.directory, request).is_some(),
-            Op::Acquire(_) | Op::Script(_) | Op::Lost(_) => true,
+            Op::Acquire(_) | Op::Script(_) | Op::Lost(_) | Op::Catalog(_) => true,
             _ => spread::needs_task(&self.directory, request).is_some(),
         }
     }
 
     /// Starts the task of a client's request, or refuses the request.
-    pub(super) fn submit_task(&mut self, token: u64, request: Request, deadline_ms: u64) {
-        match self.begin_task((token, deadline_ms), request) {
+    pub(super) fn submit_task(&mut self, now: Now, token: u64, request: Request, deadline_ms: u64) {
+        match self.begin_task(now, (token, deadline_ms), request) {
             Ok(id) => self.wake_task(id),
             Err(problem) => self.outbox.reply(token, Err(problem)),
         }
@@ -34,7 +38,7 @@ impl Node {
 
     /// Checks a request that [needs a task](Node::needs_task), and creates the task. `client` has the request's token
     /// and deadline.
-    fn begin_task(&mut self, client: (u64, u64), request: Request) -> Result<TaskId, Problem> {
+    fn begin_task(&mut self, now: Now, client: (u64, u64), request: Request) -> Result<TaskId, Problem> {
         let (config, directory, version) = (&self.config, &self.directory, self.cluster_version());
         match request.op {
             Op::Query(Query::Range { .. }) => {
@@ -60,6 +64,19 @@ impl Node {
                     lost_writes::client_reply(task.call(step).await?)
                 })
             }
+            Op::Catalog(ref op) => {
+                let nodes = directory.topology().size();
+                requests::refuse(config, &request.keyspace, op, nodes, version).map_or(Ok(()), Err)?;
+                let (mut arrival, creates) =
+                    (self.arrival_facts(now, op), matches!(op, CatalogOp::Create(_)));
+                self.tasks.begin(config, TaskKind::Catalog, client, |task| {
+                    if creates {
+                        let revisions_from = self.catalog.revisions_from_now(&mut self.clock);
+                        arrival.creation = Creation { revisions_from, version: config.newest_version };
+                    }
+                    requests::run(task, request, arrival)
+                })
+            }
             _ => {
                 let keyspace =
                     spread::needs_task(directory, &request).expect("no other request needs a task");
@@ -70,6 +87,18 @@ impl Node {
                 })
             }
         }
+    }
+
+    /// Collects only the facts about nodes and shards that an operation needs, since they cost a pass over all groups.
+    fn arrival_facts(&self, now: Now, op: &CatalogOp) -> ArrivalFacts {
+        let mut facts = ArrivalFacts::default();
+        if matches!(op, CatalogOp::Topology(_) | CatalogOp::Placer(PlacerOp::Place { .. })) {
+            facts.nodes = self.change_facts(now);
+        }
+        if matches!(op, CatalogOp::Placer(_) | CatalogOp::Create(_)) {
+            facts.placer = self.placer_facts(now);
+        }
+        facts
     }
 
     /// Continues a task that is new, or has a new result.

@@ -186,11 +186,6 @@ pub(crate) enum Origin {
         /// Time at which the request was sent.
         asked_ms: u64,
     },
-    /// This node, working on a request about the list of keyspaces.
-    Catalog {
-        /// Number of the request about the list.
-        id: u64,
-    },
 }
 
 /// Numbers of requests, of their parts and of tries: each is unique in this boot.
